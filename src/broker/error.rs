@@ -196,7 +196,7 @@ pub enum Error {
     },
     /// An ack or a change of the invisible time refers to a message that is not in flight.
     #[error("{reason}")]
-    NoMessage {
+    MessageNotInFlight {
         /// The remark for the client.
         reason: String,
     },
@@ -226,7 +226,7 @@ pub enum Error {
     },
     /// An operator has forbidden the group to consume the topic.
     #[error("the consumer group[{group}] is forbidden for topic[{topic}]")]
-    GroupForbidden {
+    GroupForbiddenForTopic {
         /// The group.
         group: String,
         /// The topic.
@@ -243,7 +243,7 @@ pub enum Error {
     },
     /// No consumer of the group is registered, so its subscriptions are unknown.
     #[error("the consumer's group info not exist, group: {group}; its heartbeat comes first")]
-    SubscriptionGroupUnknown {
+    NoConsumerRegistered {
         /// The group name.
         group: String,
     },
@@ -282,7 +282,7 @@ pub enum Error {
     },
     /// The expression that the group registered by heartbeat cannot be parsed (FILTER_DATA_NOT_EXIST).
     #[error("The broker's consumer filter data is not exist, the expression is wrong: {reason}")]
-    FilterNotExist {
+    RegisteredFilterIllegal {
         /// What is wrong with it.
         reason: String,
     },
@@ -436,7 +436,7 @@ impl Error {
             | Error::TopicNotReadable { .. }
             | Error::GroupDisabled { .. }
             | Error::BroadcastForbidden { .. }
-            | Error::GroupForbidden { .. }
+            | Error::GroupForbiddenForTopic { .. }
             | Error::TransactionRejected { .. }
             | Error::ConfigForbidden { .. } => response::NO_PERMISSION,
             Error::LiteTopicsFull { .. } | Error::LightQueuesFull { .. } => response::LMQ_QUOTA_EXCEEDED,
@@ -444,15 +444,15 @@ impl Error {
             Error::TransactionClosed { .. } | Error::LiteSubscriptionIllegal { .. } => response::ILLEGAL_OPERATION,
             Error::TopicNotExist { .. } => response::TOPIC_NOT_EXIST,
             Error::GroupNotExist { .. } => response::SUBSCRIPTION_GROUP_NOT_EXIST,
-            Error::SubscriptionGroupUnknown { .. } | Error::SubscriptionNotExist { .. } => {
+            Error::NoConsumerRegistered { .. } | Error::SubscriptionNotExist { .. } => {
                 response::SUBSCRIPTION_NOT_EXIST
             }
             Error::SubscriptionNotLatest { .. } => response::SUBSCRIPTION_NOT_LATEST,
             Error::SubscriptionIllegal { .. } => response::SUBSCRIPTION_PARSE_FAILED,
-            Error::FilterNotExist { .. } => response::FILTER_DATA_NOT_EXIST,
+            Error::RegisteredFilterIllegal { .. } => response::FILTER_DATA_NOT_EXIST,
             Error::MessageIllegal { .. } => response::MESSAGE_ILLEGAL,
             Error::PopOnSlave { .. } => response::SERVICE_NOT_AVAILABLE,
-            Error::NoMessage { .. } => response::NO_MESSAGE,
+            Error::MessageNotInFlight { .. } => response::NO_MESSAGE,
             Error::NotFound { .. } => response::QUERY_NOT_FOUND,
             Error::ConsumerNotOnline { .. } => response::CONSUMER_NOT_ONLINE,
             Error::ConsumerTimeout { .. } => response::CONSUME_MSG_TIMEOUT,
@@ -469,7 +469,7 @@ impl Error {
             Error::GroupDisabled { .. } => forbidden_type::GROUP,
             Error::TopicNotReadable { .. } => forbidden_type::TOPIC,
             Error::BroadcastForbidden { .. } => forbidden_type::BROADCASTING,
-            Error::GroupForbidden { .. } => forbidden_type::SUBSCRIPTION,
+            Error::GroupForbiddenForTopic { .. } => forbidden_type::SUBSCRIPTION,
             _ => return command,
         };
         PullResponse { forbidden_type: Some(forbidden), ..PullResponse::default() }.encode(&mut command.ext);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
+use mqcontainer::broker::engine::action::{Action, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
@@ -216,7 +216,7 @@ impl Broker {
         loop {
             let ((_, bytes), ()) = allocated(|| machine.turn(*now, 1, inputs, host));
             *turn_bytes += bytes;
-            host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::Persisted { file, result: Ok(()) })));
+            host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::MetadataFileSaved { file, result: Ok(()) })));
             host.scans.drain(..).for_each(|scan| inputs.push(Input::Event(scan.run(&machine.store.view()))));
             host.computations.drain(..).for_each(|event| inputs.push(Input::Event(event.run())));
             host.jobs.drain(..).for_each(|job| inputs.push(Input::Job(job.run(&SystemDisk))));
@@ -233,18 +233,18 @@ struct RecordingHost {
     responses: usize,
     /// The connections that were notified of a change of their group.
     notified: Vec<u64>,
-    saved: Vec<ConfigFile>,
+    saved: Vec<MetadataFile>,
     scans: Vec<Arc<dyn Scan>>,
     computations: Vec<Computation<Event>>,
     jobs: Vec<Job>,
 }
 
 impl Host for RecordingHost {
-    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn run_log_write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         (work(), Duration::ZERO)
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
         self.saved.push(file);
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
+use mqcontainer::broker::engine::action::{Action, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
@@ -33,16 +33,16 @@ const GROWTH_MAX: u64 = 2;
 /// A stand-in for the runtime. It keeps the computations that a turn leaves to other threads.
 #[derive(Default)]
 struct RecordingHost {
-    writes: Vec<(ConfigFile, Computation<Vec<u8>>)>,
+    writes: Vec<(MetadataFile, Computation<Vec<u8>>)>,
     responses: Vec<(RequestId, Computation<Command>)>,
 }
 
 impl Host for RecordingHost {
-    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn run_log_write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         (work(), Duration::ZERO)
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, content: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
         self.writes.push((file, content));
     }
 
@@ -50,7 +50,7 @@ impl Host for RecordingHost {
         match action {
             Action::Reply { to, response } => self.responses.push((to, Computation::ready(response))),
             Action::ComputeResponse { to, response } => self.responses.push((to, response)),
-            Action::RegisterTopics => drop(core.registration_info()),
+            Action::PublishRegistration => drop(core.registration_info()),
             _ => {}
         }
     }
@@ -95,7 +95,7 @@ impl Broker {
     /// Reports all writes as finished, including those that this starts.
     fn finish_writes(&mut self) {
         while let Some((file, _)) = self.host.writes.pop() {
-            self.turn([Event::Persisted { file, result: Ok(()) }]);
+            self.turn([Event::MetadataFileSaved { file, result: Ok(()) }]);
         }
     }
 
@@ -146,8 +146,8 @@ fn measure_master(root: &Path, size: usize) -> Vec<(&'static str, u64)> {
         vec![("save the offsets", broker.turn([])), ("commit during a save", broker.request(commit(0, "2")))];
     let (file, content) = broker.host.writes.pop().unwrap();
     let saved = ConsumerOffsets::from_json(&content.run()).unwrap();
-    assert_eq!((saved.pair_count(), saved.get("t0", "g0", QueueId(0))), (size, Some(QueueOffset(1))));
-    broker.turn([Event::Persisted { file, result: Ok(()) }]);
+    assert_eq!((saved.topic_group_count(), saved.get("t0", "g0", QueueId(0))), (size, Some(QueueOffset(1))));
+    broker.turn([Event::MetadataFileSaved { file, result: Ok(()) }]);
 
     let create_group = command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]);
     let requests = [

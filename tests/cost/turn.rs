@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
+use mqcontainer::broker::engine::action::{Action, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
@@ -28,11 +28,11 @@ const MESSAGES: usize = 64;
 struct CountingHost {
     lazy_responses: usize,
     /// The files that the broker asked to persist. The next turn reports them as written.
-    saved: Vec<ConfigFile>,
+    saved: Vec<MetadataFile>,
 }
 
 impl Host for CountingHost {
-    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn run_log_write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         (work(), Duration::ZERO)
     }
 
@@ -40,7 +40,7 @@ impl Host for CountingHost {
         self.lazy_responses += 1;
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
         self.saved.push(file);
     }
 
@@ -72,7 +72,7 @@ fn measure_turns(name: &'static str, budget: (f64, f64), root: &Path, sends: &[C
     let client = Client { connection: ConnectionId(1), remote: ([127, 0, 0, 1], 40_000).into() };
     let mut ids = (0..).map(RequestId);
     let stage = measure_stage(name, budget, MESSAGES, || {
-        host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::Persisted { file, result: Ok(()) })));
+        host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::MetadataFileSaved { file, result: Ok(()) })));
         for (command, id) in sends.iter().cloned().zip(&mut ids) {
             inputs.push(Input::Event(Event::Request { id, client: client.clone(), command }));
         }

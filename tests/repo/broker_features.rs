@@ -245,6 +245,6 @@ fn the_check_sees_every_way_to_name_an_item() {
     check("offsets/mod.rs", "use super::Lite;", &[lite]);
     check("engine/context.rs", "use super::action::Action;", &[action]);
     check("pop/ack.rs", "// crate::broker::Lite\npub(in crate::broker) const A: &str = \"crate::broker::Lite\";", &[]);
-    check("pop/ack.rs", "use super::Pops; use crate::broker::metadata::Catalogue; use bytes::Bytes;", &[]);
+    check("pop/ack.rs", "use super::Pops; use crate::broker::metadata::Metadata; use bytes::Bytes;", &[]);
     check("pop/handler/mod.rs", "use crate::broker::{Broker, Lite, action::Action};", &[]);
 }

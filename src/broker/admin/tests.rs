@@ -8,7 +8,7 @@
 use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::action::Action;
 use crate::broker::metadata::creation_latency::{CreationHistogram, CreationKind};
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::testing::{START, TestBroker, command, response_parts, topic_fields};
 use crate::protocol::body::progress::{ConsumeStats, OffsetWrapper};
 use crate::protocol::body::stats::KvTable;
@@ -85,10 +85,10 @@ fn a_change_is_acknowledged_when_it_is_on_disk() {
     assert_eq!(broker.take_response(retried), None, "the response must wait until the failed write is retried");
     broker.advance_millis(1_000);
     assert_eq!(broker.take_response(retried).unwrap().code, 0);
-    assert_eq!(broker.written_files, [ConfigFile::Topics]);
-    assert!(broker.recorded_actions.iter().any(|action| matches!(action, Action::RegisterTopics)));
+    assert_eq!(broker.written_files, [MetadataFile::Topics]);
+    assert!(broker.recorded_actions.iter().any(|action| matches!(action, Action::PublishRegistration)));
     broker.create_topic("t");
-    assert_eq!(broker.written_files, [ConfigFile::Topics], "nothing changed, nothing is written");
+    assert_eq!(broker.written_files, [MetadataFile::Topics], "nothing changed, nothing is written");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn deleting_a_topic_removes_its_queues_offsets_and_stats() {
     check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "t")], (0, ""));
     assert_eq!(successful_body(&mut broker, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":[]}"#);
     assert_eq!(broker.call(GET_TOPIC_STATS_INFO, &[("topic", "t")], "").code, 17);
-    assert_eq!(broker.machine.core.turn.view.queue_range("t", QueueId(0)).max, QueueOffset(0));
+    assert_eq!(broker.machine.core.context.view.queue_range("t", QueueId(0)).max, QueueOffset(0));
     assert_eq!(broker.call(VIEW_BROKER_STATS_DATA, &[("statsName", "TOPIC_PUT_NUMS"), ("statsKey", "t")], "").code, 1);
 }
 
@@ -244,7 +244,7 @@ fn group_offsets_can_be_cloned_and_correction_offsets_queried() {
     broker.commit_offset("t", "g", 2);
     broker.commit_offset("t", "h", 5);
     check(&mut broker, CLONE_GROUP_OFFSET, &[("srcGroup", "g"), ("destGroup", "i")], (0, ""));
-    assert_eq!(broker.machine.core.consumption.offsets.get("t", "i", QueueId(0)), Some(QueueOffset(2)));
+    assert_eq!(broker.machine.core.consumer_state.offsets.get("t", "i", QueueId(0)), Some(QueueOffset(2)));
     // Queries the smallest offset among the groups that are not excluded. The result is `i64::MAX` if the compared
     // group is behind that offset.
     let query_correction = |broker: &mut TestBroker, excluded_groups: &str, compared_group: &str| {
@@ -254,7 +254,7 @@ fn group_offsets_can_be_cloned_and_correction_offsets_queried() {
     assert_eq!(query_correction(&mut broker, "g,i", "g"), format!(r#"{{"correctionOffsets":{{"0":{}}}}}"#, i64::MAX));
     assert_eq!(query_correction(&mut broker, "", "h"), r#"{"correctionOffsets":{"0":2}}"#);
     assert_eq!(
-        broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)),
+        broker.machine.core.consumer_state.offsets.get("t", "g", QueueId(0)),
         Some(QueueOffset(2)),
         "a query must not delete offsets"
     );
@@ -367,7 +367,7 @@ fn broker_config_updates_are_validated_and_applied() {
     );
     check("brokerPermission=4", (0, ""));
     assert!(
-        broker.recorded_actions.iter().any(|action| matches!(action, Action::RegisterTopics)),
+        broker.recorded_actions.iter().any(|action| matches!(action, Action::PublishRegistration)),
         "the broker must register with the NameServers again"
     );
     assert_eq!(broker.machine.core.registration_info().topics.to_table().topic_config_table["SELF_TEST_TOPIC"].perm, 4);
@@ -442,7 +442,7 @@ fn status_request_targets(broker: &mut TestBroker, group: &str, client: &str) ->
     if let Some(response) = broker.take_response(id) {
         return if response.code == 0 { Ok(Vec::new()) } else { Err(response.remark.unwrap()) };
     }
-    let [Action::CallClients { clients, command, reply_to }] = broker.recorded_actions.as_slice() else {
+    let [Action::QueryConsumerStatus { clients, command, reply_to }] = broker.recorded_actions.as_slice() else {
         panic!("{:?}", broker.recorded_actions)
     };
     assert_eq!((command.code, *reply_to), (GET_CONSUMER_STATUS_FROM_CLIENT, id));
@@ -487,7 +487,7 @@ fn clean_unused_topic_deletes_queues_of_unknown_topics() {
     broker.produce("u", 0, "later", "DELAY\u{1}1\u{2}");
     broker.machine.core.metadata.topics.remove(broker.now.wall, "t");
     let topics = |broker: &TestBroker| {
-        broker.machine.core.turn.view.topics().iter().map(ToString::to_string).collect::<Vec<_>>()
+        broker.machine.core.context.view.topics().iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(topics(&broker), ["SCHEDULE_TOPIC_XXXX", "t", "u"]);
     check(&mut broker, CLEAN_UNUSED_TOPIC, &[], (0, ""));
@@ -548,7 +548,7 @@ fn offsets_are_reset_on_the_broker_side() {
         successful_body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields("t", "g", "0", "3", "0")),
         reset_body(&[(0, 3)])
     );
-    assert_eq!(broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)), Some(QueueOffset(3)));
+    assert_eq!(broker.machine.core.consumer_state.offsets.get("t", "g", QueueId(0)), Some(QueueOffset(3)));
     assert_eq!(
         successful_body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields("t", "g", "-1", "-1", &time)),
         reset_body(&[(0, 1), (1, 0)])

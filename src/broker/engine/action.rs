@@ -36,7 +36,7 @@ use crate::broker::send::handler::fast_path::AcceptedSend;
 use crate::broker::send::handler::reply::PendingReply;
 
 pub use super::request::RequestId;
-pub use crate::broker::metadata::persistence::ConfigFile;
+pub use crate::broker::metadata::persistence::MetadataFile;
 pub use crate::broker::offsets::reset_plan::ResetLookup;
 
 /// A side effect. `Machine` carries out those that change the store, and the broker's actor task all others.
@@ -96,9 +96,9 @@ pub enum Action {
         /// The record's commit log offset.
         at: PhysicalOffset,
         /// The operation that needs the record.
-        then: AfterRecord,
+        then: AfterRecordRead,
     },
-    /// Reads the next entries of a delay level's queue. The result is `Event::DelayedRead`.
+    /// Reads the next entries of a delay level's queue. The result is `Event::DelayQueueRead`.
     ReadDelayed {
         /// Delay level, from 1.
         level: usize,
@@ -110,9 +110,9 @@ pub enum Action {
     Scan(Arc<dyn Scan>),
     /// Looks up a timestamp's offset in several queues, for a consumer offset reset. The result is
     /// `Event::OffsetsFound`.
-    FindOffsets {
+    FindResetOffsets {
         /// The offset reset, with the queues and the timestamp to look up.
-        search: Box<ResetLookup>,
+        lookup: Box<ResetLookup>,
     },
     /// Sends a one-way request to a client.
     NotifyClient {
@@ -150,7 +150,7 @@ pub enum Action {
     },
     /// Queries several clients for their consumer offsets and merges their reports into one response
     /// (INVOKE_BROKER_TO_GET_CONSUMER_STATUS).
-    CallClients {
+    QueryConsumerStatus {
         /// Client ids and their connections; at least one.
         clients: Vec<(Arc<str>, ConnectionId)>,
         /// The request, the same for all.
@@ -158,10 +158,10 @@ pub enum Action {
         /// The original request, which receives the merged response.
         reply_to: RequestId,
     },
-    /// Writes a metadata file atomically. The result is `Event::Persisted`.
+    /// Writes a metadata file atomically. The result is `Event::MetadataFileSaved`.
     Persist {
         /// The file to write.
-        file: ConfigFile,
+        file: MetadataFile,
         /// The computation of its whole content.
         content: Computation<Vec<u8>>,
     },
@@ -244,15 +244,15 @@ pub enum Action {
         topic: Arc<str>,
     },
     /// Deletes expired store files immediately.
-    Clean(CleanupTarget),
+    DeleteExpiredFiles(CleanupTarget),
     /// Registers the changed topics with the NameServers.
-    RegisterTopics,
+    PublishRegistration,
     /// Publishes whether the broker is online or still waiting in the pre-online phase.
-    SetPresence(OnlineStatus),
+    SetOnlineStatus(OnlineStatus),
     /// Sets the upstream: the address of the broker that this one replicates from.
     SetUpstream(MasterAddresses),
-    /// Sends a request to another broker of the group. The result is `Event::CallCompleted`.
-    CallMember {
+    /// Sends a request to another broker of the group or to a Controller. The result is `Event::CallCompleted`.
+    CallPeer {
         /// `ip:port`.
         address: String,
         /// The request.
@@ -425,9 +425,9 @@ pub enum AfterCall {
         request: PreOnlineQuery,
     },
     /// A request for another broker's vote on a client's queue lock, which a majority of the group must grant.
-    Lock {
+    LockVote {
         /// The request to respond to.
-        to: RequestId,
+        respond_to: RequestId,
     },
     /// A query for the max offsets of all queues.
     QueueEnds,
@@ -474,7 +474,7 @@ pub enum AfterEscape {
 
 /// The operation for which a record was read.
 #[derive(Debug)]
-pub enum AfterRecord {
+pub enum AfterRecordRead {
     /// CONSUMER_SEND_MSG_BACK.
     SendBack(Box<crate::broker::retry::handler::send_back::SendBack>),
     /// CONSUME_MESSAGE_DIRECTLY: the record becomes the body of a request to a client.

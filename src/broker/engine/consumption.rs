@@ -1,6 +1,6 @@
-//! Consumption state: consumer offsets, suspended pulls, filters and request modes (pull or POP).
+//! Consumer state: consumer offsets, suspended pulls, filters and request modes (pull or POP).
 //!
-//! The types in `Consumption` must not refer to other parts of the broker's state, such as connected clients, topics,
+//! The types in `ConsumerState` must not refer to other parts of the broker's state, such as connected clients, topics,
 //! delay levels or the broker's role. The only waiting requests that they may hold are suspended pulls.
 
 use crate::broker::filter::sql::FilterCache;
@@ -11,7 +11,7 @@ use crate::broker::pull::long_poll::PendingPulls;
 
 /// Consumer offsets, suspended pulls, filters and request modes.
 #[derive(Debug, Default)]
-pub struct Consumption {
+pub struct ConsumerState {
     /// The consumer offsets, saved in `consumerOffset.json`.
     pub offsets: ConsumerOffsets,
     /// Recent resets, clones and deletions of offsets. A reset first looks up its offsets in the store, which can be

@@ -1,7 +1,5 @@
 //! The context that all request handlers may read: the time, the configuration, a view of the store and the broker's
 //! role.
-//!
-//! It is called `Turn` after the broker's unit of work: a turn is the handling of one batch of requests and events.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +15,7 @@ use crate::store::View;
 
 /// The context that handlers share during a turn. It lives as long as the broker, and its `time` is updated for each
 /// event.
-pub struct Turn {
+pub struct BrokerContext {
     /// The time of the event being handled. If a function also takes `now: Millis`, that equals `time.wall`.
     pub time: Now,
     /// The current configuration, including runtime changes.
@@ -32,17 +30,17 @@ pub struct Turn {
     pub started: Now,
     /// Set while the process is close to its memory limit. The actor updates it before each turn.
     pub memory_shortage: Option<MemoryShortage>,
-    broker_properties: String,
+    added_properties: String,
 }
 
-impl Turn {
+impl BrokerContext {
     /// Creates the context of a starting broker.
     #[must_use]
-    pub fn new(config: Arc<Broker>, view: View, time: Now) -> Turn {
+    pub fn new(config: Arc<Broker>, view: View, time: Now) -> BrokerContext {
         let (role, id) = initial_role(&config);
         let identity = BrokerIdentity { id, ..config.identity.clone() };
-        let broker_properties = broker_properties(&config);
-        Turn { time, view, identity, role, started: time, memory_shortage: None, broker_properties, config }
+        let added_properties = added_properties(&config);
+        BrokerContext { time, view, identity, role, started: time, memory_shortage: None, added_properties, config }
     }
 
     /// Rejects a request that would create a topic, group or light message queue while the process is short of memory.
@@ -50,7 +48,7 @@ impl Turn {
     ///
     /// # Errors
     /// [`Error::LowMemory`].
-    pub fn check_memory(&self, creates_entry: impl FnOnce() -> bool) -> Result<(), Error> {
+    pub fn check_memory_for_new_entry(&self, creates_entry: impl FnOnce() -> bool) -> Result<(), Error> {
         match self.memory_shortage.filter(|_| creates_entry()) {
             Some(shortage) => Err(Error::LowMemory(shortage)),
             None => Ok(()),
@@ -60,7 +58,7 @@ impl Turn {
     /// Returns whether `name` is a light message queue and `enableLmq` is set. Such a queue needs no entry in the topic
     /// table, and can be read before its first message.
     #[must_use]
-    pub fn serves_light_queue(&self, name: &str) -> bool {
+    pub fn serves_lmq(&self, name: &str) -> bool {
         self.config.store.lmq && crate::protocol::lmq::is_light_queue(name)
     }
 
@@ -73,13 +71,13 @@ impl Turn {
 
     /// Replaces the configuration.
     pub fn reconfigure(&mut self, config: Arc<Broker>) {
-        (self.broker_properties, self.config) = (broker_properties(&config), config);
+        (self.added_properties, self.config) = (added_properties(&config), config);
     }
 
     /// Returns the properties that the broker adds to every message.
     #[must_use]
-    pub fn broker_properties(&self) -> &str {
-        &self.broker_properties
+    pub fn added_properties(&self) -> &str {
+        &self.added_properties
     }
 
     /// Changes the broker's role and id.
@@ -127,7 +125,7 @@ impl Turn {
     }
 }
 
-fn broker_properties(config: &Broker) -> String {
+fn added_properties(config: &Broker) -> String {
     let mut text = String::new();
     properties::append(&mut text, key::MSG_REGION, &config.requests.region_id);
     properties::append(&mut text, key::TRACE_SWITCH, if config.requests.trace_on { "true" } else { "false" });

@@ -2,9 +2,9 @@
 //!
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
-//! POP or transactions. A turn is the handling of one batch of events. `Catalogue` holds the topic and group tables,
-//! and `Schedule` the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the monotonic time
-//! (`steady`).
+//! POP or transactions. A turn is the handling of one batch of events.
+//! `Schedule` holds the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the monotonic
+//! time (`steady`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +22,9 @@ use crate::remoting::ConnectionId;
 use crate::replication::epochs::{EpochSeed, Epochs};
 use crate::store::{AppendError, Appended, Arrival, View};
 
-use super::action::{Action, AfterAppend, AfterCall, AfterRecord};
-use super::consumption::Consumption;
-use super::context::Turn;
+use super::action::{Action, AfterAppend, AfterCall, AfterRecordRead};
+use super::consumption::ConsumerState;
+use super::context::BrokerContext;
 use super::event::{Event, PullCompleted};
 use super::turn_budget::TurnBudget;
 use crate::broker::clients::Clients;
@@ -48,13 +48,13 @@ use crate::broker::ha::replication::handler::new_divergence_detector;
 use crate::broker::ha::replication::links::ReplicationLinks;
 use crate::broker::ha::replication::queue_ends::QueueEndsFetcher;
 use crate::broker::lite::Lite;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::broker_config_file::ConfigFileWrites;
 use crate::broker::metadata::creation_latency::CreationLatency;
 use crate::broker::metadata::destination::PendingTombstones;
 use crate::broker::metadata::groups::Groups;
 use crate::broker::metadata::handler::{record_creation_latency, tombstone};
-use crate::broker::metadata::persistence::{ConfigFile, Persistence};
+use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
 use crate::broker::metadata::topics::Topics;
 use crate::broker::metadata::uncommitted::UncommittedChanges;
 use crate::broker::metrics::stats::Stats;
@@ -83,7 +83,7 @@ pub use super::request::Client;
 /// The interval between checks for inactive clients and expired locks (Java: `ClientHousekeepingService`).
 const HOUSEKEEPING_INTERVAL_MILLIS: i64 = 10_000;
 
-/// The contents of a broker's metadata files at startup (see [`ConfigFile`]).
+/// The contents of a broker's metadata files at startup (see [`MetadataFile`]).
 #[derive(Debug, Default)]
 pub struct LoadedMetadata {
     /// `topics.json`.
@@ -110,12 +110,12 @@ pub struct LoadedMetadata {
 /// A broker's state: the independent states of its features, and the context that they share.
 pub struct Core {
     /// The context that all features share: time, configuration, store view and role.
-    pub turn: Turn,
-    pub(crate) metadata: Catalogue,
+    pub context: BrokerContext,
+    pub(crate) metadata: Metadata,
     pub(crate) clients: Clients,
     pub(crate) transactions: Transactions,
     pub(crate) lite: Lite,
-    pub(crate) consumption: Consumption,
+    pub(crate) consumer_state: ConsumerState,
     pub(crate) pop: PopState,
     pub(crate) schedule: Schedule,
     /// High-availability state: how the role is decided, and the progress of the group's other replicas.
@@ -124,7 +124,7 @@ pub struct Core {
     pub(crate) stats: Stats,
     /// Counts the bytes of JSON that the current turn has processed, so that the actor yields before it delays other
     /// tasks.
-    pub(crate) budget: TurnBudget,
+    pub(crate) turn_budget: TurnBudget,
     /// The topic table's change count when the metrics last checked for new topics.
     pub(crate) metrics_topic_revision: Option<u64>,
     pub(crate) deferred_queries: DeferredQueries,
@@ -150,20 +150,20 @@ impl Core {
         loaded: &LoadedMetadata,
         time: Now,
         seed: u64,
-    ) -> Result<Core, (ConfigFile, json::JsonError)> {
+    ) -> Result<Core, (MetadataFile, json::JsonError)> {
         let now = time.wall;
-        let error_in_file = |file: ConfigFile| move |error| (file, error);
-        let topics = Topics::load(loaded.topics.as_deref(), &config, now).map_err(error_in_file(ConfigFile::Topics))?;
-        let groups = Groups::load(loaded.groups.as_deref(), now).map_err(error_in_file(ConfigFile::Groups))?;
+        let error_in_file = |file: MetadataFile| move |error| (file, error);
+        let topics = Topics::load(loaded.topics.as_deref(), &config, now).map_err(error_in_file(MetadataFile::Topics))?;
+        let groups = Groups::load(loaded.groups.as_deref(), now).map_err(error_in_file(MetadataFile::Groups))?;
         let offsets = loaded.consumer_offsets.as_deref().map(ConsumerOffsets::from_json).transpose();
-        let mut offsets = offsets.map_err(error_in_file(ConfigFile::offsets(&config.store)))?.unwrap_or_default();
+        let mut offsets = offsets.map_err(error_in_file(MetadataFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
         if config.dledger.is_none() {
             // Only a DLedger member saves a commit log position with its consumer offsets, which says how much of the
             // log they reflect. The file may still hold one if the store once belonged to a member.
             offsets.set_log_position(None);
         }
-        let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(error_in_file(ConfigFile::RequestModes))?;
+        let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(error_in_file(MetadataFile::RequestModes))?;
         let level_delays_millis: Vec<i64> =
             config.delay_levels.0.iter().map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)).collect();
         let mut delays = Delays::new(time, &level_delays_millis);
@@ -173,7 +173,7 @@ impl Core {
         };
         delays
             .load(time, loaded.delay_offsets.as_deref(), queue_offset_range)
-            .map_err(error_in_file(ConfigFile::DelayOffsets))?;
+            .map_err(error_in_file(MetadataFile::DelayOffsets))?;
         let unique_ids = UniqueIds::new(config.addresses.client, seed);
         let log_end_at_startup = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
@@ -192,28 +192,28 @@ impl Core {
         let responses = PendingResponses {
             waiters: DurabilityWaiters::default(),
             slave_sync: SlaveSyncWaiters::default(),
-            metadata_writes: Persistence::new(time.steady),
+            metadata_writes: MetadataWrites::new(time.steady),
             config_file: ConfigFileWrites::default(),
         };
         Ok(Core {
-            turn: Turn::new(config, view, time),
-            metadata: Catalogue {
+            context: BrokerContext::new(config, view, time),
+            metadata: Metadata {
                 topics,
                 groups,
                 uncommitted: UncommittedChanges::default(),
                 creation_latency: CreationLatency::default(),
-                tombstones: PendingTombstones::default(),
+                pending_tombstones: PendingTombstones::default(),
             },
             clients: Clients::default(),
             pop: PopState::new(loaded.order_info.clone()),
-            consumption: Consumption { offsets, request_modes: modes, ..Consumption::default() },
+            consumer_state: ConsumerState { offsets, request_modes: modes, ..ConsumerState::default() },
             schedule: Schedule::new(delays),
             ha,
             responses,
             transactions: Transactions::default(),
             lite: Lite::default(),
             stats: Stats::default(),
-            budget: TurnBudget::default(),
+            turn_budget: TurnBudget::default(),
             metrics_topic_revision: None,
             deferred_queries: DeferredQueries::default(),
             unique_ids,
@@ -236,25 +236,25 @@ impl Core {
             Event::PullCompleted(pull) => self.on_pull_completed(&pull),
             Event::PopScanned(scanned) => pop::handler::on_scan_result(self, scanned, actions),
             Event::PullEmpty { pull, read } => {
-                on_empty_pull(&mut self.consumption, &self.ha, &mut self.stats, &self.turn, pull, &read, actions)
+                on_empty_pull(&mut self.consumer_state, &self.ha, &mut self.stats, &self.context, pull, &read, actions)
             }
             Event::RecordRead { then, record } => self.on_record_read(then, record, actions),
             Event::TransactionsRead(read_result) => transactions::handler::on_read_done(self, *read_result, actions),
             Event::RecallLookedUp { recall, status } => recall::on_lookup_done(self, recall, status, actions),
             Event::LiteRead(read_result) => lite::handler::on_read_result(self, *read_result, actions),
             Event::ReplyPushed { reply, response } => {
-                on_reply_pushed(&self.ha, &mut self.stats, &self.turn, reply, response, actions)
+                on_reply_pushed(&self.ha, &mut self.stats, &self.context, reply, response, actions)
             }
-            Event::DelayedRead { level, from, entries } => self.on_delay_level_read(level, from, entries, actions),
-            Event::OffsetsFound { search, offsets } => self.on_reset_offsets_found(now, &search, offsets, actions),
+            Event::DelayQueueRead { level, from, entries } => self.on_delay_level_read(level, from, entries, actions),
+            Event::OffsetsFound { lookup, offsets } => self.on_reset_offsets_found(now, &lookup, offsets, actions),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
-            Event::MetadataChanged(records) => self.on_metadata_changes_dispatched(now, &records, actions),
-            Event::Persisted { file, result } => self.on_persisted(file, result, actions),
+            Event::MetadataRecordsDispatched(records) => self.on_metadata_changes_dispatched(now, &records, actions),
+            Event::MetadataFileSaved { file, result } => self.on_persisted(file, result, actions),
             Event::ConfigWritten { result } => self.responses.config_file.on_written(result, actions),
             Event::Replication(link_event) => self.on_replication(now, link_event, actions),
             Event::EpochsSaved { result } => self.on_epochs_saved(result),
-            Event::SlavesSaved { result } => self.ha.group.slaves.on_written(self.turn.time.steady, result.is_ok()),
+            Event::SlavesSaved { result } => self.ha.group.slaves.on_written(self.context.time.steady, result.is_ok()),
             Event::ReplicaFileSaved { file, result } => self.on_controller_mode_file_saved(file, result, actions),
             Event::Raft(event) => self.handle_raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
@@ -262,10 +262,10 @@ impl Core {
             Event::MetadataCompared(fetched, diff) => self.adopt_table(now, fetched, Some(diff), actions),
             Event::MasterStatus(upstream_status) => self.ha.on_upstream_status(upstream_status),
             Event::MembersUpdated(members) => on_live_members_reported(
-                &mut self.consumption,
+                &mut self.consumer_state,
                 &mut self.schedule,
                 &mut self.ha,
-                &self.turn,
+                &self.context,
                 members,
                 actions,
             ),
@@ -274,17 +274,17 @@ impl Core {
                 &mut self.transactions,
                 &mut self.schedule,
                 &mut self.stats,
-                &self.turn,
+                &self.context,
                 then,
                 result,
                 actions,
             ),
             Event::Stopping => self.on_stopping(now, actions),
         }
-        append_metadata_changes(&mut self.metadata, &self.ha, &self.turn, now, first_new_action, actions);
+        append_metadata_changes(&mut self.metadata, &self.ha, &self.context, now, first_new_action, actions);
         record_creation_latency(
             &mut self.metadata.creation_latency,
-            self.turn.time.steady,
+            self.context.time.steady,
             &actions[first_new_action..],
         );
     }
@@ -304,7 +304,7 @@ impl Core {
         // this append, so the marker skips the leadership check.
         let result = match then {
             AfterAppend::TermMarker { .. } => result.map_err(Error::Append),
-            _ => self.ha.check_still_leader(&self.turn, result),
+            _ => self.ha.check_still_leader(&self.context, result),
         };
         match then {
             AfterAppend::TermMarker { term } if self.ha.controller_replica().is_some() => {
@@ -315,10 +315,10 @@ impl Core {
                 self.on_metadata_change_appended(now, sequence, responses, result, actions)
             }
             AfterAppend::Pop(tag) => pop::handler::on_appended(self, tag, result, actions),
-            AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.turn, result),
+            AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.context, result),
             AfterAppend::Offsets { table } => match result {
-                Ok(_) => self.consumption.offsets.on_record_appended(),
-                Err(_) => retry_offsets_append(&mut self.consumption, &mut self.ha, &self.turn, &table),
+                Ok(_) => self.consumer_state.offsets.on_record_appended(),
+                Err(_) => retry_offsets_append(&mut self.consumer_state, &mut self.ha, &self.context, &table),
             },
             AfterAppend::Send(pending_send) => self.on_send_appended(elapsed, pending_send, result, actions),
             AfterAppend::Transaction(write) => transactions::handler::on_write_done(self, *write, result, actions),
@@ -327,7 +327,7 @@ impl Core {
             }
             AfterAppend::SendBack { to, group, topic, is_dead_letter, durability } => match result {
                 Ok(appended) => {
-                    self.stats.record_send_back(self.turn.time.steady, &topic, &group, is_dead_letter);
+                    self.stats.record_send_back(self.context.time.steady, &topic, &group, is_dead_letter);
                     let gate = match durability.is_immediate() {
                         true => ResponseGate::Immediate,
                         false => ResponseGate::Stored { durability, end: appended.end },
@@ -339,16 +339,16 @@ impl Core {
                 }
                 Err(error) => {
                     if is_dead_letter {
-                        warn_dead_letter_failed(&self.turn, &topic, &group, &error);
+                        warn_dead_letter_failed(&self.context, &topic, &group, &error);
                     }
                     actions.push(Action::Reply { to, response: error.to_response() });
                 }
             },
             AfterAppend::Timer { topic } => {
-                on_timer_appended(&mut self.schedule, &mut self.stats, &self.turn, &topic, result)
+                on_timer_appended(&mut self.schedule, &mut self.stats, &self.context, &topic, result)
             }
             AfterAppend::Tombstone { to, topic } => {
-                let response = tombstone::on_appended(&mut self.metadata, &self.turn, topic, result);
+                let response = tombstone::on_appended(&mut self.metadata, &self.context, topic, result);
                 if let Some(to) = to {
                     self.respond(to, response, actions);
                 }
@@ -359,27 +359,27 @@ impl Core {
             AfterAppend::Delayed { level, offset, topic } => match result {
                 Ok(appended) => {
                     self.stats.record_put_latency(elapsed);
-                    count_delivery(&self.metadata, &self.schedule, &mut self.stats, &self.turn, &topic, &appended);
-                    self.schedule.delays.on_delivered(self.turn.time, level, offset, appended.end);
+                    count_delivery(&self.metadata, &self.schedule, &mut self.stats, &self.context, &topic, &appended);
+                    self.schedule.delays.on_delivered(self.context.time, level, offset, appended.end);
                 }
                 Err(error) => {
-                    tracing::warn!(broker = %self.turn.identity, level, %offset, %error, "delayed message not delivered yet; it will be retried");
-                    self.schedule.delays.on_delivery_failed(self.turn.time, level, offset);
+                    tracing::warn!(broker = %self.context.identity, level, %offset, %error, "delayed message not delivered yet; it will be retried");
+                    self.schedule.delays.on_delivery_failed(self.context.time, level, offset);
                 }
             },
         }
-        append_metadata_changes(&mut self.metadata, &self.ha, &self.turn, now, first_new_action, actions);
+        append_metadata_changes(&mut self.metadata, &self.ha, &self.context, now, first_new_action, actions);
     }
 
     /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` is the
     /// number of the current day in local time; daily statistics roll over when it changes.
     pub fn run_maintenance(&mut self, now: Now, day: i64, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
-        let steady = self.turn.time.steady;
+        let steady = self.context.time.steady;
         self.respond_to_timed_out(actions);
-        let due_pulls = self.consumption.pending_pulls.release_due(steady);
+        let due_pulls = self.consumer_state.pending_pulls.release_due(steady);
         read_again(due_pulls, actions);
-        advance_pre_online(&mut self.schedule, &mut self.ha, &self.turn, actions);
+        advance_pre_online(&mut self.schedule, &mut self.ha, &self.context, actions);
         self.pause_while_stepped_down(actions);
         self.tick_dledger_member(now, actions);
         self.tick_controller_replica(actions);
@@ -387,14 +387,14 @@ impl Core {
         transactions::handler::maintain(self, actions);
         pop::handler::run_maintenance(self, actions);
         lite::handler::tick(self, actions);
-        self.ha.queue_ends_fetcher.query_if_due(&self.turn, actions);
-        maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.turn, actions);
-        if self.ha.may_start_deliveries(&self.turn) {
-            self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.pending_deletion_end());
-            let reads = self.schedule.delays.start_due_reads(self.turn.time);
+        self.ha.queue_ends_fetcher.query_if_due(&self.context, actions);
+        maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.context, actions);
+        if self.ha.may_start_deliveries(&self.context) {
+            self.schedule.delays.wake_for_retention(self.context.time, self.context.view.pending_deletion_end());
+            let reads = self.schedule.delays.start_due_reads(self.context.time);
             actions.extend(reads.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }
-        let (topics, offsets) = (&self.metadata.topics, &self.consumption.offsets);
+        let (topics, offsets) = (&self.metadata.topics, &self.consumer_state.offsets);
         // The closure tells the statistics whether a topic, or a pair of topic and group, still exists. The name
         // `%LMQ%` stands for the total of all light message queues.
         self.stats.run_maintenance(steady, day, |topic, pair| {
@@ -405,7 +405,7 @@ impl Core {
             self.last_housekeeping = steady;
             self.run_housekeeping(actions);
         }
-        notify_changed_groups(&self.metadata, &mut self.clients, &self.turn, actions);
+        notify_changed_groups(&self.metadata, &mut self.clients, &self.context, actions);
         self.persist_due_files(actions);
         self.notify_table_watchers(actions);
         if let Some(content) = self.ha.log.epoch_log.take_unsaved(steady) {
@@ -415,7 +415,7 @@ impl Core {
             actions.push(Action::SaveSlaves { content });
         }
         if self.metadata.topics.take_needs_registration() {
-            actions.push(Action::RegisterTopics);
+            actions.push(Action::PublishRegistration);
         }
     }
 
@@ -425,24 +425,24 @@ impl Core {
         let deadlines = [
             Some(self.last_housekeeping.plus(HOUSEKEEPING_INTERVAL_MILLIS)),
             Some(self.stats.next_deadline()),
-            self.consumption.pending_pulls.next_deadline(),
+            self.consumer_state.pending_pulls.next_deadline(),
             self.clients.notifier.next_deadline(),
             self.pop.next_deadline(),
             self.next_response_deadline(),
             self.ha.log.epoch_log.next_deadline(),
             self.ha.group.slaves.next_deadline(),
             self.responses.metadata_writes.next_deadline(
-                self.consumption.offsets.is_dirty(),
+                self.consumer_state.offsets.is_dirty(),
                 self.schedule.delays.is_dirty(),
-                &self.turn.config,
+                &self.context.config,
             ),
-            self.schedule.delays.next_deadline().filter(|_| self.ha.may_start_deliveries(&self.turn)),
+            self.schedule.delays.next_deadline().filter(|_| self.ha.may_start_deliveries(&self.context)),
             self.schedule.timers.next_deadline(),
             self.ha.pre_online_deadline(),
-            self.transactions.next_deadline(&self.turn),
+            self.transactions.next_deadline(&self.context),
             self.lite.next_deadline(),
-            self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
-            deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.turn),
+            self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.context.view.log_range().1)),
+            deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.context),
             self.ha.queue_ends_fetcher.next_deadline(),
             self.ha.links.shutdown_deadline,
         ];
@@ -452,20 +452,20 @@ impl Core {
     /// Returns the identity, configuration and topics to register with the NameServers.
     #[must_use]
     pub fn registration_info(&self) -> super::action::RegistrationInfo {
-        let permission = i32::from(self.turn.config.requests.permission);
+        let permission = i32::from(self.context.config.requests.permission);
         super::action::RegistrationInfo {
-            identity: self.turn.identity.clone(),
-            role: self.turn.role,
-            config: Arc::clone(&self.turn.config),
+            identity: self.context.identity.clone(),
+            role: self.context.role,
+            config: Arc::clone(&self.context.config),
             topics: self.metadata.topics.registration(permission),
         }
     }
 
     fn on_connection_closed(&mut self, connection: ConnectionId, actions: &mut Vec<Action>) {
-        self.clients.on_connection_closed(connection, self.turn.time.steady);
+        self.clients.on_connection_closed(connection, self.context.time.steady);
         lite::handler::on_connection_closed(self, Some(connection), actions);
-        self.pop.on_connection_closed(connection, &self.turn, actions);
-        for pull in self.consumption.pending_pulls.release_connection(connection) {
+        self.pop.on_connection_closed(connection, &self.context, actions);
+        for pull in self.consumer_state.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for
             // the request.
             actions.push(Action::Reply { to: pull.request_id, response: ok() });
@@ -473,29 +473,29 @@ impl Core {
     }
 
     fn on_pull_completed(&mut self, pull: &PullCompleted) {
-        let now = self.turn.time.steady;
+        let now = self.context.time.steady;
         let messages = pull.messages as u64;
         self.stats.record_delivery(now, &pull.topic, &pull.group, messages, pull.bytes as u64);
         self.stats.delivered.add(now, messages);
         self.stats.pulls_found.add(now, 1);
-        self.consumption.offsets.record_pull_offset(&pull.topic, &pull.group, pull.queue, pull.next);
+        self.consumer_state.offsets.record_pull_offset(&pull.topic, &pull.group, pull.queue, pull.next);
     }
 
     fn on_record_read(
         &mut self,
-        then: AfterRecord,
+        then: AfterRecordRead,
         record: Result<Option<bytes::Bytes>, String>,
         actions: &mut Vec<Action>,
     ) {
         let (to, outcome) = match then {
-            AfterRecord::SendBack(send_back) => {
+            AfterRecordRead::SendBack(send_back) => {
                 let outcome = record.map_err(|reason| Error::Read { reason }).and_then(|record| {
                     let record = record.filter(|record| send_back.is_authorized_for_record(record, self.pop.leases()));
                     on_send_back_record(
                         &mut self.metadata,
                         &self.schedule,
                         &self.ha,
-                        &self.turn,
+                        &self.context,
                         &send_back,
                         record,
                         actions,
@@ -503,7 +503,7 @@ impl Core {
                 });
                 (send_back.request_id(), outcome)
             }
-            AfterRecord::ConsumeDirectly { to, client, command } => {
+            AfterRecordRead::ConsumeDirectly { to, client, command } => {
                 (to, on_consume_directly_record(to, client, *command, record, actions))
             }
         };
@@ -522,10 +522,10 @@ impl Core {
     ) {
         match then {
             AfterCall::PreOnline { request } => self.on_pre_online_response(now, request, response, actions),
-            AfterCall::Lock { to } => {
-                lock::on_vote_response(&mut self.clients, &self.ha, &self.turn, to, response, actions)
+            AfterCall::LockVote { respond_to } => {
+                lock::on_vote_response(&mut self.clients, &self.ha, &self.context, respond_to, response, actions)
             }
-            AfterCall::QueueEnds => self.ha.queue_ends_fetcher.on_response(&self.turn, response, actions),
+            AfterCall::QueueEnds => self.ha.queue_ends_fetcher.on_response(&self.context, response, actions),
             AfterCall::ControllerMode(request) => self.on_controller_mode_response((request, response), actions),
             AfterCall::TimerProgress => {
                 response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response))
@@ -538,7 +538,7 @@ impl Core {
         self.on_durability_advanced(DurabilityAdvanced::Flushed(flushed), actions);
         // In DLedger and Controller mode, the delivery of a delayed message is durable only once the group has
         // committed it. In those modes, `on_committed` notifies the delay levels instead.
-        if !self.turn.config.uses_elections() {
+        if !self.context.config.uses_elections() {
             self.schedule.delays.on_flushed(flushed);
         }
     }
@@ -552,19 +552,19 @@ impl Core {
             // A store that was converted from master-slave mode to DLedger may hold messages of topics that are missing
             // from its topic table.
             if is_recreating_topics(&self.metadata) {
-                recreate_topic(&mut self.metadata, &self.turn, now, &arrival.topic, arrival.queue);
+                recreate_topic(&mut self.metadata, &self.context, now, &arrival.topic, arrival.queue);
             }
             if arrival.topic == self.schedule.topic {
                 self.schedule.delays.on_arrival(
-                    self.turn.time,
+                    self.context.time,
                     arrival.queue,
                     arrival.queue_offset,
                     Millis(arrival.tags_code),
                 );
             }
             self.pop.on_arrival(&arrival);
-            if !self.consumption.pending_pulls.is_empty() {
-                let woken_pulls = self.consumption.pending_pulls.release_matching(
+            if !self.consumer_state.pending_pulls.is_empty() {
+                let woken_pulls = self.consumer_state.pending_pulls.release_matching(
                     &arrival.topic,
                     arrival.queue,
                     arrival.queue_offset,
@@ -573,14 +573,14 @@ impl Core {
                 read_again(woken_pulls, actions);
             }
         }
-        finish_dispatched_deletions(&mut self.metadata, &self.turn);
+        finish_dispatched_deletions(&mut self.metadata, &self.context);
     }
 
     fn on_epochs_saved(&mut self, result: Result<(), String>) {
         if let Err(reason) = &result {
-            tracing::error!(broker = %self.turn.identity, reason, "cannot write the epoch file; the write will be retried");
+            tracing::error!(broker = %self.context.identity, reason, "cannot write the epoch file; the write will be retried");
         }
-        self.ha.log.epoch_log.on_write_finished(self.turn.time.steady, result.is_ok());
+        self.ha.log.epoch_log.on_write_finished(self.context.time.steady, result.is_ok());
     }
 
     /// Records the store failure, and fails all responses that wait for durability, because the log will never be
@@ -596,14 +596,14 @@ impl Core {
         // Raft has no event for a shutdown. A disk failure has the desired effect: a leader gives up its role.
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
         self.stop_controller_replica(actions);
-        self.pop.begin_shutdown(&self.turn, actions);
+        self.pop.begin_shutdown(&self.context, actions);
         // Release the long polls for lite topics. `None` stands for all connections.
         lite::handler::on_connection_closed(self, None, actions);
         self.release_watches_and_pulls(actions);
     }
 
     fn run_housekeeping(&mut self, actions: &mut Vec<Action>) {
-        let now = self.turn.time.steady;
+        let now = self.context.time.steady;
         let mut inactive = self.clients.producers.expire(now);
         let (changed_groups, inactive_consumers) = self.clients.consumers.expire(now);
         self.clients.notifier.on_changed(changed_groups, now);
@@ -612,7 +612,7 @@ impl Core {
         inactive.dedup();
         let reason = "no heartbeat for 120 s";
         actions.extend(inactive.into_iter().map(|connection| Action::Disconnect { connection, reason }));
-        self.lite.housekeeping(&self.turn);
+        self.lite.housekeeping(&self.context);
         self.clients.locks.expire(now);
         self.pop.remove_idle_poll_queues();
     }

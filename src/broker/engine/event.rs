@@ -14,14 +14,14 @@ use crate::remoting::ConnectionId;
 use crate::replication::LinkEvent;
 use crate::store::{Arrival, ReadResult};
 
-use super::action::{AfterCall, AfterEscape, AfterRecord};
+use super::action::{AfterCall, AfterEscape, AfterRecordRead};
 use crate::broker::clients::heartbeat::DecodedHeartbeat;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::broker::ha::member_group::Members;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::ha::slave_sync::FetchedTable;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::send::handler::reply::PendingReply;
@@ -59,7 +59,7 @@ pub enum Event {
     /// A single-record read finished.
     RecordRead {
         /// The operation that needs the record.
-        then: AfterRecord,
+        then: AfterRecordRead,
         /// The record, or why it could not be read.
         record: Result<Option<Bytes>, String>,
     },
@@ -82,7 +82,7 @@ pub enum Event {
         response: Result<Command, String>,
     },
     /// A read of a delay level's queue finished.
-    DelayedRead {
+    DelayQueueRead {
         /// Delay level, from 1.
         level: usize,
         /// The first queue offset that was requested.
@@ -93,7 +93,7 @@ pub enum Event {
     /// A search for offsets by timestamp finished.
     OffsetsFound {
         /// The offset reset that needs the offsets.
-        search: Box<ResetLookup>,
+        lookup: Box<ResetLookup>,
         /// The offset of each queue.
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
     },
@@ -103,11 +103,11 @@ pub enum Event {
     MessagesArrived(Vec<Arrival>),
     /// In DLedger mode, the store has dispatched commit log records that change topics or consumer groups. Each record
     /// comes with its commit log offset.
-    MetadataChanged(Vec<(PhysicalOffset, Bytes)>),
+    MetadataRecordsDispatched(Vec<(PhysicalOffset, Bytes)>),
     /// The write of a metadata file finished.
-    Persisted {
+    MetadataFileSaved {
         /// The file.
-        file: ConfigFile,
+        file: MetadataFile,
         /// Success, or the error text.
         result: Result<(), String>,
     },
@@ -206,7 +206,7 @@ impl Event {
     /// If this event is the result of a scan, returns the size of the messages that were read for `connection`. Returns
     /// 0 for any other event.
     #[must_use]
-    pub fn bytes_for(&self, connection: ConnectionId) -> usize {
+    pub fn scanned_bytes_for(&self, connection: ConnectionId) -> usize {
         match self {
             Event::PopScanned(scanned) => scanned.bytes_for(connection),
             Event::LiteRead(read_result) => read_result.bytes(),

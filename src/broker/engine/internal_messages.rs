@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::properties::key;
 use crate::protocol::{properties, timer, topic_name};
@@ -36,8 +36,8 @@ pub(in crate::broker) fn system_message(
 
 /// Moves a message to the timer topic without validating the delivery time. Returns its timer wheel slot, identified by
 /// the slot's start time.
-pub fn schedule_as_timer(turn: &Turn, message: &mut NewMessage, time: Millis) -> Millis {
-    let slot = timer::slot_of(time, turn.config.timers.precision_millis);
+pub fn schedule_as_timer(context: &BrokerContext, message: &mut NewMessage, time: Millis) -> Millis {
+    let slot = timer::slot_of(time, context.config.timers.precision_millis);
     move_to_timer_slot(message, slot);
     slot
 }

@@ -13,7 +13,6 @@
 //! ([`Host`]). The owner does not need to know the order above.
 //!
 //! Ordinary sends take a fast path: they are decoded before the turn, which leaves less work for the turn itself.
-//! Despite its name, the field `core.turn` is the context that handlers share: time, configuration and role.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -34,7 +33,7 @@ use super::retention_pins::retention_backlog;
 use super::turn_budget::TurnBudget;
 use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_replication};
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop;
 use crate::broker::scheduled::timer::handler::dequeue::update_delivery_mode;
 use crate::broker::send::handler::fast_path::{AcceptedSend, FastPathSend};
@@ -52,16 +51,16 @@ pub enum LogWrite {
         /// The number of appends, each a message or a client's batch.
         appends: usize,
         /// New sends are rejected once the write has lasted this long.
-        busy_after: Duration,
+        reject_sends_after: Duration,
         /// Queued sends are rejected once they have waited this long.
-        send_wait: Duration,
+        max_send_wait: Duration,
     },
 }
 
 /// The environment of a machine, which performs its I/O.
 pub trait Host {
     /// Runs `work`, which may block on the disk, and returns its result and duration.
-    fn write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration);
+    fn run_log_write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration);
     /// Carries out an action that is external to the machine. Its result becomes an input of a later turn.
     fn execute(&mut self, core: &Core, action: Action);
     /// Responds to a send. The host may leave building the response to another task, which saves time in the turn.
@@ -72,8 +71,8 @@ pub trait Host {
     fn poll_event(&mut self) -> Option<Event> {
         None
     }
-    /// Computes a metadata file's content, writes it atomically and reports completion as [`Event::Persisted`].
-    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, pre_persist: Option<PrePersistHook>);
+    /// Computes a metadata file's content, writes it atomically and reports completion as [`Event::MetadataFileSaved`].
+    fn persist(&mut self, file: MetadataFile, content: Computation<Vec<u8>>, pre_persist: Option<PrePersistHook>);
     /// Runs a store job (disk work such as a flush or a file deletion) and reports completion as [`Input::Job`].
     fn submit_job(&mut self, job: Job);
 }
@@ -202,8 +201,8 @@ impl Machine {
         for input in inputs.internal_inputs.drain(..) {
             self.handle_input(now, input, &mut actions, host);
         }
-        self.core.consumption.filters.begin_turn();
-        self.core.budget = TurnBudget::default();
+        self.core.consumer_state.filters.begin_turn();
+        self.core.turn_budget = TurnBudget::default();
         inputs.must_yield = false;
         while !inputs.must_yield
             && let Some((mut event, fast_path)) = inputs.client_events.pop_front()
@@ -213,9 +212,9 @@ impl Machine {
             {
                 actions.push(Action::AppendFastPath(accepted));
             } else {
-                self.core.budget.charge_event(&event);
+                self.core.turn_budget.charge_event(&event);
                 self.core.handle(now, event, &mut actions);
-                inputs.must_yield = self.core.budget.is_spent() || self.core.consumption.filters.is_turn_budget_spent();
+                inputs.must_yield = self.core.turn_budget.is_spent() || self.core.consumer_state.filters.is_turn_budget_spent();
             }
         }
         self.finish_turn(now, day, &mut actions, host);
@@ -237,7 +236,7 @@ impl Machine {
     /// Returns the state of the commit log that is published to replication links.
     #[must_use]
     pub fn log_state(&self) -> LogState {
-        self.core.ha.log_state(&self.core.turn, &self.store, self.rejected_writes)
+        self.core.ha.log_state(&self.core.context, &self.store, self.rejected_writes)
     }
 
     fn handle_input(&mut self, now: Now, input: Input, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -246,7 +245,7 @@ impl Machine {
             Input::Replication(link_event @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. })) => {
                 let (core, store) = (&mut self.core, &mut self.store);
                 let (result, _) =
-                    host.write(LogWrite::Replicated, || apply_replication((core, store), now, link_event, actions));
+                    host.run_log_write(LogWrite::Replicated, || apply_replication((core, store), now, link_event, actions));
                 if let Err(error) = result {
                     self.rejected_writes += 1;
                     if let ReplicationError::Fatal(reason) = error {
@@ -274,17 +273,17 @@ impl Machine {
             store::Event::Failed(error) => self.on_store_failed(now, error.to_string(), actions),
             store::Event::TimersDue(due) => self.core.on_timers_due(now, due, actions),
             store::Event::Truncated(to) => {
-                tracing::warn!(broker = %self.core.turn.identity, %to, "truncated the commit log to match the leader");
+                tracing::warn!(broker = %self.core.context.identity, %to, "truncated the commit log to match the leader");
                 self.core.handle(now, Event::Replication(LinkEvent::Truncate { to, term: None }), actions);
             }
             store::Event::QuarantineFailed(error) => {
                 self.core.ha.mark_diverged(
-                    &self.core.turn,
+                    &self.core.context,
                     format!("diverged: cannot quarantine the log data that the master lacks: {error}"),
                 );
                 self.rejected_writes += 1;
             }
-            event => tracing::info!(broker = %self.core.turn.identity, ?event, "store"),
+            event => tracing::info!(broker = %self.core.context.identity, ?event, "store"),
         }
     }
 
@@ -314,7 +313,7 @@ impl Machine {
         self.execute_all(now, actions, host);
         self.update_timer_wheel();
         if self.store.is_disk_check_due(now.steady) {
-            self.store.pin_pending_messages(retention_backlog(&self.core.consumption, &self.core.schedule, &self.core.turn));
+            self.store.pin_pending_messages(retention_backlog(&self.core.consumer_state, &self.core.schedule, &self.core.context));
         }
         self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }
@@ -326,7 +325,7 @@ impl Machine {
             self.store.add_external_timer_progress(&progress);
         }
         self.core.schedule.timers.has_unsaved_wheel_progress = self.store.has_unsaved_timer_progress();
-        self.store.set_timer_delivery(update_delivery_mode(&mut self.core.schedule, &self.core.ha, &self.core.turn));
+        self.store.set_timer_delivery(update_delivery_mode(&mut self.core.schedule, &self.core.ha, &self.core.context));
     }
 
     fn execute_all(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -366,11 +365,11 @@ impl Machine {
         let Machine { core, store, scratch: Scratch { pending_appends: batch, .. }, .. } = self;
         let log_write = LogWrite::Messages {
             appends: batch.len(),
-            busy_after: core.turn.config.requests.page_cache_busy,
-            send_wait: core.turn.config.requests.send_wait,
+            reject_sends_after: core.context.config.requests.page_cache_busy,
+            max_send_wait: core.context.config.requests.send_wait,
         };
-        let store_host = core.turn.store_host();
-        let (results, elapsed) = host.write(log_write, || {
+        let store_host = core.context.store_host();
+        let (results, elapsed) = host.run_log_write(log_write, || {
             let entry = |index: usize| batch[index].entry(store_host);
             store.append_entries(batch.len(), &entry, &|index| batch[index].priority(), now.wall)
         });
@@ -394,7 +393,7 @@ impl Machine {
         // Only DLedger groups log metadata changes. In Controller mode, such records are left over from when the log
         // belonged to a DLedger group, and are ignored.
         if !changes.is_empty() && self.core.ha.dledger_member().is_some() {
-            self.core.handle(now, Event::MetadataChanged(changes), actions);
+            self.core.handle(now, Event::MetadataRecordsDispatched(changes), actions);
         }
         // Retention must keep the metadata changes that are not yet saved to a file.
         self.store.retain_from(self.core.oldest_unsaved_metadata_change());
@@ -413,12 +412,12 @@ impl Machine {
             && (self.core.ha.dledger_member().is_some() || self.store.flushed() == self.store.written());
         if became_leader {
             let end = self.store.written();
-            tracing::info!(broker = %self.core.turn.identity, %end, "started leading");
+            tracing::info!(broker = %self.core.context.identity, %end, "started leading");
             let changes = self.store.take_undispatched_metadata_changes();
             if self.core.ha.dledger_member().is_some() {
                 self.core.adopt_undispatched_changes(now.wall, &changes, end);
             }
-            self.core.ha.on_started_leading(&self.core.turn, end);
+            self.core.ha.on_started_leading(&self.core.context, end);
         }
         became_leader
     }
@@ -435,7 +434,7 @@ impl Machine {
 
     /// Notifies Raft before recording the failure, so that a leader hands over leadership before its broker ends.
     fn on_store_failed(&mut self, now: Now, reason: String, actions: &mut Vec<Action>) {
-        tracing::error!(broker = %self.core.turn.identity, reason, "the store has failed");
+        tracing::error!(broker = %self.core.context.identity, reason, "the store has failed");
         self.core.handle(now, Event::StoreFailed { reason: reason.clone() }, actions);
         self.failure = Some(reason);
     }
@@ -443,8 +442,8 @@ impl Machine {
     fn execute(&mut self, action: Action, host: &mut impl Host) {
         match action {
             Action::DeleteTopic { topic } => self.store.delete_topic(&topic),
-            Action::Clean(CleanupTarget::Log) => self.store.request_expired_deletion(),
-            Action::Clean(CleanupTarget::Queues) => self.store.request_queue_cleanup(),
+            Action::DeleteExpiredFiles(CleanupTarget::Log) => self.store.request_expired_deletion(),
+            Action::DeleteExpiredFiles(CleanupTarget::Queues) => self.store.request_queue_cleanup(),
             Action::FlushLog => self.store.request_flush(),
             Action::BecomeFollower => self.store.follow_master(),
             Action::Commit { end } => self.store.commit(end),
@@ -456,7 +455,7 @@ impl Machine {
                 // A topic deletion is acknowledged once `topics.json` is on disk. The store must persist the deletion
                 // first, or a crash could bring the topic's messages back.
                 let pre_persist =
-                    (file == ConfigFile::Topics).then(|| Box::new(self.store.deletion_persister()) as PrePersistHook);
+                    (file == MetadataFile::Topics).then(|| Box::new(self.store.deletion_persister()) as PrePersistHook);
                 host.persist(file, content, pre_persist);
             }
             // If an admin request affects in-flight POP messages, its response waits until those effects are durable.

@@ -3,11 +3,11 @@
 //! Open transactions and delayed messages in a file that is about to expire are copied forward, that is, appended to
 //! the log again. This module also decides which appends are still accepted when the disk is nearly full.
 //!
-//! `AfterAppend` says what an append is for, and `turn` holds the configuration and a view of the store.
+//! `AfterAppend` says what an append is for.
 
 use super::action::AfterAppend;
-use super::consumption::Consumption;
-use super::context::Turn;
+use super::consumption::ConsumerState;
+use super::context::BrokerContext;
 use crate::broker::ha::HaState;
 use crate::broker::scheduled::Schedule;
 use crate::broker::transactions::CHECKPOINT_GROUP;
@@ -18,14 +18,14 @@ use crate::store::{OldestPendingMessages, Priority};
 /// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message.
 /// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
 /// ([`crate::store::View::pending_deletion_end`]) once those messages have been copied forward and the copies are durable.
-pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> OldestPendingMessages {
+pub(super) fn retention_backlog(consumer_state: &ConsumerState, schedule: &Schedule, context: &BrokerContext) -> OldestPendingMessages {
     OldestPendingMessages {
         oldest_half_offset: Some(
-            consumption.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
+            consumer_state.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
         ),
         // Delayed messages are copied forward as timer messages. With timers disabled they cannot be copied, so they
         // are left out.
-        oldest_delayed_offsets: schedule.delays.durable_offsets().filter(|_| turn.config.timers.enabled).collect(),
+        oldest_delayed_offsets: schedule.delays.durable_offsets().filter(|_| context.config.timers.enabled).collect(),
     }
 }
 
@@ -37,8 +37,8 @@ impl HaState {
     /// level's offset advances past the original. That progress may be saved only once the copy lies below the returned
     /// offset. Slaves matter because they sync saved progress separately from the log, and could otherwise skip the
     /// original without having the copy.
-    pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
-        let local_end = turn.view.flushed().min(turn.view.dispatched());
+    pub(crate) fn durable_end_offset(&self, context: &BrokerContext) -> PhysicalOffset {
+        let local_end = context.view.flushed().min(context.view.dispatched());
         // The offsets are sorted highest first, so the last one is the slowest slave's.
         let slowest_slave_end = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());
         slowest_slave_end.map_or(local_end, |replicated| replicated.min(local_end))

@@ -31,7 +31,7 @@ pub trait Scan: Debug + Send + Sync {
     fn failure_event(&self, reason: String) -> Event;
 
     /// Returns the connections whose responses will carry the data, without duplicates. The read starts only when all
-    /// of them have outbound capacity, that is, buffer space for more responses. [`Event::bytes_for`] on the resulting
+    /// of them have outbound capacity, that is, space for more responses. [`Event::scanned_bytes_for`] on the resulting
     /// event gives the number of bytes read for each connection.
     fn recipients(&self) -> Vec<ConnectionId> {
         Vec::new()

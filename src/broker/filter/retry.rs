@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::pop::Source;
@@ -213,29 +213,29 @@ pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
 /// Returns the group's filter for `pair.topic`, or `None` if that is not one of the group's retry topics.
 pub(crate) fn retry_filter_for(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     offsets: &ConsumerOffsets,
     pair: &TopicGroup,
 ) -> Option<Arc<RetryFilter>> {
     let TopicGroup { topic, group } = pair;
     let pull_group = topic.strip_prefix(RETRY_PREFIX)?;
     let no_attributes = Default::default();
-    let attributes = catalogue.topics.get(topic).map_or(&no_attributes, |(_, config)| &config.attributes);
+    let attributes = metadata.topics.get(topic).map_or(&no_attributes, |(_, config)| &config.attributes);
     if *pull_group == **group {
         return Some(Arc::new(RetryFilter::for_pull_group(topic, attributes)));
     }
     let is_pop_retry_topic = Source::popped_topic(topic, group) != &**topic;
     is_pop_retry_topic.then(|| {
-        Arc::new(RetryFilter::for_pop_group(topic, attributes, group, has_pull_group(catalogue, offsets, topic)))
+        Arc::new(RetryFilter::for_pop_group(topic, attributes, group, has_pull_group(metadata, offsets, topic)))
     })
 }
 
 /// Whether the group that a retry topic is named after exists, or may have left retries in it.
-pub(crate) fn has_pull_group(catalogue: &Catalogue, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
+pub(crate) fn has_pull_group(metadata: &Metadata, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
     let Some(group) = retry_topic.strip_prefix(RETRY_PREFIX) else { return false };
-    catalogue.groups.get(group).is_some()
+    metadata.groups.get(group).is_some()
         || offsets.contains(&TopicGroup { topic: Arc::clone(retry_topic), group: group.into() })
-        || catalogue.topics.get(retry_topic).is_some_and(|(_, topic)| topic.attributes.contains_key(PULL_GROUP_DELETED))
+        || metadata.topics.get(retry_topic).is_some_and(|(_, topic)| topic.attributes.contains_key(PULL_GROUP_DELETED))
 }
 
 #[cfg(test)]

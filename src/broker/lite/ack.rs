@@ -73,8 +73,8 @@ impl Delivery {
         (offset, handle): (QueueOffset, &str),
     ) -> Result<Delivery, Error> {
         let topic = attributes::lmq_name(parent_topic, lite_topic.unwrap_or_default())?;
-        if offset >= context.turn.view.queue_range(&topic, LMQ_QUEUE_ID).max {
-            return Err(Error::NoMessage { reason: format!("the lite topic has no message {offset}") });
+        if offset >= context.broker.view.queue_range(&topic, LMQ_QUEUE_ID).max {
+            return Err(Error::MessageNotInFlight { reason: format!("the lite topic has no message {offset}") });
         }
         let pop_time = Handle::parse(handle).map_err(|error| Error::Failed { reason: error.to_string() })?.pop_time;
         Ok(Delivery { pair: TopicGroup { topic, group: Arc::clone(group.name) }, offset, pop_time })
@@ -106,7 +106,7 @@ impl Scan for InheritedAck {
 }
 
 fn stale_handle_error() -> Error {
-    Error::NoMessage { reason: "the delivery of this handle is over; an unacknowledged message comes again".to_owned() }
+    Error::MessageNotInFlight { reason: "the delivery of this handle is over; an unacknowledged message comes again".to_owned() }
 }
 
 impl Lite {
@@ -119,7 +119,7 @@ impl Lite {
         request_id: RequestId,
         header: &AckRequest<'_>,
     ) -> Result<Option<Command>, Error> {
-        let group = LiteGroup::find_bound_to(context.catalogue, header.consumer_group, header.topic)?;
+        let group = LiteGroup::find_bound_to(context.metadata, header.consumer_group, header.topic)?;
         let delivery =
             Delivery::new(context, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
         let Delivery { pair, offset, pop_time } = &delivery;
@@ -140,7 +140,7 @@ impl Lite {
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }
-        let queue_incarnation = context.turn.view.lite_queue_incarnation(&pair.topic);
+        let queue_incarnation = context.broker.view.lite_queue_incarnation(&pair.topic);
         context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { request_id, delivery, queue_incarnation })));
         Ok(None)
     }
@@ -158,11 +158,11 @@ impl Lite {
         let is_valid = self.journal.is_replayed()
             && self.inherited_handles.is_valid(&delivery)
             && self.leases.get(pair).is_none()
-            && context.turn.view.lite_queue_incarnation(&pair.topic) == queue_incarnation
+            && context.broker.view.lite_queue_incarnation(&pair.topic) == queue_incarnation
             && context.offsets.committed(pair, LMQ_QUEUE_ID) == Some(*offset);
         let response = match is_same_message {
             Ok(true) if is_valid => {
-                context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, *offset + 1);
+                context.offsets.commit(context.broker.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, *offset + 1);
                 ok()
             }
             Ok(_) => stale_handle_error().to_response(),
@@ -177,7 +177,7 @@ impl Lite {
         command: &Command,
     ) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
-        let group = LiteGroup::find_bound_to(context.catalogue, header.consumer_group, header.topic)?;
+        let group = LiteGroup::find_bound_to(context.metadata, header.consumer_group, header.topic)?;
         let Delivery { pair, offset, pop_time } =
             Delivery::new(context, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
         let message = self
@@ -188,9 +188,9 @@ impl Lite {
         // The Proxy sets `exact_handle` when it changes the invisible time on its own initiative, so that it cannot
         // override a newer change by the consumer.
         if ExactHandle::decode(&command.ext)?.exact_handle && pop_time != newest_pop_time {
-            return Err(Error::NoMessage { reason: "the message has a newer handle".to_owned() });
+            return Err(Error::MessageNotInFlight { reason: "the message has a newer handle".to_owned() });
         }
-        let now = context.turn.time;
+        let now = context.broker.time;
         let (visible_at, new_pop_time) =
             (now.steady.plus(header.invisible_time), self.leases.clock.next_after(newest_pop_time, now.wall));
         self.change_lease(context, &pair, None, |lease| {

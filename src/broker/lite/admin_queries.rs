@@ -3,7 +3,7 @@
 //! outside the broker's actor.
 //!
 //! Each lite topic is stored as one queue under a parent topic. `LiteContext` holds the other broker state that lite
-//! topics need, such as the topic and group tables (`catalogue`) and the consumer offsets.
+//! topics need, such as the topic and group tables (`metadata`) and the consumer offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,19 +76,19 @@ impl Lite {
     }
 
     fn broker_info(&self, context: &LiteContext<'_>) -> Value {
-        let parents = || context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
+        let parents = || context.metadata.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
         let ttl_minutes: BTreeMap<&str, i64> =
             parents().map(|(name, config)| (&**name, attributes::expiration_minutes(config))).collect();
         let groups: BTreeMap<&str, Vec<&str>> =
             parents().map(|(name, _)| (&**name, groups_bound_to(context, name))).collect();
         json!({
             "storeType": "default",
-            "maxLmqNum": context.turn.config.lite.topics_max,
-            "currentLmqNum": context.turn.view.lmq_count(),
+            "maxLmqNum": context.broker.config.lite.topics_max,
+            "currentLmqNum": context.broker.view.lmq_count(),
             "liteSubscriptionCount": self.subscriptions.len(),
             "orderInfoCount": self.leases.topic_groups().count(),
-            "cqTableSize": context.turn.view.topics().len(),
-            "offsetTableSize": context.offsets.pair_count(),
+            "cqTableSize": context.broker.view.topics().len(),
+            "offsetTableSize": context.offsets.topic_group_count(),
             "eventMapSize": self.subscriptions.subscribers.len(),
             "topicMeta": ttl_minutes,
             "groupMeta": groups,
@@ -96,7 +96,7 @@ impl Lite {
     }
 
     fn client_info(&self, context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<Value, Error> {
-        let group = Arc::clone(LiteGroup::find_bound_to(context.catalogue, header.group, header.topic)?.name);
+        let group = Arc::clone(LiteGroup::find_bound_to(context.metadata, header.group, header.topic)?.name);
         let mut body = json!({ "parentTopic": header.topic, "group": header.group, "clientId": header.client_id, "liteTopicCount": -1 });
         if let Some(subscriber) =
             self.subscriptions.subscribers.get(&LiteConsumer { group, client: header.client_id.into() })
@@ -114,7 +114,7 @@ impl Lite {
         header: &LiteInfoRequest<'_>,
     ) -> Result<(Value, PendingLookup), Error> {
         let queue =
-            attributes::lmq_name(attributes::parent_topic(context.catalogue, header.topic)?.0, header.lite_topic)?;
+            attributes::lmq_name(attributes::parent_topic(context.metadata, header.topic)?.0, header.lite_topic)?;
         let consumers = self.subscriptions.consumers_of(&queue, None);
         let subscribers: Value = consumers
             .iter()
@@ -129,9 +129,9 @@ impl Lite {
 }
 
 fn parent_topic_info(context: &LiteContext<'_>, topic: &str) -> Result<Value, Error> {
-    let ttl = attributes::expiration_minutes(attributes::parent_topic(context.catalogue, topic)?.1);
+    let ttl = attributes::expiration_minutes(attributes::parent_topic(context.metadata, topic)?.1);
     let (count_in_broker, count_in_topic) =
-        (context.turn.view.lmq_count(), context.turn.view.lite_queues(Some(topic)).len());
+        (context.broker.view.lmq_count(), context.broker.view.lite_queues(Some(topic)).len());
     Ok(
         json!({ "topic": topic, "ttl": ttl, "groups": groups_bound_to(context, topic), "lmqNum": count_in_broker, "liteTopicCount": count_in_topic }),
     )
@@ -141,7 +141,7 @@ fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result
     let parent = parent_topic_of_group(context, header.group)?;
     let consumer_offset = |queue: &str| context.offsets.get(queue, header.group, LMQ_QUEUE_ID);
     let lookup = if header.lite_topic.is_empty() {
-        let queues = context.turn.view.lite_queues(Some(parent)).into_iter();
+        let queues = context.broker.view.lite_queues(Some(parent)).into_iter();
         PendingLookup::GroupLag(
             queues.filter_map(|queue| consumer_offset(&queue).map(|offset| (queue, offset))).collect(),
             list_limit(header),
@@ -156,13 +156,13 @@ fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result
 
 fn parent_topic_of_group<'p>(context: &LiteContext<'p>, group: &str) -> Result<&'p str, Error> {
     let reason = || format!("group {group} consumes no lite topics: it has no attribute lite.bind.topic");
-    attributes::bound_topic(context.catalogue.group(group)?.1)
+    attributes::bound_topic(context.metadata.group(group)?.1)
         .ok_or_else(|| Error::InvalidParameter { reason: reason() })
 }
 
 fn groups_bound_to<'p>(context: &LiteContext<'p>, topic: &str) -> Vec<&'p str> {
     context
-        .catalogue
+        .metadata
         .groups
         .iter()
         .filter(|(_, group)| attributes::bound_topic(group) == Some(topic))

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::lite;
@@ -30,10 +30,10 @@ pub(super) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
 
 /// Looks up a topic, and fails unless it is a parent of lite topics.
 pub(super) fn parent_topic<'c>(
-    catalogue: &'c Catalogue,
+    metadata: &'c Metadata,
     topic: &str,
 ) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
-    let (name, config) = catalogue.topic(topic)?;
+    let (name, config) = metadata.topic(topic)?;
     let reason = || format!("topic {topic} has no lite topics: it needs the attribute message.type=LITE");
     if is_parent_topic(config) { Ok((name, config)) } else { Err(Error::InvalidParameter { reason: reason() }) }
 }
@@ -45,8 +45,8 @@ pub(super) struct LiteGroup<'c> {
 }
 
 impl<'c> LiteGroup<'c> {
-    pub(super) fn find_bound_to(catalogue: &'c Catalogue, group: &str, topic: &str) -> Result<LiteGroup<'c>, Error> {
-        let (name, config) = catalogue.group(group)?;
+    pub(super) fn find_bound_to(metadata: &'c Metadata, group: &str, topic: &str) -> Result<LiteGroup<'c>, Error> {
+        let (name, config) = metadata.group(group)?;
         if bound_topic(config) != Some(topic) {
             let reason = format!(
                 "group {group} does not consume these lite topics: it needs the attribute lite.bind.topic={topic}"
@@ -88,7 +88,7 @@ pub(super) fn lmq_name(parent: &str, name: &str) -> Result<Arc<str>, Error> {
 /// If a message for `topic` belongs to a lite topic, records that lite topic's queue in its properties. The store then
 /// dispatches the message to the queue.
 pub(in crate::broker) fn set_dispatch_queue(
-    turn: &Turn,
+    context: &BrokerContext,
     topic: &TopicConfig,
     properties: &mut String,
 ) -> Result<(), Error> {
@@ -96,10 +96,10 @@ pub(in crate::broker) fn set_dispatch_queue(
         return Ok(());
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
-    let (queue, limit) = (lmq_name(&topic.topic_name, name)?, turn.config.lite.topics_max);
+    let (queue, limit) = (lmq_name(&topic.topic_name, name)?, context.config.lite.topics_max);
     // While the process is short of memory, reject a message that would create a new queue.
-    turn.check_memory(|| !turn.view.has_lmq(&queue))?;
-    if !turn.view.has_capacity_for_lmqs(std::iter::once(&*queue), limit) {
+    context.check_memory_for_new_entry(|| !context.view.has_lmq(&queue))?;
+    if !context.view.has_capacity_for_lmqs(std::iter::once(&*queue), limit) {
         return Err(Error::LiteTopicsFull { limit });
     }
     properties::set(properties, key::INNER_MULTI_DISPATCH, &queue);

@@ -96,11 +96,11 @@ impl Scan for ExpirySweep {
 impl Lite {
     /// Starts a sweep if one is due.
     pub(super) fn start_sweep_if_due(&mut self, context: &mut LiteContext<'_>) {
-        let (now, options, view) = (context.turn.time, &context.turn.config.lite, &context.turn.view);
+        let (now, options, view) = (context.broker.time, &context.broker.config.lite, &context.broker.view);
         // `life_millis_min` is `minLiteTTl`, the minimum time to live of a lite topic. No sweep starts until the broker
         // itself has been running for that long.
-        let started_recently = now.steady.since(context.turn.started.steady) < options.life_millis_min;
-        if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.turn.is_slave() {
+        let started_recently = now.steady.since(context.broker.started.steady) < options.life_millis_min;
+        if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.broker.is_slave() {
             return;
         }
         // Wait until the store has dispatched the records of earlier masters and all deletion records. Those records
@@ -113,7 +113,7 @@ impl Lite {
         }
         let sweep_interval_millis = options.sweep_millis;
         self.sweeps.next_due = now.steady.plus(sweep_interval_millis);
-        let (topics, min_ttl_millis) = (context.catalogue.topics.snapshot(), options.life_millis_min);
+        let (topics, min_ttl_millis) = (context.metadata.topics.snapshot(), options.life_millis_min);
         let sweep = ExpirySweep { generation: self.generation, topics, now: now.wall, min_ttl_millis };
         // Skip the sweep if no parent topic has an expiry time. With a large topic table, that check would block the
         // actor for too long, so the sweep is always started.
@@ -126,17 +126,17 @@ impl Lite {
     /// Journals the expiry of the queues that have received no message since the sweep. Subscriptions are kept, because
     /// the next message recreates the queue.
     pub(super) fn journal_expired_queues(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
-        let turn = context.turn;
+        let broker = context.broker;
         self.sweeps.is_running = false;
         if expired.len() == EXPIRED_PER_SWEEP_MAX {
-            self.sweeps.next_due = self.sweeps.next_due.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
+            self.sweeps.next_due = self.sweeps.next_due.min(broker.time.steady.plus(BACKLOG_PAUSE_MILLIS));
         }
         expired.retain(|ExpiredQueue { queue, incarnation, max_offset: end }| {
-            turn.view.lite_queue_incarnation(queue) == Some(*incarnation)
-                && turn.view.next_queue_offset(queue, LMQ_QUEUE_ID) == *end
+            broker.view.lite_queue_incarnation(queue) == Some(*incarnation)
+                && broker.view.next_queue_offset(queue, LMQ_QUEUE_ID) == *end
         });
         if !expired.is_empty() {
-            tracing::info!(broker = %turn.identity, count = expired.len(), "lite topics have expired");
+            tracing::info!(broker = %broker.identity, count = expired.len(), "lite topics have expired");
             let lines =
                 expired.iter().map(|entry| LiteDeletion::Expired { queue: &entry.queue, end: entry.max_offset }.to_string());
             journal::write(context, LITE_DELETIONS_QUEUE, lines);

@@ -99,11 +99,11 @@ pub(super) fn has_undispatched_records(view: &View, queue: QueueId) -> bool {
 
 /// Appends lines to a journal queue. Does nothing on a slave, which cannot write even as acting master.
 pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl IntoIterator<Item = String>) {
-    let turn = context.turn;
-    if turn.is_slave() {
+    let broker = context.broker;
+    if broker.is_slave() {
         return;
     }
-    let limit = RECORD_BYTES_MAX.min(turn.config.store.max_message_bytes);
+    let limit = RECORD_BYTES_MAX.min(broker.config.store.max_message_bytes);
     let mut bodies: Vec<String> = Vec::new();
     for line in lines {
         match bodies.last_mut().filter(|body| body.len() + line.len() < limit) {
@@ -112,7 +112,7 @@ pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl I
         }
     }
     for body in bodies {
-        let message = system_message(LITE_JOURNAL, turn.time.wall, turn.store_host(), String::new(), body.into());
+        let message = system_message(LITE_JOURNAL, broker.time.wall, broker.store_host(), String::new(), body.into());
         let messages = Append { messages: smallvec![NewMessage { queue, ..message }] };
         context.effects.push(LiteEffect::AppendJournal(messages));
     }
@@ -204,8 +204,8 @@ fn read_evictions(view: &View) -> Result<Evictions, ReadError> {
 impl Lite {
     /// Starts the next read, if there is something to replay.
     pub(super) fn continue_replay(&mut self, context: &mut LiteContext<'_>) {
-        let (journal, view) = (&mut self.journal, &context.turn.view);
-        if journal.next_deadline().is_none_or(|at| context.turn.time.steady < at) {
+        let (journal, view) = (&mut self.journal, &context.broker.view);
+        if journal.next_deadline().is_none_or(|at| context.broker.time.steady < at) {
             return;
         }
         if !journal.has_dispatched_earlier_records(view)
@@ -222,7 +222,7 @@ impl Lite {
         if from > end {
             // The saved offset is beyond the end of the journal, whose tail was lost. Move it back, because new records
             // will reuse those queue offsets.
-            context.offsets.commit(context.turn.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, end);
+            context.offsets.commit(context.broker.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, end);
         }
         if from < end || with_evictions {
             journal.replay = ReplayState::Reading;
@@ -238,11 +238,11 @@ impl Lite {
 
     /// Applies the result of a journal read, or schedules a retry if the read failed.
     pub(super) fn on_replay_batch(&mut self, context: &mut LiteContext<'_>, batch: Result<ReplayBatch, String>) {
-        let now = context.turn.time;
+        let now = context.broker.time;
         let ReplayBatch { next, deleted_queues: queues, deleted_parents: parents, evictions } = match batch {
             Ok(batch) => batch,
             Err(reason) => {
-                tracing::error!(broker = %context.turn.identity, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
+                tracing::error!(broker = %context.broker.identity, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
                 self.journal.replay = ReplayState::Due(now.steady.plus(RETRY_MILLIS));
                 return;
             }

@@ -41,10 +41,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::engine::context::Turn;
+use super::engine::context::BrokerContext;
 use super::engine::event::Event;
 use super::engine::scan::Scan;
-use super::metadata::Catalogue;
+use super::metadata::Metadata;
 use super::metrics::stats::Stats;
 use super::offsets::{ConsumerOffsets, InFlight, TopicGroup};
 use crate::broker::engine::effects::Effects;
@@ -89,7 +89,7 @@ impl Lite {
     pub(super) fn in_flight(&self, key: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
         let lease = self.leases.get(key)?;
         let in_flight =
-            InFlight { oldest: lease.consumer_offset(), messages: lease.unacked.len() as i64, next: lease.end };
+            InFlight { oldest_offset: lease.consumer_offset(), message_count: lease.unacked.len() as i64, next_offset: lease.end };
         Some([(LMQ_QUEUE_ID, in_flight)].into())
     }
 
@@ -114,8 +114,8 @@ impl Lite {
         *self = Lite { generation: self.generation + 1, is_serving, ..Lite::default() };
         self.leases.clock = clock;
         if is_serving {
-            let now = context.turn.time;
-            self.journal = journal::Journal::begin(&context.turn.view, now.steady);
+            let now = context.broker.time;
+            self.journal = journal::Journal::begin(&context.broker.view, now.steady);
             self.inherited_handles = ack::InheritedHandles::issued_before(self.leases.clock.issue(now.wall));
             self.continue_replay(context);
         }
@@ -131,14 +131,14 @@ impl Lite {
         for request in self.deferred_subscriptions.extract_if(.., |request| is_selected(request.connection)) {
             context.effects.push(LiteEffect::Reply {
                 to: request.request_id,
-                response: not_serving_error(context.turn).to_response(),
+                response: not_serving_error(context.broker).to_response(),
             });
         }
     }
 
     /// Removes inactive clients, and expired leases whose queue has no subscriber left in the group.
-    pub(super) fn housekeeping(&mut self, turn: &Turn) {
-        let (now, inactivity_millis_max) = (turn.time.steady, turn.config.lite.silence_millis);
+    pub(super) fn housekeeping(&mut self, context: &BrokerContext) {
+        let (now, inactivity_millis_max) = (context.time.steady, context.config.lite.silence_millis);
         self.subscriptions.housekeeping(|subscriber| now.since(subscriber.last_contact.steady) > inactivity_millis_max);
         let abandoned = self.leases.topic_groups().filter(|key| {
             !self.leases.is_blocked(key, now)
@@ -157,8 +157,8 @@ impl Lite {
 
 /// The other broker state that lite topics need.
 struct LiteContext<'a> {
-    turn: &'a Turn,
-    catalogue: &'a Catalogue,
+    broker: &'a BrokerContext,
+    metadata: &'a Metadata,
     offsets: &'a mut ConsumerOffsets,
     recent_changes: &'a RecentOffsetChanges,
     stats: &'a mut Stats,
@@ -205,8 +205,8 @@ impl From<ReadOutcome> for Event {
     }
 }
 
-fn not_serving_error(turn: &Turn) -> Error {
-    Error::SlaveNotWritable { broker: turn.identity.name.clone() }
+fn not_serving_error(context: &BrokerContext) -> Error {
+    Error::SlaveNotWritable { broker: context.identity.name.clone() }
 }
 
 /// An action that the lite topic state asks the broker to perform.

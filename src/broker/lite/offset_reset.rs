@@ -13,7 +13,7 @@ use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::offsets::reset_plan::ResetLookup;
-use crate::broker::offsets::{PAIRS_MAX, TopicGroup};
+use crate::broker::offsets::{TOPIC_GROUPS_MAX, TopicGroup};
 use crate::protocol::body::lite::{OffsetKind, OffsetOption};
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, QueueOffset};
@@ -83,7 +83,7 @@ impl Lite {
         option: OffsetOption,
         resolved: &ResolvedOffsets,
     ) {
-        let range = context.turn.view.queue_range(&topic_group.topic, LMQ_QUEUE_ID);
+        let range = context.broker.view.queue_range(&topic_group.topic, LMQ_QUEUE_ID);
         let current = context.offsets.committed(&topic_group, LMQ_QUEUE_ID);
         let target = match (option.kind, option.value) {
             (OffsetKind::Policy, FROM_FIRST) => Some(range.min),
@@ -108,12 +108,12 @@ impl Lite {
         lookup: ResetLookup,
         resolved: ResolvedOffsets,
     ) -> Result<(), Error> {
-        context.catalogue.group(&lookup.group)?;
+        context.metadata.group(&lookup.group)?;
         context.recent_changes.check_not_superseded(&lookup)?;
         let topic_group = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&lookup.group) };
         let new_pair_count = resolved.keys().filter(|queue| !context.offsets.contains(&topic_group(queue))).count();
-        if new_pair_count > 0 && context.offsets.pair_count() + new_pair_count > PAIRS_MAX {
-            return Err(Error::TableFull { what: "consumer offsets", limit: PAIRS_MAX });
+        if new_pair_count > 0 && context.offsets.topic_group_count() + new_pair_count > TOPIC_GROUPS_MAX {
+            return Err(Error::TableFull { what: "consumer offsets", limit: TOPIC_GROUPS_MAX });
         }
         for (queue, target) in &resolved {
             if let Some(offset) = target.offset_if_current(context, queue) {
@@ -146,13 +146,13 @@ impl Lite {
 
     /// Sets a group's offset and invalidates its in-flight messages, even if the offset does not change.
     fn move_offset_to(&mut self, context: &mut LiteContext<'_>, topic_group: &TopicGroup, target: QueueOffset) {
-        let range = context.turn.view.queue_range(&topic_group.topic, LMQ_QUEUE_ID);
+        let range = context.broker.view.queue_range(&topic_group.topic, LMQ_QUEUE_ID);
         // A queue that never had a message is skipped, because an offset stored for it would never be cleaned up.
         if range.max.0 == 0 {
             return;
         }
         let target = target.clamp(range.min, range.max);
-        context.offsets.commit(context.turn.time.wall, &topic_group.topic, &topic_group.group, LMQ_QUEUE_ID, target);
+        context.offsets.commit(context.broker.time.wall, &topic_group.topic, &topic_group.group, LMQ_QUEUE_ID, target);
         self.leases.revoke(topic_group);
         // Also invalidate the group's receipt handles that were issued before a restart or failover.
         self.inherited_handles.on_offset_reset(&topic_group.group);
@@ -165,6 +165,6 @@ impl Lite {
 impl ResolvedOffset {
     /// Returns the offset, unless `queue` was deleted or recreated after the lookup.
     fn offset_if_current(self, context: &LiteContext<'_>, queue: &str) -> Option<QueueOffset> {
-        (context.turn.view.lite_queue_incarnation(queue) == Some(self.queue_incarnation)).then_some(self.offset)
+        (context.broker.view.lite_queue_incarnation(queue) == Some(self.queue_incarnation)).then_some(self.offset)
     }
 }

@@ -139,7 +139,7 @@ impl SuspendedPolls {
 }
 
 fn respond_empty(context: &mut LiteContext<'_>, poll: &LitePoll) {
-    let response = poll.response(response::POLLING_TIMEOUT, context.turn.time.wall, None);
+    let response = poll.response(response::POLLING_TIMEOUT, context.broker.time.wall, None);
     context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
 }
 
@@ -188,7 +188,7 @@ impl Lite {
     /// Registers a new poll. If it has the same `attemptId` as the client's last poll, that poll's response was lost,
     /// and its messages are delivered again.
     pub(super) fn register_poll(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll) {
-        let now = context.turn.time;
+        let now = context.broker.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {
             (subscriber.connection, subscriber.last_contact) = (poll.connection, now);
             if let Some(lost_attempt) =
@@ -206,7 +206,7 @@ impl Lite {
 
     /// Matches suspended polls with ready queues, and expires leases and polls.
     pub(super) fn serve_polls(&mut self, context: &mut LiteContext<'_>) {
-        let now = context.turn.time.steady;
+        let now = context.broker.time.steady;
         while let Some(pair) = self.leases.pop_expired(now) {
             self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));
         }
@@ -279,7 +279,7 @@ impl Lite {
         poll: LitePoll,
         examined_limit: usize,
     ) -> LeasedRead {
-        let (now, mut messages_left, mut queues) = (context.turn.time, poll.messages_max, Vec::new());
+        let (now, mut messages_left, mut queues) = (context.broker.time, poll.messages_max, Vec::new());
         let pop_time = self.leases.clock.issue(now.wall);
         let Some(ready_queues) = self.subscriptions.ready_queues_for(&consumer, &poll.topic) else {
             return LeasedRead { consumer, poll, queues };
@@ -343,7 +343,7 @@ impl Lite {
         context: &mut LiteContext<'_>,
         PopResult(leased_read, queue_scans): PopResult,
     ) {
-        let (LeasedRead { consumer, poll, queues }, now) = (*leased_read, context.turn.time);
+        let (LeasedRead { consumer, poll, queues }, now) = (*leased_read, context.broker.time);
         // If the journal has records that are not replayed yet, a lite topic may have been deleted and recreated during
         // the read, so the messages read may not be the leased ones. In that case, or if the read failed, make the
         // leased messages visible again.
@@ -415,7 +415,7 @@ impl Lite {
         change(&mut lease);
         if lease.consumer_offset() != previous_offset {
             context.offsets.commit(
-                context.turn.time.wall,
+                context.broker.time.wall,
                 &pair.topic,
                 &pair.group,
                 LMQ_QUEUE_ID,
@@ -433,7 +433,7 @@ impl Lite {
 /// message. In Java, it starts at the newest one if retention has already deleted messages of the queue. Java's rule
 /// would skip messages on failover, because replicas delete files at different times.
 fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
-    let range = context.turn.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
+    let range = context.broker.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
     let from = context.offsets.committed(pair, LMQ_QUEUE_ID).unwrap_or_default().max(range.min);
     (from < range.max).then_some((from, range.max))
 }
@@ -441,5 +441,5 @@ fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(Que
 /// Commits `from` as the group's offset. Returns `false` if the offset table is full.
 fn commit_start_offset(context: &mut LiteContext<'_>, pair: &TopicGroup, from: QueueOffset) -> bool {
     context.offsets.committed(pair, LMQ_QUEUE_ID) == Some(from)
-        || context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, from)
+        || context.offsets.commit(context.broker.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, from)
 }

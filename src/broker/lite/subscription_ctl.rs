@@ -113,7 +113,7 @@ impl Lite {
             self.evictions.retain_for_client(&consumer, |_| false);
             return Ok(());
         }
-        let group = LiteGroup::find_bound_to(context.catalogue, &change.group, &change.topic)?;
+        let group = LiteGroup::find_bound_to(context.metadata, &change.group, &change.topic)?;
         let mut queues = requested_queues(&group, change)?;
         let topic_group_of = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
         if change.action == LiteAction::PartialRemove {
@@ -128,7 +128,7 @@ impl Lite {
         if !group.config.consume_enable {
             return Err(Error::LiteSubscriptionIllegal { why: "the group has consumeEnable=false" });
         }
-        self.subscriptions.record_contact(&consumer, connection, context.turn.time);
+        self.subscriptions.record_contact(&consumer, connection, context.broker.time);
         let origin = if change.action == LiteAction::CompleteAdd {
             SubscriptionOrigin::CompleteAdd
         } else {
@@ -147,7 +147,7 @@ impl Lite {
         }
         let new_subscriptions =
             queues.iter().filter(|queue| !self.subscriptions.is_subscribed(&consumer, queue)).count();
-        let limit = context.turn.config.lite.subscriptions_max;
+        let limit = context.broker.config.lite.subscriptions_max;
         if new_subscriptions > 0 && self.subscriptions.len() + new_subscriptions > limit {
             return Err(Error::LiteSubscriptionsFull { limit });
         }
@@ -163,7 +163,7 @@ impl Lite {
             if let Some(option) = change.offset_option.filter(|_| origin == SubscriptionOrigin::PartialAdd) {
                 self.apply_offset_option(context, topic_group_of(queue), option, start_offsets);
             }
-            self.subscriptions.add(&consumer, queue, origin, (connection, context.turn.time));
+            self.subscriptions.add(&consumer, queue, origin, (connection, context.broker.time));
         }
         Ok(())
     }

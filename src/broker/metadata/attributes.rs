@@ -102,12 +102,12 @@ pub fn parse_changes(text: &str) -> Result<Attributes, Error> {
 ///
 /// # Errors
 /// An attribute is unknown, its value is invalid, or it does not allow the change.
-pub fn alter_topic(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+pub fn apply_topic_attribute_changes(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     apply_changes(TOPIC_ATTRIBUTES, current, changes)
 }
 
-/// Returns a group's attributes after applying `changes`, by the same rules as `alter_topic`.
-pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+/// Returns a group's attributes after applying `changes`, by the same rules as `apply_topic_attribute_changes`.
+pub(super) fn apply_group_attribute_changes(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     apply_changes(GROUP_ATTRIBUTES, current, changes)
 }
 
@@ -183,7 +183,7 @@ mod tests {
             pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
         };
         let current = current.map(to_attributes);
-        let actual = parse_changes(changes).and_then(|changes| alter_topic(current.as_ref(), &changes));
+        let actual = parse_changes(changes).and_then(|changes| apply_topic_attribute_changes(current.as_ref(), &changes));
         let actual = actual.map_err(|error| format!("{} {error}", error.code()));
         assert_eq!(actual, expected.map(to_attributes).map_err(str::to_owned), "{changes}");
     }

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Catalogue;
-use crate::broker::engine::context::Turn;
+use super::Metadata;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 
-/// Tombstones of this broker that the store may not have dispatched yet (`store/consume_queue/tombstones.rs`).
+/// Tombstones of this broker that the store may not have dispatched yet (`store/consume_queue/pending_tombstones.rs`).
 #[derive(Debug, Default)]
 pub struct PendingTombstones {
     /// The commit log offset at which each topic's tombstone ends; `None` until it is appended.
@@ -21,8 +21,8 @@ pub struct PendingTombstones {
 
 impl PendingTombstones {
     /// Registers a tombstone that is about to be appended, and drops the entries that have been dispatched.
-    pub fn on_append_started(&mut self, turn: &Turn, topic: Arc<str>) {
-        self.ends.retain(|_, end| end.is_none_or(|end| turn.view.dispatched() < end));
+    pub fn on_append_started(&mut self, context: &BrokerContext, topic: Arc<str>) {
+        self.ends.retain(|_, end| end.is_none_or(|end| context.view.dispatched() < end));
         self.ends.insert(topic, None);
     }
 
@@ -40,14 +40,14 @@ impl PendingTombstones {
     /// Returns whether an undispatched tombstone of `topic` follows the commit log offset `position`. A tombstone whose
     /// append is still in progress counts too. The tombstone's end offset is capped at the end of the log. Otherwise a
     /// tombstone that was truncated away would stay pending.
-    fn is_pending(&self, turn: &Turn, topic: &str, position: PhysicalOffset) -> bool {
+    fn is_pending(&self, context: &BrokerContext, topic: &str, position: PhysicalOffset) -> bool {
         let is_undispatched_and_later =
-            |end: PhysicalOffset| position.max(turn.view.dispatched()) < end.min(turn.view.log_range().1);
+            |end: PhysicalOffset| position.max(context.view.dispatched()) < end.min(context.view.log_range().1);
         self.ends.get(topic).is_some_and(|end| end.is_none_or(is_undispatched_and_later))
     }
 }
 
-impl Catalogue {
+impl Metadata {
     /// Returns the destination queue for a message that was sent to `queue` of `topic` and is stored at `position` in
     /// the commit log. Returns `None` if the topic was deleted since then, even if it has been recreated.
     ///
@@ -55,16 +55,16 @@ impl Catalogue {
     /// [`Error::Busy`] while a deletion of the topic is in progress and its outcome is not known yet.
     pub fn destination_queue(
         &self,
-        turn: &Turn,
+        context: &BrokerContext,
         topic: &str,
         queue: QueueId,
         position: PhysicalOffset,
     ) -> Result<Option<QueueId>, Error> {
-        self.check_not_being_deleted(turn, topic)?;
+        self.check_not_being_deleted(context, topic)?;
         // `None` means that the store cannot tell yet, because undispatched records may include a tombstone.
-        match turn.view.is_deleted_after(topic, position) {
+        match context.view.is_deleted_after(topic, position) {
             Some(true) => Ok(None),
-            Some(false) if !self.tombstones.is_pending(turn, topic, position) => {
+            Some(false) if !self.pending_tombstones.is_pending(context, topic, position) => {
                 Ok(Some(self.readable_queue(topic, queue)))
             }
             _ => Err(Error::Busy { reason: format!("topic {topic} may be being deleted, try again") }),

@@ -1,13 +1,10 @@
 //! Topic and group lookups for request handlers. If an entry is missing, they return the error to send to the client.
-//!
-//! `Catalogue` holds the topic and group tables. `Turn` is the context of the broker's current batch of requests: its
-//! time, configuration, role and view of the store.
 
 use std::sync::Arc;
 
-use super::Catalogue;
+use super::Metadata;
 use super::topics::TOPICS_MAX;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
@@ -17,7 +14,7 @@ use crate::protocol::topic_name;
 /// The error for a topic table that has reached its limit.
 pub const TOPICS_FULL: Error = Error::TableFull { what: "topics", limit: TOPICS_MAX };
 
-impl Catalogue {
+impl Metadata {
     /// Returns a topic with its interned name.
     ///
     /// # Errors
@@ -31,8 +28,8 @@ impl Catalogue {
     ///
     /// # Errors
     /// The name is neither a known topic nor a light message queue.
-    pub fn topic_or_lmq(&self, turn: &Turn, name: &str) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
-        if turn.serves_light_queue(name) && self.topics.get(name).is_none() {
+    pub fn topic_or_lmq(&self, context: &BrokerContext, name: &str) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+        if context.serves_lmq(name) && self.topics.get(name).is_none() {
             let config = TopicConfig {
                 topic_name: name.to_owned(),
                 read_queue_nums: 1,
@@ -52,10 +49,10 @@ impl Catalogue {
     /// The name is neither a known group nor a `%LMQ%` group.
     pub fn group_or_lmq_group(
         &self,
-        turn: &Turn,
+        context: &BrokerContext,
         name: &str,
     ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-        if turn.serves_lmq_group(name) && self.groups.get(name).is_none() {
+        if context.serves_lmq_group(name) && self.groups.get(name).is_none() {
             let config = SubscriptionGroupConfig { group_name: name.to_owned(), ..SubscriptionGroupConfig::default() };
             return Ok((name.into(), Arc::new(config)));
         }
@@ -76,31 +73,31 @@ impl Catalogue {
     /// The group does not exist and may not be created, or the process has too little memory for it.
     pub fn get_or_create_group(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         name: &str,
     ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
         // During a memory shortage, fail if this call would add a group to the table.
-        turn.check_memory(|| {
+        context.check_memory_for_new_entry(|| {
             // A slave adds no groups, and no broker adds `%LMQ%` groups. System groups are created despite the
             // shortage, because other servers depend on them.
             let is_exempt =
-                turn.is_slave() || turn.serves_lmq_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
-            !is_exempt && turn.config.topics.auto_create_group && self.groups.get(name).is_none()
+                context.is_slave() || context.serves_lmq_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+            !is_exempt && context.config.topics.auto_create_group && self.groups.get(name).is_none()
         })?;
-        self.get_or_create_group_despite_low_memory(turn, name)
+        self.get_or_create_group_despite_low_memory(context, name)
     }
 
-    /// Like [`Catalogue::get_or_create_group`], but ignores a memory shortage, for callers that must move an already
+    /// Like [`Metadata::get_or_create_group`], but ignores a memory shortage, for callers that must move an already
     /// stored message to the group's retry or dead letter topic.
     ///
     /// # Errors
     /// The group does not exist and may not be created.
     pub fn get_or_create_group_despite_low_memory(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         name: &str,
     ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-        self.find_or_create_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
+        self.find_or_create_group(context, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
     /// Returns a group, creating it if automatic creation is allowed. In two cases, the new group is returned with
@@ -108,14 +105,14 @@ impl Catalogue {
     ///
     /// - The broker is a slave, or a DLedger leader with too many uncommitted metadata changes.
     /// - It is a `%LMQ%` group and `enableLmq` is set. This applies even if automatic creation is off.
-    fn find_or_create_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
-        if turn.serves_lmq_group(name) {
-            return self.group_or_lmq_group(turn, name).ok();
+    fn find_or_create_group(&mut self, context: &BrokerContext, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+        if context.serves_lmq_group(name) {
+            return self.group_or_lmq_group(context, name).ok();
         }
-        let auto_create = turn.config.topics.auto_create_group;
-        match turn.is_slave() || self.uncommitted.is_full() {
+        let auto_create = context.config.topics.auto_create_group;
+        match context.is_slave() || self.uncommitted.is_full() {
             true => self.groups.find_or_default(name, auto_create),
-            false => self.groups.find_or_create(turn.time.wall, name, auto_create),
+            false => self.groups.find_or_create(context.time.wall, name, auto_create),
         }
     }
 
@@ -123,17 +120,17 @@ impl Catalogue {
     ///
     /// # Errors
     /// The topic is being deleted, or the topic table is full.
-    pub fn ensure_dead_letter_topic(&mut self, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
-        self.check_not_being_deleted(turn, &topic_name::dlq_topic(group))?;
-        self.topics.get_or_create_dead_letter(turn.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
+    pub fn ensure_dead_letter_topic(&mut self, context: &BrokerContext, group: &str) -> Result<Arc<str>, Error> {
+        self.check_not_being_deleted(context, &topic_name::dlq_topic(group))?;
+        self.topics.get_or_create_dead_letter(context.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
     }
 
     /// Checks that no deletion of the topic is in progress.
     ///
     /// # Errors
     /// [`Error::Busy`] if one is.
-    pub fn check_not_being_deleted(&self, turn: &Turn, topic: &str) -> Result<(), Error> {
-        match self.is_being_deleted(turn, topic) {
+    pub fn check_not_being_deleted(&self, context: &BrokerContext, topic: &str) -> Result<(), Error> {
+        match self.is_being_deleted(context, topic) {
             true => Err(Error::Busy { reason: format!("topic {topic} is being deleted, try again") }),
             false => Ok(()),
         }
@@ -142,9 +139,9 @@ impl Catalogue {
     /// Returns whether a deletion of the topic is in progress. In a DLedger group, a deletion is a commit log record,
     /// and is in progress until that record has been dispatched.
     #[must_use]
-    pub fn is_being_deleted(&self, turn: &Turn, topic: &str) -> bool {
+    pub fn is_being_deleted(&self, context: &BrokerContext, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;
-        !being_deleted.is_empty() && being_deleted.get(topic).is_some_and(|record_end| turn.view.dispatched() < *record_end)
+        !being_deleted.is_empty() && being_deleted.get(topic).is_some_and(|record_end| context.view.dispatched() < *record_end)
     }
 
     /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).

@@ -16,7 +16,7 @@
 //! - In a DLedger group, the files hold only committed changes.
 //!
 //! Any other part of the broker may use this state. This module knows nothing about clients, offsets or delay levels,
-//! and does not track the broker's role. Lookups read the role from `Turn`, the context that all handlers share.
+//! and does not track the broker's role. Lookups read the role from `BrokerContext`.
 
 pub mod attributes;
 pub mod broker_config_file;
@@ -49,7 +49,7 @@ use crate::protocol::command::Command;
 
 /// The broker's topic and group tables, and the bookkeeping for changes to them.
 #[derive(Debug)]
-pub struct Catalogue {
+pub struct Metadata {
     /// `topics.json`.
     pub topics: Topics,
     /// `subscriptionGroup.json`.
@@ -59,7 +59,7 @@ pub struct Catalogue {
     /// Latency of the admin requests that create or update topics and groups.
     pub creation_latency: CreationLatency,
     /// Topic deletions whose tombstones (the commit log records that mark them) may not have been dispatched yet.
-    pub tombstones: PendingTombstones,
+    pub pending_tombstones: PendingTombstones,
 }
 
 /// An action for the broker to perform. `persistence.rs` and `broker_config_file.rs` return these, because they do no

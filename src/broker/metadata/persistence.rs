@@ -20,8 +20,8 @@ const RETRY_MILLIS: i64 = 1_000;
 
 /// The write state of all metadata files.
 #[derive(Debug, Default)]
-pub struct Persistence {
-    files: BTreeMap<ConfigFile, WriteState>,
+pub struct MetadataWrites {
+    files: BTreeMap<MetadataFile, WriteState>,
     /// When the last write of the consumer offsets started.
     pub offsets_write_started_at: Moment,
     /// When the last write of the delay level offsets started.
@@ -41,11 +41,11 @@ struct WriteState {
     waiting_for_next_write: Vec<(RequestId, Command)>,
 }
 
-impl Persistence {
+impl MetadataWrites {
     /// Creates the state with no write in progress.
     #[must_use]
-    pub fn new(now: Moment) -> Persistence {
-        Persistence { offsets_write_started_at: now, delays_write_started_at: now, ..Persistence::default() }
+    pub fn new(now: Moment) -> MetadataWrites {
+        MetadataWrites { offsets_write_started_at: now, delays_write_started_at: now, ..MetadataWrites::default() }
     }
 
     /// Makes changed consumer offsets due for writing now, without waiting for their flush interval.
@@ -54,7 +54,7 @@ impl Persistence {
     }
 
     /// Holds a response until the file's next write is on disk.
-    pub fn respond_after_next_write(&mut self, file: ConfigFile, request_id: RequestId, response: Command) {
+    pub fn respond_after_next_write(&mut self, file: MetadataFile, request_id: RequestId, response: Command) {
         self.files.entry(file).or_default().waiting_for_next_write.push((request_id, response));
     }
 
@@ -66,7 +66,7 @@ impl Persistence {
     /// already been logged.
     pub fn respond_when_saved(
         &mut self,
-        file: ConfigFile,
+        file: MetadataFile,
         dirty: bool,
         request_id: RequestId,
         response: Command,
@@ -88,7 +88,7 @@ impl Persistence {
     /// Returns whether the file has an unfinished write: one that is in progress, that a request waits for, or that
     /// failed and will be retried.
     #[must_use]
-    pub fn has_unfinished_write(&self, file: ConfigFile) -> bool {
+    pub fn has_unfinished_write(&self, file: MetadataFile) -> bool {
         self.files
             .get(&file)
             .is_some_and(|state| state.in_progress || state.needs_retry || !state.waiting_for_next_write.is_empty())
@@ -98,7 +98,7 @@ impl Persistence {
     pub fn on_persisted(
         &mut self,
         now: Moment,
-        file: ConfigFile,
+        file: MetadataFile,
         result: Result<(), String>,
         effects: &mut dyn Effects<MetadataEffect>,
     ) {
@@ -126,10 +126,10 @@ impl Persistence {
         if self.retry_at.is_some() {
             return self.retry_at;
         }
-        let is_idle = |file: ConfigFile| self.files.get(&file).is_none_or(|state| !state.in_progress);
-        let offsets_deadline = (offsets_dirty && is_idle(ConfigFile::offsets(&config.store)))
+        let is_idle = |file: MetadataFile| self.files.get(&file).is_none_or(|state| !state.in_progress);
+        let offsets_deadline = (offsets_dirty && is_idle(MetadataFile::offsets(&config.store)))
             .then(|| self.offsets_write_started_at.plus(millis(config.consumer_offset_flush_interval)));
-        let delays_deadline = (delays_dirty && is_idle(ConfigFile::DelayOffsets))
+        let delays_deadline = (delays_dirty && is_idle(MetadataFile::DelayOffsets))
             .then(|| self.delays_write_started_at.plus(millis(config.delay_offset_flush_interval)));
         let has_waiting_response =
             self.files.values().any(|state| !state.in_progress && !state.waiting_for_next_write.is_empty());
@@ -140,7 +140,7 @@ impl Persistence {
 
     /// Marks a write of the file as started if one is needed and none is in progress, and returns whether it did.
     /// `dirty` says whether the table has changed.
-    pub fn try_start_write(&mut self, file: ConfigFile, dirty: bool) -> bool {
+    pub fn try_start_write(&mut self, file: MetadataFile, dirty: bool) -> bool {
         let state = self.files.entry(file).or_default();
         if state.in_progress || !(dirty || state.needs_retry || !state.waiting_for_next_write.is_empty()) {
             return false;
@@ -154,7 +154,7 @@ impl Persistence {
 
 /// The JSON files in a broker's `config` directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ConfigFile {
+pub enum MetadataFile {
     /// `topics.json`.
     Topics,
     /// `subscriptionGroup.json`.
@@ -171,35 +171,35 @@ pub enum ConfigFile {
     OrderInfo,
 }
 
-impl ConfigFile {
+impl MetadataFile {
     /// The files that every broker has, in the order in which they are loaded.
-    pub const ALWAYS_PRESENT: [ConfigFile; 4] =
-        [ConfigFile::Topics, ConfigFile::Groups, ConfigFile::ConsumerOffsets, ConfigFile::DelayOffsets];
+    pub const ALWAYS_PRESENT: [MetadataFile; 4] =
+        [MetadataFile::Topics, MetadataFile::Groups, MetadataFile::ConsumerOffsets, MetadataFile::DelayOffsets];
 
     /// The name under `storePathRootDir/config` (Java: `BrokerPathConfigHelper`).
     #[must_use]
     pub fn file_name(self) -> &'static str {
         match self {
-            ConfigFile::Topics => "topics.json",
-            ConfigFile::Groups => "subscriptionGroup.json",
-            ConfigFile::ConsumerOffsets => "consumerOffset.json",
-            ConfigFile::DelayOffsets => "delayOffset.json",
-            ConfigFile::LmqConsumerOffsets => "lmqConsumerOffset.json",
-            ConfigFile::RequestModes => "messageRequestMode.json",
-            ConfigFile::OrderInfo => "consumerOrderInfo.json",
+            MetadataFile::Topics => "topics.json",
+            MetadataFile::Groups => "subscriptionGroup.json",
+            MetadataFile::ConsumerOffsets => "consumerOffset.json",
+            MetadataFile::DelayOffsets => "delayOffset.json",
+            MetadataFile::LmqConsumerOffsets => "lmqConsumerOffset.json",
+            MetadataFile::RequestModes => "messageRequestMode.json",
+            MetadataFile::OrderInfo => "consumerOrderInfo.json",
         }
     }
 
     /// Returns the file that holds the consumer offsets with these options (Java: `BrokerController.initialize`).
     #[must_use]
-    pub fn offsets(store: &StoreOptions) -> ConfigFile {
-        if store.lmq { ConfigFile::LmqConsumerOffsets } else { ConfigFile::ConsumerOffsets }
+    pub fn offsets(store: &StoreOptions) -> MetadataFile {
+        if store.lmq { MetadataFile::LmqConsumerOffsets } else { MetadataFile::ConsumerOffsets }
     }
 
     /// Returns whether the file holds consumer offsets.
     #[must_use]
     pub fn holds_offsets(self) -> bool {
-        matches!(self, ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets)
+        matches!(self, MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets)
     }
 }
 
@@ -212,15 +212,15 @@ mod tests {
     #[test]
     fn a_write_that_cannot_start_has_no_deadline() {
         let broker = TestBroker::new();
-        let config = &broker.machine.core.turn.config;
+        let config = &broker.machine.core.context.config;
         for (file, interval) in [
-            (ConfigFile::offsets(&config.store), config.consumer_offset_flush_interval),
-            (ConfigFile::DelayOffsets, config.delay_offset_flush_interval),
+            (MetadataFile::offsets(&config.store), config.consumer_offset_flush_interval),
+            (MetadataFile::DelayOffsets, config.delay_offset_flush_interval),
         ] {
             let deadline =
-                |writes: &Persistence| writes.next_deadline(file.holds_offsets(), !file.holds_offsets(), config);
+                |writes: &MetadataWrites| writes.next_deadline(file.holds_offsets(), !file.holds_offsets(), config);
             let (due, finished_at) = (Moment(millis(interval)), Moment(2 * millis(interval)));
-            let mut writes = Persistence::new(Moment(0));
+            let mut writes = MetadataWrites::new(Moment(0));
             for (result, expected) in [(Ok(()), due), (Err("disk full".to_owned()), finished_at.plus(RETRY_MILLIS))] {
                 assert!(writes.try_start_write(file, true));
                 assert_eq!(deadline(&writes), None);

@@ -90,7 +90,7 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
     let fail_over: fn(TestBroker) -> TestBroker = |master| {
         let mut slave = slave_of(&master);
         assert!(slave.machine.store.try_promote());
-        slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId::MASTER);
+        slave.machine.core.context.set_role(Role::AsyncMaster, BrokerId::MASTER);
         slave.advance_millis(0);
         slave
     };

@@ -215,7 +215,7 @@ impl Topics {
         is_auto_create_enabled: bool,
     ) -> Option<Arc<str>> {
         let template = self.template_for(requested, is_auto_create_enabled)?;
-        let queues = requested.queues.min(template.write_queue_nums).max(0);
+        let queues = requested.queue_count.min(template.write_queue_nums).max(0);
         let topic = TopicConfig {
             topic_name: requested.topic.to_owned(),
             read_queue_nums: queues,
@@ -401,7 +401,7 @@ pub struct NewTopic<'a> {
     /// The template topic, usually `TBW102`.
     pub default_topic: &'a str,
     /// The requested number of queues.
-    pub queues: i32,
+    pub queue_count: i32,
     /// `topicSysFlag`.
     pub sys_flag: i32,
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::broker::engine::request::RequestId;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 
@@ -48,18 +48,18 @@ pub struct UncommittedChanges {
     /// The commit log offsets of an earlier leader's topic deletions that this member applied early: on becoming
     /// leader, before the store had dispatched them. When they are dispatched, the topics' consumer offsets must not be
     /// removed a second time, because the offsets may belong to a recreated topic by then.
-    pub(in crate::broker) adopted_deletions: BTreeSet<PhysicalOffset>,
+    pub(in crate::broker) deletions_applied_early: BTreeSet<PhysicalOffset>,
     /// If the store was converted from master-slave mode, the end of the log that was written before the conversion.
     /// Messages before this offset may belong to topics that are missing from the topic table, and dispatching them
     /// creates those topics.
-    pub(in crate::broker) inherited_log_end: Option<PhysicalOffset>,
+    pub(in crate::broker) pre_conversion_log_end: Option<PhysicalOffset>,
     /// Topics from before that conversion that have since been deleted. Dispatching their old messages must not
     /// recreate them.
-    pub(in crate::broker) deleted_inherited_topics: BTreeSet<Arc<str>>,
+    pub(in crate::broker) deleted_pre_conversion_topics: BTreeSet<Arc<str>>,
     pub(in crate::broker) unsaved_topics: UnsavedChanges,
     pub(in crate::broker) unsaved_groups: UnsavedChanges,
     /// The tables that this member has replaced with a leader's copy since it started.
-    pub(in crate::broker) copied_from_leader: BTreeSet<ConfigFile>,
+    pub(in crate::broker) copied_from_leader: BTreeSet<MetadataFile>,
 }
 
 impl UnsavedChanges {
@@ -97,30 +97,30 @@ impl UncommittedChanges {
     }
 
     /// Records that a write of a table's file has started.
-    pub fn on_write_started(&mut self, file: ConfigFile) {
+    pub fn on_write_started(&mut self, file: MetadataFile) {
         if let Some(unsaved) = self.unsaved_mut(file) {
             unsaved.on_write_started();
         }
     }
 
     /// Records that a write of a table's file has finished. If it failed, its changes remain unsaved.
-    pub fn on_write_finished(&mut self, file: ConfigFile, is_saved: bool) {
+    pub fn on_write_finished(&mut self, file: MetadataFile, is_saved: bool) {
         if let Some(unsaved) = self.unsaved_mut(file) {
             unsaved.on_write_finished(is_saved);
         }
     }
 
     /// Records that this member has adopted a leader's copy of the table.
-    pub fn record_copied_from_leader(&mut self, file: ConfigFile) {
+    pub fn record_copied_from_leader(&mut self, file: MetadataFile) {
         self.copied_from_leader.insert(file);
     }
 
-    fn unsaved_mut(&mut self, file: ConfigFile) -> Option<&mut UnsavedChanges> {
+    fn unsaved_mut(&mut self, file: MetadataFile) -> Option<&mut UnsavedChanges> {
         match file {
-            ConfigFile::Topics => Some(&mut self.unsaved_topics),
-            ConfigFile::Groups => Some(&mut self.unsaved_groups),
-            ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets | ConfigFile::DelayOffsets => None,
-            ConfigFile::RequestModes | ConfigFile::OrderInfo => None,
+            MetadataFile::Topics => Some(&mut self.unsaved_topics),
+            MetadataFile::Groups => Some(&mut self.unsaved_groups),
+            MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets | MetadataFile::DelayOffsets => None,
+            MetadataFile::RequestModes | MetadataFile::OrderInfo => None,
         }
     }
 }

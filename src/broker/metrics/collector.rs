@@ -114,7 +114,7 @@ impl Handle {
 
     async fn collect(&self, slots: &mut SeriesSlots) -> Option<Arc<Snapshot>> {
         let (sender, start_receiver) = oneshot::channel();
-        self.send_control(Control::Snapshot(sender)).await?;
+        self.send_control(Control::BeginMetricsSnapshot(sender)).await?;
         let SnapshotStart { snapshot, cursor, pair_count, readers } = start_receiver.await.ok()?;
         let now = snapshot.taken_at;
         let (mut builder, mut next) = (SnapshotBuilder::new(snapshot, pair_count, slots), Some(cursor));

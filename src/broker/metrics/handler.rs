@@ -4,8 +4,7 @@
 //! topics and pairs get their own series, and the rest are summed under the label `(others)`. "Incoming" counts are of
 //! stored messages, and "outgoing" counts are of delivered ones.
 //!
-//! Within `Core`, `ha` is the replication state, `Catalogue` holds the topic and group tables, and `Turn` holds the
-//! time, configuration, role and view of the store.
+//! Within `Core`, `ha` is the replication state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,12 +22,12 @@ use super::stats::MessageKind;
 use super::stats::PAIR_SERIES_MAX;
 use super::stats::TOPIC_SERIES_MAX;
 use crate::broker::clients::registry::{ConsumerGroup, Members};
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::ha::HaState;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::metrics::lag::{DefaultOffset, GroupProgress};
 use crate::broker::metrics::stats::{KindCounts, Stats};
@@ -52,7 +51,7 @@ impl Core {
     /// topic table has changed since the last call, the cursor also visits the topics that have no counters yet, so
     /// that they are exported with the value 0 before their first message.
     #[must_use]
-    pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
+    pub fn begin_metrics_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let (rates, now) = (self.stats.recent_rates(now.steady), now.wall);
         let remaining = self.stats.topics_with_own_series().cloned().collect();
         let topic_revision = Some(self.metadata.topics.change_count());
@@ -61,12 +60,12 @@ impl Core {
         let mut transactions = self.transactions.counts();
         transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.metadata.topics.get(topic).is_some()));
         let snapshot = Snapshot {
-            identity: self.turn.identity.clone(),
-            role: self.turn.role,
-            address: self.turn.store_host(),
+            identity: self.context.identity.clone(),
+            role: self.context.role,
+            address: self.context.store_host(),
             taken_at: now,
-            started_at: self.turn.started.wall,
-            permission: i32::from(self.turn.config.requests.permission),
+            started_at: self.context.started.wall,
+            permission: i32::from(self.context.config.requests.permission),
             failure: self.store_failure.clone(),
             accepts_messages: self.accepts_messages(),
             is_up: self.is_up(),
@@ -74,28 +73,28 @@ impl Core {
             topics: self.metadata.topics.len(),
             groups: self.metadata.groups.len(),
             incoming: incoming_of_other_topics(&self.metadata, &self.stats),
-            outgoing: outgoing_of_other_pairs(&self.consumption, &self.stats).into_iter().collect(),
+            outgoing: outgoing_of_other_pairs(&self.consumer_state, &self.stats).into_iter().collect(),
             transactions,
             producers: producer_connections(self.clients.producers.iter().map(|(_, members)| members)),
             consumers: Vec::new(),
             lags: Vec::new(),
-            store: self.turn.view.usage(),
-            timers: self.turn.view.timer_metrics(),
+            store: self.context.view.usage(),
+            timers: self.context.view.timer_metrics(),
             timers_by_topic: Vec::new(),
             puts_failed: self.stats.put_failed,
             pulls_missed: self.stats.pulls_missed.total(),
             put_latency: self.stats.put_latency().clone(),
             creation_latency: self.metadata.creation_latency.histograms().collect(),
-            held_pulls: self.consumption.pending_pulls.len() + self.pop.held_poll_count(),
+            held_pulls: self.consumer_state.pending_pulls.len() + self.pop.held_poll_count(),
             pop_metrics: self.pop.metrics(now),
             durability_waiters: self.responses.waiters.len(),
-            replicas_in_sync: self.ha.replicas_in_sync(&self.turn),
-            replicas_expected: self.ha.replicas_expected(&self.turn),
-            replica_lags: self.ha.replica_lags(&self.turn),
-            is_connected_to_master: self.turn.is_slave().then_some(self.ha.links.leader_address.is_some()),
+            replicas_in_sync: self.ha.replicas_in_sync(&self.context),
+            replicas_expected: self.ha.replicas_expected(&self.context),
+            replica_lags: self.ha.replica_lags(&self.context),
+            is_connected_to_master: self.context.is_slave().then_some(self.ha.links.leader_address.is_some()),
             is_acting_master: self.ha.group.is_acting(),
             raft: self.ha.raft_status(),
-            config: Arc::clone(&self.turn.config),
+            config: Arc::clone(&self.context.config),
             rates,
             rate_history: self.stats.rate_history(),
         };
@@ -121,7 +120,7 @@ impl Core {
                 let mut names = self.metadata.topics.names_from(first);
                 for topic in names.by_ref().take(CHUNK_SIZE_MAX) {
                     if self.stats.topic(topic).is_none() {
-                        preregister_topic(&self.metadata, &mut self.stats, &self.turn, topic);
+                        preregister_topic(&self.metadata, &mut self.stats, &self.context, topic);
                         collect_incoming(&self.metadata, &self.stats, topic, &mut chunk.incoming);
                     }
                 }
@@ -136,10 +135,10 @@ impl Core {
                 None => SnapshotCursor::Outgoing(None),
             },
             SnapshotCursor::Outgoing(after) => {
-                let now = self.turn.time.steady;
+                let now = self.context.time.steady;
                 match collect_outgoing(&self.metadata, &self.stats, now, after.as_ref(), &mut chunk.outgoing) {
                     Some(last) => SnapshotCursor::Outgoing(Some(last)),
-                    None if self.turn.view.timer_metrics().is_some_and(|wheel| wheel.has_topics()) => {
+                    None if self.context.view.timer_metrics().is_some_and(|wheel| wheel.has_topics()) => {
                         SnapshotCursor::Timers("".into())
                     }
                     None => return (chunk, None),
@@ -161,11 +160,11 @@ impl Core {
         after: Option<&TopicGroup>,
         progress: &mut Vec<GroupProgress>,
     ) -> Option<TopicGroup> {
-        if !self.ha.reports_lag(&self.turn) {
+        if !self.ha.reports_lag(&self.context) {
             return None;
         }
         let mut last = None;
-        for (pair, committed, delivered) in self.consumption.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
+        for (pair, committed, delivered) in self.consumer_state.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
             let group = self.clients.consumers.last_known(&pair.group);
             // A group that now subscribes only to other topics has unsubscribed from the pair's topic. An empty
@@ -179,7 +178,7 @@ impl Core {
                 progress.extend(self.group_progress(pair, group, Some(committed), delivered));
             }
         }
-        preregister_pairs(&self.consumption, &mut self.stats, &self.turn, progress);
+        preregister_pairs(&self.consumer_state, &mut self.stats, &self.context, progress);
         last
     }
 
@@ -190,19 +189,19 @@ impl Core {
         for (name, group) in self.clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(Arc::clone(name));
             chunk.consumers.extend(consumer_connections(name, group));
-            if !self.ha.reports_lag(&self.turn) {
+            if !self.ha.reports_lag(&self.context) {
                 continue;
             }
             for topic in group.subscriptions.keys() {
                 let Some((topic, _)) = self.metadata.topics.get(topic) else { continue };
                 let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(name) };
-                if !self.consumption.offsets.contains(&pair) {
-                    let delivered = self.consumption.offsets.pull_offsets(&pair);
+                if !self.consumer_state.offsets.contains(&pair) {
+                    let delivered = self.consumer_state.offsets.pull_offsets(&pair);
                     chunk.progress.extend(self.group_progress(&pair, Some(group), None, delivered));
                 }
             }
         }
-        preregister_pairs(&self.consumption, &mut self.stats, &self.turn, &chunk.progress);
+        preregister_pairs(&self.consumer_state, &mut self.stats, &self.context, &chunk.progress);
         last
     }
 
@@ -214,7 +213,7 @@ impl Core {
         delivered: Option<&QueueOffsets>,
     ) -> Option<GroupProgress> {
         let (name, topic) = self.metadata.topics.get(lite::topic_of(&pair.topic))?;
-        if topic.perm & i32::from(self.turn.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
+        if topic.perm & i32::from(self.context.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
             return None;
         }
         // In a queue without a committed offset, the lag is measured from this offset.
@@ -251,28 +250,28 @@ impl Core {
 impl HaState {
     /// Returns whether this broker reports consumer lag. Only the replica that serves consumers does, so a slave
     /// reports it only while its master is unreachable. A DLedger follower does not report it.
-    fn reports_lag(&self, turn: &Turn) -> bool {
-        self.performs_master_duties(turn)
-            || turn.is_slave()
+    fn reports_lag(&self, context: &BrokerContext) -> bool {
+        self.performs_master_duties(context)
+            || context.is_slave()
                 && self.log.raft_member.is_none()
                 && self.upstream_status() == UpstreamStatus::Unreachable
     }
 }
 
 /// Returns the number of topic-group pairs that have consumer offsets.
-pub(crate) fn topic_group_count(consumption: &Consumption) -> usize {
-    consumption.offsets.pair_count()
+pub(crate) fn topic_group_count(consumer_state: &ConsumerState) -> usize {
+    consumer_state.offsets.topic_group_count()
 }
 
-fn is_system_pair(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
-    catalogue.is_system_topic(topic) || is_system_group(group)
+fn is_system_pair(metadata: &Metadata, topic: &str, group: &str) -> bool {
+    metadata.is_system_topic(topic) || is_system_group(group)
 }
 
 /// Creates a topic's series at 0, so that Prometheus sees its first messages as an increase of the counters. If there
 /// are more than `TOPIC_SERIES_MAX` topics, this is done only for topics that hold messages.
-fn preregister_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topic: &Arc<str>) {
-    let Some((topic, config)) = catalogue.topics.get(topic) else { return };
-    let (is_within_series_limit, view) = (catalogue.topics.len() <= TOPIC_SERIES_MAX, &turn.view);
+fn preregister_topic(metadata: &Metadata, stats: &mut Stats, context: &BrokerContext, topic: &Arc<str>) {
+    let Some((topic, config)) = metadata.topics.get(topic) else { return };
+    let (is_within_series_limit, view) = (metadata.topics.len() <= TOPIC_SERIES_MAX, &context.view);
     let has_messages = |queue| {
         let range = view.queue_range(topic, QueueId(queue));
         range.min < range.max
@@ -283,22 +282,22 @@ fn preregister_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topi
 }
 
 /// Adds the counts of the messages stored in a topic, by message type, if the topic has its own series.
-fn collect_incoming(catalogue: &Catalogue, stats: &Stats, topic: &Arc<str>, counts: &mut Vec<TopicCounts>) {
+fn collect_incoming(metadata: &Metadata, stats: &Stats, topic: &Arc<str>, counts: &mut Vec<TopicCounts>) {
     let Some(stats) = stats.topic(topic).filter(|stats| stats.has_own_series()) else { return };
-    let expected = catalogue.topics.get(topic).and_then(|(topic, config)| expected_kind(topic, config));
+    let expected = metadata.topics.get(topic).and_then(|(topic, config)| expected_kind(topic, config));
     for kind in MessageKind::ALL {
         let kind_counts = stats.counts_for(kind);
         if kind_counts.messages > 0 || expected == Some(kind) {
-            counts.push(topic_counts(topic, catalogue.is_system_topic(topic), kind, kind_counts));
+            counts.push(topic_counts(topic, metadata.is_system_topic(topic), kind, kind_counts));
         }
     }
 }
 
 /// Returns the combined counts of topics without their own series. They are exported as soon as the number of topics
 /// reaches half the series limit, so that the combined series exist before they are first needed.
-fn incoming_of_other_topics(catalogue: &Catalogue, stats: &Stats) -> Vec<TopicCounts> {
+fn incoming_of_other_topics(metadata: &Metadata, stats: &Stats) -> Vec<TopicCounts> {
     let others = stats.other_topics();
-    if catalogue.topics.len() < TOPIC_SERIES_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
+    if metadata.topics.len() < TOPIC_SERIES_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
         return Vec::new();
     }
     let topic: Arc<str> = OTHERS.into();
@@ -307,7 +306,7 @@ fn incoming_of_other_topics(catalogue: &Catalogue, stats: &Stats) -> Vec<TopicCo
 
 /// Collects the delivery counts of the next pairs after `after`. Returns the last pair visited.
 fn collect_outgoing(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     stats: &Stats,
     now: Moment,
     after: Option<&TopicGroup>,
@@ -321,7 +320,7 @@ fn collect_outgoing(
                 topic: Arc::clone(&pair.topic),
                 group: Arc::clone(&pair.group),
                 is_retry: topic_name::is_retry(&pair.topic),
-                is_system: is_system_pair(catalogue, &pair.topic, &pair.group),
+                is_system: is_system_pair(metadata, &pair.topic, &pair.group),
                 totals: stats.totals(),
                 delivery_rate: stats.recent_rate(now),
             });
@@ -332,9 +331,9 @@ fn collect_outgoing(
 
 /// Returns the combined counts of pairs without their own series. They are exported as soon as the number of pairs
 /// reaches half the series limit, so that the combined series exist before they are first needed.
-fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<GroupCounts> {
+fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Option<GroupCounts> {
     let totals = stats.other_pairs();
-    let is_unneeded = consumption.offsets.pair_count() < PAIR_SERIES_MAX / 2 && totals == GroupTotals::default();
+    let is_unneeded = consumer_state.offsets.topic_group_count() < PAIR_SERIES_MAX / 2 && totals == GroupTotals::default();
     let counts = || GroupCounts {
         topic: OTHERS.into(),
         group: OTHERS.into(),
@@ -348,8 +347,8 @@ fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<G
 
 /// Creates the series of topic-group pairs at 0. If there are more than `PAIR_SERIES_MAX` pairs, this is done only for
 /// those whose group has consumed a message that is still in the log.
-fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, progress: &[GroupProgress]) {
-    let (is_within_series_limit, view) = (consumption.offsets.pair_count() <= PAIR_SERIES_MAX, &turn.view);
+fn preregister_pairs(consumer_state: &ConsumerState, stats: &mut Stats, context: &BrokerContext, progress: &[GroupProgress]) {
+    let (is_within_series_limit, view) = (consumer_state.offsets.topic_group_count() <= PAIR_SERIES_MAX, &context.view);
     for GroupProgress { pair, committed, .. } in
         progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none())
     {

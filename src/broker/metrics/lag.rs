@@ -111,7 +111,7 @@ impl GroupProgress {
                 .popped
                 .get(&queue)
                 .map_or((consumed_offset, delivered_offset, delivered_offset - consumed_offset), |popped| {
-                    (popped.oldest, popped.next.max(range.min).min(range.max), popped.messages)
+                    (popped.oldest_offset, popped.next_offset.max(range.min).min(range.max), popped.message_count)
                 });
             lag.lag_messages += range.max - delivered_offset + in_flight;
             lag.inflight_messages += in_flight;

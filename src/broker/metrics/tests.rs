@@ -175,7 +175,7 @@ fn active_topics_and_groups_have_series_right_after_a_restart() {
             .metadata
             .topics
             .put(broker.now.wall, TopicConfig { topic_name: name.clone(), ..TopicConfig::default() });
-        broker.machine.core.consumption.offsets.commit(broker.now.wall, &name, "g", QueueId(0), QueueOffset(0));
+        broker.machine.core.consumer_state.offsets.commit(broker.now.wall, &name, "g", QueueId(0), QueueOffset(0));
     }
     broker.create_topic("used");
     heartbeat(&mut broker, 1, "g", &[], PUSH);

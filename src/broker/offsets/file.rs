@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::pair_table::PairTable;
+use super::pair_table::OffsetsByTopicGroup;
 use super::{ConsumerOffsets, OffsetTable, QueueOffsets, TopicGroup, entries};
 use crate::broker::offsets::resets::Rewinds;
 use crate::protocol::body::data_version::DataVersion;
@@ -59,7 +59,7 @@ impl Serialize for SerializableQueueOffsets<'_> {
     }
 }
 
-fn serializable_view(table: &PairTable) -> BTreeMap<String, SerializableQueueOffsets<'_>> {
+fn serializable_view(table: &OffsetsByTopicGroup) -> BTreeMap<String, SerializableQueueOffsets<'_>> {
     table.iter().map(|(key, offsets)| (key.to_string(), SerializableQueueOffsets { offsets, omitted_queue: None })).collect()
 }
 
@@ -103,10 +103,10 @@ impl ConsumerOffsets {
         if complete.len() <= BODY_BYTES_MAX || self.pulled.is_empty() {
             return complete;
         }
-        self.to_json_with_pull_offsets(&PairTable::default())
+        self.to_json_with_pull_offsets(&OffsetsByTopicGroup::default())
     }
 
-    fn to_json_with_pull_offsets(&self, pulled: &PairTable) -> Vec<u8> {
+    fn to_json_with_pull_offsets(&self, pulled: &OffsetsByTopicGroup) -> Vec<u8> {
         let mut offset_table = serializable_view(&self.committed);
         let mut lmq_offset_table = BTreeMap::new();
         if self.separate_lmq_table {
@@ -153,7 +153,7 @@ impl ConsumerOffsets {
     /// Advances the version after `enableLmq` was switched. The name of the offsets file depends on that setting, so
     /// the table was loaded from one file and will be saved to another. The higher version makes the new file count as
     /// the newer one.
-    pub fn mark_migrated(&mut self, now: Millis) {
+    pub fn bump_version_for_new_file(&mut self, now: Millis) {
         self.version.next(now.max(Millis(self.version.timestamp + 1)), 0);
         self.changes.record_change();
     }

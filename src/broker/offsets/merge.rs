@@ -5,8 +5,8 @@
 //! was last rewound or deleted. In a DLedger group, offset changes are also commit log records, and a table's log
 //! position is the commit log offset up to which the table includes those changes.
 
-use super::pair_table::PairTable;
-use super::{ConsumerOffsets, PAIRS_MAX, TopicGroup};
+use super::pair_table::OffsetsByTopicGroup;
+use super::{ConsumerOffsets, TOPIC_GROUPS_MAX, TopicGroup};
 use crate::broker::offsets::resets::Rewinds;
 use crate::env::{Computation, INLINE_ITEMS_MAX};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -59,7 +59,7 @@ impl ConsumerOffsets {
 
     /// Replaces the committed offsets and takes the master's version. Large tables count as changed without being
     /// compared, which at worst causes an unnecessary save.
-    fn replace_committed(&mut self, committed: PairTable, master: &ConsumerOffsets) {
+    fn replace_committed(&mut self, committed: OffsetsByTopicGroup, master: &ConsumerOffsets) {
         let may_differ = committed.len() > INLINE_ITEMS_MAX || committed != self.committed;
         self.changes.record_change_if(may_differ || self.version != master.version);
         (self.committed, self.version) = (committed, master.version);
@@ -114,7 +114,7 @@ impl ConsumerOffsets {
     /// Applies another broker's deletions, except those that this table already knows of, and returns the number of
     /// pairs removed. `committed` and `rewinds` are that broker's offsets and rewind records. It has deleted a pair if
     /// it has a rewind record but no offsets for the pair.
-    fn apply_deletions(&mut self, committed: &PairTable, rewinds: &Rewinds) -> usize {
+    fn apply_deletions(&mut self, committed: &OffsetsByTopicGroup, rewinds: &Rewinds) -> usize {
         let newly_deleted = rewinds.missing_from(&self.rewinds).filter(|key| !committed.contains_key(key));
         newly_deleted.filter(|key| self.committed.remove(key)).count()
     }
@@ -143,7 +143,7 @@ impl ConsumerOffsets {
         // with the master's table, so its offsets reflect every rewind up to that version's timestamp.
         let slave_synced_at = if lacks_rewind_records { Millis(version.timestamp) } else { Millis(0) };
         for (key, queues) in committed.iter().filter(|(key, _)| should_merge(&key.topic)) {
-            if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(key) {
+            if self.committed.len() >= TOPIC_GROUPS_MAX && !self.committed.contains_key(key) {
                 continue;
             }
             let (local_rewind, slave_rewind) = (self.rewinds.last_rewind(key), rewinds.last_rewind(key));

@@ -33,7 +33,7 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP, is_lmq};
 use crate::store::LITE_DELETIONS_QUEUE;
-use pair_table::PairTable;
+use pair_table::OffsetsByTopicGroup;
 use resets::Rewinds;
 use unlogged::UnloggedEntries;
 
@@ -92,19 +92,19 @@ pub type OffsetTable = BTreeMap<TopicGroup, QueueOffsets>;
 const DELETED_OFFSET: QueueOffset = QueueOffset(-1);
 
 /// Maximum number of (topic, group) pairs, so that a client using arbitrary group names cannot exhaust memory.
-pub const PAIRS_MAX: usize = 1_000_000;
+pub const TOPIC_GROUPS_MAX: usize = 1_000_000;
 
 /// All consumer offsets of a broker.
 #[derive(Debug, Default, PartialEq)]
 pub struct ConsumerOffsets {
-    committed: PairTable,
+    committed: OffsetsByTopicGroup,
     /// The offsets up to which messages were delivered, for the in-flight metrics.
-    pulled: PairTable,
+    pulled: OffsetsByTopicGroup,
     /// Offset resets that the client has not received yet. Until then, commits to these queues are ignored, because
     /// they would undo the reset.
-    pending_resets: PairTable,
+    pending_resets: OffsetsByTopicGroup,
     /// On a slave, the master's table at the last sync.
-    master_offsets_at_last_sync: PairTable,
+    master_offsets_at_last_sync: OffsetsByTopicGroup,
     /// Recent rewinds and deletions. Unused in a DLedger group, where the commit log orders all changes.
     rewinds: Rewinds,
     /// Whether the table was written by Java or an older release, neither of which records rewinds.
@@ -143,7 +143,7 @@ impl ConsumerOffsets {
     /// dirty again.
     pub fn begin_persist(&mut self) -> Computation<Vec<u8>> {
         self.changes.begin_save();
-        self.compute(ConsumerOffsets::to_json)
+        self.compute_on_snapshot(ConsumerOffsets::to_json)
     }
 
     /// Returns a copy for reading on another thread. It shares the offsets with this table instead of copying them.
@@ -153,7 +153,7 @@ impl ConsumerOffsets {
             committed: self.committed.clone(),
             pulled: self.pulled.clone(),
             pending_resets: self.pending_resets.clone(),
-            master_offsets_at_last_sync: PairTable::default(),
+            master_offsets_at_last_sync: OffsetsByTopicGroup::default(),
             rewinds: self.rewinds.clone(),
             unlogged: None,
             fully_logged_count: 0,
@@ -162,7 +162,7 @@ impl ConsumerOffsets {
     }
 
     /// Returns a computation that reads the whole table as it is now.
-    pub fn compute<T: 'static>(&self, read: impl FnOnce(&ConsumerOffsets) -> T + Send + 'static) -> Computation<T> {
+    pub fn compute_on_snapshot<T: 'static>(&self, read: impl FnOnce(&ConsumerOffsets) -> T + Send + 'static) -> Computation<T> {
         let snapshot = self.snapshot();
         Computation::new(self.committed.len() + self.pulled.len(), move || read(&snapshot))
     }
@@ -180,7 +180,7 @@ impl ConsumerOffsets {
         if self.pending_resets.get(&key).is_some_and(|queues| queues.contains_key(&queue)) {
             return false;
         }
-        if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
+        if self.committed.len() >= TOPIC_GROUPS_MAX && !self.committed.contains_key(&key) {
             return false;
         }
         let previous_offset = self.committed.update(&key, |queues| queues.insert(queue, offset));
@@ -199,7 +199,7 @@ impl ConsumerOffsets {
     /// Records the offset up to which messages were delivered.
     pub fn record_pull_offset(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
-        if self.pulled.len() < PAIRS_MAX || self.pulled.contains_key(&key) {
+        if self.pulled.len() < TOPIC_GROUPS_MAX || self.pulled.contains_key(&key) {
             self.pulled.update(&key, |queues| queues.insert(queue, offset));
         }
     }
@@ -304,7 +304,7 @@ impl ConsumerOffsets {
 
     /// Returns the number of topic-group pairs that have offsets.
     #[must_use]
-    pub fn pair_count(&self) -> usize {
+    pub fn topic_group_count(&self) -> usize {
         self.committed.len()
     }
 
@@ -365,7 +365,7 @@ impl ConsumerOffsets {
 
     /// Removes pairs from three tables: the committed offsets, the pull offsets and the pending resets. `select`
     /// returns the pairs to remove from each.
-    fn remove_pairs(&mut self, now: Millis, select: impl Fn(&PairTable) -> BTreeSet<TopicGroup>) {
+    fn remove_pairs(&mut self, now: Millis, select: impl Fn(&OffsetsByTopicGroup) -> BTreeSet<TopicGroup>) {
         let removed = select(&self.committed);
         for key in &removed {
             if let Some(unlogged) = &mut self.unlogged {
@@ -445,7 +445,7 @@ impl ConsumerOffsets {
     /// Returns a mark with which [`ConsumerOffsets::is_logged`] can later check whether all changes made so far are in
     /// the commit log.
     #[must_use]
-    pub fn logging_mark(&self) -> u64 {
+    pub fn commit_log_change_mark(&self) -> u64 {
         self.fully_logged_count
     }
 
@@ -514,10 +514,10 @@ fn entries<'a>(
 /// The messages of one queue that were delivered to a group but not yet acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InFlight {
-    /// The offset of the oldest in-flight message, or `next` if there is none.
-    pub oldest: QueueOffset,
+    /// The offset of the oldest in-flight message, or `next_offset` if there is none.
+    pub oldest_offset: QueueOffset,
     /// The number of in-flight messages.
-    pub messages: i64,
+    pub message_count: i64,
     /// The offset of the next message to deliver.
-    pub next: QueueOffset,
+    pub next_offset: QueueOffset,
 }

@@ -12,7 +12,7 @@ use super::{QueueOffsets, TopicGroup};
 
 /// Queue offsets by pair, which can be listed by topic or by group without visiting other pairs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PairTable {
+pub(super) struct OffsetsByTopicGroup {
     offsets: RedBlackTreeMapSync<TopicGroup, QueueOffsets>,
     /// The keys of `offsets` as (group, topic).
     by_group: RedBlackTreeSetSync<(Arc<str>, Arc<str>)>,
@@ -20,21 +20,21 @@ pub(super) struct PairTable {
     added: Option<RedBlackTreeSetSync<TopicGroup>>,
 }
 
-impl PartialEq for PairTable {
-    fn eq(&self, other: &PairTable) -> bool {
+impl PartialEq for OffsetsByTopicGroup {
+    fn eq(&self, other: &OffsetsByTopicGroup) -> bool {
         self.offsets == other.offsets
     }
 }
 
-impl FromIterator<(TopicGroup, QueueOffsets)> for PairTable {
-    fn from_iter<I: IntoIterator<Item = (TopicGroup, QueueOffsets)>>(pairs: I) -> PairTable {
-        let mut table = PairTable::default();
+impl FromIterator<(TopicGroup, QueueOffsets)> for OffsetsByTopicGroup {
+    fn from_iter<I: IntoIterator<Item = (TopicGroup, QueueOffsets)>>(pairs: I) -> OffsetsByTopicGroup {
+        let mut table = OffsetsByTopicGroup::default();
         pairs.into_iter().for_each(|(pair, queues)| table.insert(pair, queues));
         table
     }
 }
 
-impl PairTable {
+impl OffsetsByTopicGroup {
     pub(super) fn len(&self) -> usize {
         self.offsets.size()
     }

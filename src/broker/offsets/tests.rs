@@ -198,10 +198,10 @@ fn a_follower_mirrors_the_offsets_of_its_leader() {
     member.sync_from_master(table(&[]));
     assert_eq!((committed_offset(&member, "g"), member.log_position()), (Some(8), Some(PhysicalOffset(50))));
     member.on_topic_deleted(Millis(1), PhysicalOffset(60), "t");
-    assert_eq!(member.pair_count(), 0);
+    assert_eq!(member.topic_group_count(), 0);
     let mut member = table_at_position(&[("gone", 5)], 10);
     member.sync_from_master(table_at_position(&[], 50));
-    assert_eq!(member.pair_count(), 0);
+    assert_eq!(member.topic_group_count(), 0);
 }
 
 #[test]
@@ -297,7 +297,7 @@ fn changes_do_not_count_as_logged_after_a_partial_or_failed_record() {
     offsets.set_change_logging(true);
     offsets.reset(Millis(1), "t", "g", QUEUE, QueueOffset(1));
     offsets.reset(Millis(1), "t", "g", QueueId(1), QueueOffset(1));
-    let mark = offsets.logging_mark();
+    let mark = offsets.commit_log_change_mark();
 
     offsets.take_unlogged(1);
     offsets.on_record_appended();
@@ -310,5 +310,5 @@ fn changes_do_not_count_as_logged_after_a_partial_or_failed_record() {
     offsets.on_record_appended();
     offsets.commit(Millis(2), "t", "other", QUEUE, QueueOffset(1));
     assert!(offsets.is_logged(mark), "a later change does not matter");
-    assert!(!offsets.is_logged(offsets.logging_mark()));
+    assert!(!offsets.is_logged(offsets.commit_log_change_mark()));
 }

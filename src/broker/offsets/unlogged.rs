@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::TopicGroup;
-use super::pair_table::PairTable;
+use super::pair_table::OffsetsByTopicGroup;
 use crate::protocol::ids::QueueId;
 
 /// A sorted set of entries. It initially contains every entry of a consumer offset table. To avoid copying them all at
@@ -13,11 +13,11 @@ use crate::protocol::ids::QueueId;
 pub(super) struct UnloggedEntries {
     entries: BTreeSet<(TopicGroup, QueueId)>,
     /// The part of the initial table that has not been moved to `entries` yet.
-    remaining_snapshot: PairTable,
+    remaining_snapshot: OffsetsByTopicGroup,
 }
 
 impl UnloggedEntries {
-    pub(super) fn all_of(table: &PairTable) -> UnloggedEntries {
+    pub(super) fn all_of(table: &OffsetsByTopicGroup) -> UnloggedEntries {
         UnloggedEntries { entries: BTreeSet::new(), remaining_snapshot: table.clone() }
     }
 

@@ -46,7 +46,7 @@ impl PopService {
         let BatchAckRequest { acks, .. } =
             body.map(|body| json::from_java(&body)).transpose().map_err(body_error)?.unwrap_or_default();
         if acks.is_empty() {
-            return Err(Error::NoMessage { reason: "the batch has no acks".to_owned() });
+            return Err(Error::MessageNotInFlight { reason: "the batch has no acks".to_owned() });
         }
         if acks.len() > BATCH_ACKS_MAX || acks.iter().any(|ack| ack.offsets().nth(BATCH_MAX).is_some()) {
             let reason =
@@ -105,7 +105,7 @@ impl PopService {
             service
                 .leases
                 .cursor(queue)
-                .map(|cursor| (cursor.is_blocked(), is_over_in_flight_limit(cursor, &cx.turn.config.pop)))
+                .map(|cursor| (cursor.is_blocked(), is_over_in_flight_limit(cursor, &cx.broker.config.pop)))
         };
         let state_before = blocking_state(self);
         self.release_in_order(queue, offset);
@@ -117,11 +117,11 @@ impl PopService {
 
     pub fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
-        let (offset, now) = (header.offset, cx.turn.time);
+        let (offset, now) = (header.offset, cx.broker.time);
         let handle_key =
             key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
         let lease_ended_error =
-            || Error::NoMessage { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
+            || Error::MessageNotInFlight { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
         let requires_exact_handle = ExactHandle::decode(&command.ext)?.exact_handle;
         let (previous_key, lease, attempt_id) = match self.leases.find(&handle_key.queue, offset) {
             // The handle belongs to an earlier delivery of the message.
@@ -181,8 +181,8 @@ impl PopService {
 }
 
 fn group_queue(topic: &str, group: &str, id: QueueId, cx: &Context<'_>) -> GroupQueue {
-    let topic = cx.catalogue.topics.get(topic).map_or_else(|| topic.into(), |(name, _)| Arc::clone(name));
-    let group = cx.catalogue.groups.get(group).map_or_else(|| group.into(), |(name, _)| Arc::clone(name));
+    let topic = cx.metadata.topics.get(topic).map_or_else(|| topic.into(), |(name, _)| Arc::clone(name));
+    let group = cx.metadata.groups.get(group).map_or_else(|| group.into(), |(name, _)| Arc::clone(name));
     GroupQueue { topic_group: TopicGroup { topic, group }, id }
 }
 
@@ -199,16 +199,16 @@ fn check_message_exists(
     offset: QueueOffset,
     cx: &Context<'_>,
 ) -> Result<(), Error> {
-    let (topic, config) = cx.catalogue.topic_or_lmq(cx.turn, &topic_group.topic)?;
+    let (topic, config) = cx.metadata.topic_or_lmq(cx.broker, &topic_group.topic)?;
     if !(0..config.read_queue_nums).contains(&id.0) {
         let reason = format!("there is no queue {id}, topic {topic} has {}", config.read_queue_nums);
         return Err(Error::MessageIllegal { reason });
     }
-    let range = cx.turn.view.queue_range(&topic, *id);
+    let range = cx.broker.view.queue_range(&topic, *id);
     if offset < range.min || offset > range.max {
         let reason =
             format!("there is no offset {offset}, queue {id} of {topic} goes from {} to {}", range.min, range.max);
-        return Err(Error::NoMessage { reason });
+        return Err(Error::MessageNotInFlight { reason });
     }
     Ok(())
 }

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use crate::broker::engine::request::RequestId;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
 
@@ -33,7 +33,7 @@ pub(super) struct ExpectedResponse {
     /// ends early, the acks of step 3 may be missing from the commit log.
     pub(super) service_id: u64,
     /// The files that must still be saved before the response is sent. They are awaited from last to first.
-    pub(super) files: Vec<ConfigFile>,
+    pub(super) files: Vec<MetadataFile>,
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct HeldResponse {
     pub(super) response: Command,
     pub(super) service_id: u64,
     pub(super) held_since: Moment,
-    /// The value of `ConsumerOffsets::logging_mark` at `held_since`. A DLedger leader responds only after it has
+    /// `ConsumerOffsets::commit_log_change_mark` at `held_since`. A DLedger leader responds only after it has
     /// appended all consumer offset changes made up to that point to its log.
     pub(super) offsets_mark: u64,
     /// The time at which the response must be checked again even if no event occurs.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::{AdminChange, Context};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, Cursor, GroupQueue, Lease, order_info};
 use crate::protocol::ids::QueueOffset;
@@ -23,7 +23,7 @@ impl PopService {
     /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset. A
     /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
     pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: QueueRange, from_oldest: bool, cx: &mut Context<'_>) {
-        let (GroupQueue { topic_group, id }, now) = (queue, cx.turn.time.wall);
+        let (GroupQueue { topic_group, id }, now) = (queue, cx.broker.time.wall);
         // After an offset reset, commits to the queue are blocked until a consumer has picked up the new offset. This
         // pop picks it up, so unblock them.
         cx.offsets.take_reset(&topic_group.topic, &topic_group.group, *id);
@@ -34,7 +34,7 @@ impl PopService {
             _ => {}
         }
         if self.leases.cursor(queue).is_none() {
-            let start = committed.filter(|offset| offset.0 >= 0).or_else(|| initial_offset(queue, range, from_oldest, cx.turn));
+            let start = committed.filter(|offset| offset.0 >= 0).or_else(|| initial_offset(queue, range, from_oldest, cx.broker));
             let Some(start) = start else { return };
             self.create_cursor(queue, start, cx);
         }
@@ -54,10 +54,10 @@ impl PopService {
         // A group that is missing from the table has normally been deleted. The exception is a broker that cannot
         // create groups and so serves them without an entry: a slave, or a DLedger leader with too many uncommitted
         // metadata changes.
-        let cannot_create_groups = cx.turn.is_slave() || cx.catalogue.uncommitted.is_full();
+        let cannot_create_groups = cx.broker.is_slave() || cx.metadata.uncommitted.is_full();
         let group_and_queue_exist = (cannot_create_groups
-            || cx.catalogue.group_or_lmq_group(cx.turn, &queue.topic_group.group).is_ok())
-            && start < cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
+            || cx.metadata.group_or_lmq_group(cx.broker, &queue.topic_group.group).is_ok())
+            && start < cx.broker.view.queue_range(&queue.topic_group.topic, queue.id).max;
         if is_new && group_and_queue_exist {
             self.create_cursor(queue, start, cx);
         }
@@ -72,7 +72,7 @@ impl PopService {
     /// Commits the group's offset, now or in a later round, after its cursor has advanced or one of its leases has
     /// ended.
     pub fn on_cursor_moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
-        self.offset_commits.on_cursor_moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
+        self.offset_commits.on_cursor_moved(cx.broker.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
     /// Moves the cursor to the committed offset. The leases of ordered messages are released. Other in-flight messages
@@ -141,7 +141,7 @@ impl PopService {
     /// identifies a delivery by its pop time, so this also raises `earliest_pop_time` to keep old handles from matching
     /// a new delivery.
     fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
-        let mut latest_pop_time = cx.turn.time.wall;
+        let mut latest_pop_time = cx.broker.time.wall;
         for offset in self.leases.cursor_mut(queue).leased_offsets().filter(|offset| *offset >= from).collect::<Vec<_>>() {
             latest_pop_time = self
                 .leases
@@ -159,13 +159,13 @@ impl PopService {
         let group_checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
         for checkpoint in group_checkpoints.map(|checkpoint| (**checkpoint).clone()).collect::<Vec<Checkpoint>>() {
-            let pop_time = cx.turn.time.wall.max(checkpoint.key.pop_time).plus(1);
+            let pop_time = cx.broker.time.wall.max(checkpoint.key.pop_time).plus(1);
             self.earliest_pop_time = self.earliest_pop_time.max(pop_time.plus(1));
             self.polls.invalidate_read(&checkpoint.key.queue.topic_group);
             let key =
                 CheckpointKey { pop_time, invisible_time: 0, revive_queue: DEFAULT_REVIVE_QUEUE, ..checkpoint.key };
             let leases = checkpoint.leases.iter().map(|lease| Lease { delivered_at: pop_time, ..*lease }).collect();
-            let expired = Checkpoint::new(key, leases, cx.turn.time.steady);
+            let expired = Checkpoint::new(key, leases, cx.broker.time.steady);
             self.add_checkpoint(Checkpoint { skips_attempt_count: checkpoint.skips_attempt_count, ..expired });
         }
     }
@@ -175,7 +175,7 @@ impl PopService {
     pub fn reconcile_cursors(&mut self, cx: &mut Context<'_>) {
         for queue in self.queues_where(&|_, _| true) {
             let committed = cx.offsets.committed(&queue.topic_group, queue.id);
-            let max_offset = cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
+            let max_offset = cx.broker.view.queue_range(&queue.topic_group.topic, queue.id).max;
             let cursor = self.leases.cursor_mut(&queue);
             if cursor.next > max_offset {
                 // A cursor beyond the queue's max offset is left over from a deleted topic.
@@ -188,7 +188,7 @@ impl PopService {
                 finished_offsets.into_iter().for_each(|offset| self.release(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.
-                self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+                self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
                 self.on_cursor_moved(&queue, cx);
             }
         }
@@ -197,15 +197,15 @@ impl PopService {
     /// Imports Java's `consumerOrderInfo.json`. A queue's entry applies only if the revive topic has nothing newer and
     /// the group's committed offset is still at the entry's first message.
     pub fn import_order_info(&mut self, content: &[u8], cx: &Context<'_>) {
-        let queues = order_info::read(content, cx.turn.time).unwrap_or_else(|error| {
-            tracing::warn!(broker = %cx.turn.identity, %error, "cannot parse consumerOrderInfo.json; ordered messages that were in flight may be redelivered early");
+        let queues = order_info::read(content, cx.broker.time).unwrap_or_else(|error| {
+            tracing::warn!(broker = %cx.broker.identity, %error, "cannot parse consumerOrderInfo.json; ordered messages that were in flight may be redelivered early");
             Vec::new()
         });
         for checkpoints in queues {
             let (Some(first), Some(last)) = (checkpoints.first(), checkpoints.last()) else { continue };
             let (queue, first, last) = (&first.key.queue, first.key.start, last.key.start);
             if cx.offsets.committed(&queue.topic_group, queue.id) == Some(first)
-                && last < cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max
+                && last < cx.broker.view.queue_range(&queue.topic_group.topic, queue.id).max
                 && self.leases.cursor(queue).is_none_or(|cursor| cursor.next == first)
             {
                 self.init_cursor_from_committed(queue, cx);
@@ -233,12 +233,12 @@ impl PopService {
 
 /// Returns the offset at which a group starts in a queue that it has never read (Java: `getInitOffset`), or `None` if
 /// finding it needs data that is not in the page cache.
-fn initial_offset(queue: &GroupQueue, range: QueueRange, from_oldest: bool, turn: &Turn) -> Option<QueueOffset> {
+fn initial_offset(queue: &GroupQueue, range: QueueRange, from_oldest: bool, context: &BrokerContext) -> Option<QueueOffset> {
     if from_oldest || topic_name::is_retry(&queue.topic_group.topic) {
         Some(range.min)
-    } else if turn.config.pop.begins_with_recent && range.min.0 == 0 {
+    } else if context.config.pop.begins_with_recent && range.min.0 == 0 {
         // `begins_with_recent` is the setting `initPopOffsetByCheckMsgInMem`.
-        initial_offset_by_age(&turn.view, queue, range, ReadMode::CacheOnly).ok()
+        initial_offset_by_age(&context.view, queue, range, ReadMode::CacheOnly).ok()
     } else {
         Some(last_message_offset(range))
     }

@@ -18,7 +18,7 @@ use super::reader::{PollBatch, PoppedMessage, QueueBatch, ReadResult};
 use super::requests::{empty_response, notification_response, pop_header};
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
@@ -69,7 +69,7 @@ impl PopService {
         // poll gets an empty response instead, so that the same read is not repeated forever.
         let is_stuck =
             batch.queue_batches.iter().any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.lost.is_empty());
-        let pop_time = self.pop_time(&batch, cx.turn);
+        let pop_time = self.pop_time(&batch, cx.broker);
         for queue_batch in &batch.queue_batches {
             queue_batch.lost.iter().for_each(|offset| self.drop_lost_message(&queue_batch.queue, *offset, cx));
         }
@@ -81,11 +81,11 @@ impl PopService {
         if !batch.queue_batches.is_empty() {
             let response = match kind {
                 PollKind::Notification => notification_response(true, false),
-                PollKind::Pop | PollKind::Peek => messages_response(topic_group, &batch, pop_time, cx.turn),
+                PollKind::Pop | PollKind::Peek => messages_response(topic_group, &batch, pop_time, cx.broker),
             };
             self.journal.responses.push((request_id, response));
-        } else if is_stuck || cx.turn.time.steady.since(batch.poll.deadline) >= SCAN_PAST_DEADLINE_MILLIS {
-            cx.effects.push(empty_response(&batch.poll, cx.turn));
+        } else if is_stuck || cx.broker.time.steady.since(batch.poll.deadline) >= SCAN_PAST_DEADLINE_MILLIS {
+            cx.effects.push(empty_response(&batch.poll, cx.broker));
         } else {
             return;
         }
@@ -108,13 +108,13 @@ impl PopService {
 
     /// Returns the pop time for a batch. This is the current time, raised if necessary to exceed the pop time of every
     /// checkpoint that the batch replaces, because the pop time distinguishes the checkpoints of one message.
-    fn pop_time(&self, batch: &PollBatch, turn: &Turn) -> Millis {
+    fn pop_time(&self, batch: &PollBatch, context: &BrokerContext) -> Millis {
         let replaced = batch.queue_batches.iter().flat_map(|QueueBatch { queue, messages, .. }| {
             messages.iter().filter_map(|message| self.leases.find(queue, message.lease.offset))
         });
         replaced
             .map(|(_, checkpoint, _)| checkpoint.key.pop_time.plus(1))
-            .fold(turn.time.wall.max(self.earliest_pop_time), Millis::max)
+            .fold(context.time.wall.max(self.earliest_pop_time), Millis::max)
     }
 
     /// Remembers how far a notification or peek has scanned each queue, so that its next read continues from there.
@@ -128,7 +128,7 @@ impl PopService {
     }
 
     fn put_batch_in_flight(&mut self, batch: &mut PollBatch, pop_time: Millis, cx: &mut Context<'_>) {
-        let (poll, now) = (&batch.poll, cx.turn.time.steady);
+        let (poll, now) = (&batch.poll, cx.broker.time.steady);
         for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {
             self.leases.cursor_mut(queue).next = scanned.end;
             for PoppedMessage { lease, previous_checkpoint: previous, .. } in messages.iter_mut() {
@@ -175,14 +175,14 @@ impl PopService {
     /// Ends the lease of a lost in-flight message, and logs a warning.
     pub fn drop_lost_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         if self.leases.find(queue, offset).is_some() {
-            tracing::warn!(broker = %cx.turn.identity, topic_group = %queue.topic_group, queue = %queue.id, %offset, "an in-flight POP message is no longer in the store and will not be redelivered");
+            tracing::warn!(broker = %cx.broker.identity, topic_group = %queue.topic_group, queue = %queue.id, %offset, "an in-flight POP message is no longer in the store and will not be redelivered");
             self.finish_message(queue, offset, cx);
         }
     }
 }
 
 /// Builds the response to a pop or peek that found messages.
-fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, turn: &Turn) -> Command {
+fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, context: &BrokerContext) -> Command {
     let header = PopResponse { rest_num: batch.remaining_messages as i64, ..pop_header(&batch.poll, pop_time) };
     let all_messages = batch.queue_batches.iter().flat_map(|queue_batch| &queue_batch.messages);
     let mut body = BytesMut::with_capacity(all_messages.map(|message| message.record.len()).sum());
@@ -203,7 +203,7 @@ fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Mill
                 messages.iter().map(|message| (message.lease.offset, message.lease.redeliveries)).collect();
             infos.add_order_counts(source, queue.id, &counts);
         }
-        let returns_actual_retry_topic = turn.config.pop.names_retry_topic;
+        let returns_actual_retry_topic = context.config.pop.names_retry_topic;
         // A retried message is shown under its original topic, unless `popResponseReturnActualRetryTopic` is set.
         let shows_original_topic = queue.topic_group.topic != topic_group.topic
             && batch.poll.kind == PollKind::Pop
@@ -215,7 +215,7 @@ fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Mill
                 invisible_time: header.invisible_time,
                 revive_queue: header.revive_qid,
                 source,
-                broker_name: &turn.identity.name,
+                broker_name: &context.identity.name,
                 queue: queue.id,
                 offset: message.lease.offset,
             };

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::{Context, PopState};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pop::inflight::records::ReviveRecord;
 use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue};
@@ -40,11 +40,11 @@ impl PopState {
     /// On an acting master, returns the encoded checkpoints and acks to hand over. The result is empty if there are
     /// none or if they exceed the size limit.
     #[must_use]
-    pub fn hand_over(&mut self, turn: &Turn) -> Bytes {
+    pub fn hand_over(&mut self, context: &BrokerContext) -> Bytes {
         let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_loaded) else {
             return Bytes::new();
         };
-        let records = service.encode_handover(turn);
+        let records = service.encode_handover(context);
         service.is_handed_over = records.is_some();
         records.unwrap_or_default()
     }
@@ -53,11 +53,11 @@ impl PopState {
     ///
     /// # Errors
     /// If `records` is not a sequence of valid revive records.
-    pub fn receive_handover(&mut self, address: &str, records: &[u8], turn: &Turn) -> Result<(), String> {
+    pub fn receive_handover(&mut self, address: &str, records: &[u8], context: &BrokerContext) -> Result<(), String> {
         let parsed_records = record::records(records, BodyCrc::Check).map(|stored| {
             let stored = stored.map_err(|error| error.to_string())?;
             let record =
-                ReviveRecord::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())?;
+                ReviveRecord::read(&stored, &context.identity.name, context.time).map_err(|error| error.to_string())?;
             Ok(HandoverRecord { record, committed_at_slave: None })
         });
         self.handovers.insert(address.to_owned(), parsed_records.collect::<Result<_, String>>()?);
@@ -89,8 +89,8 @@ impl PopService {
         }
     }
 
-    fn encode_handover(&self, turn: &Turn) -> Option<Bytes> {
-        let builder = self.record_builder(turn);
+    fn encode_handover(&self, context: &BrokerContext) -> Option<Bytes> {
+        let builder = self.record_builder(context);
         let acks = self.acks_for_master.iter().map(|(key, offset)| builder.ack(key, &[*offset]));
         let checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.pins_offset).filter_map(|checkpoint| {
@@ -134,7 +134,7 @@ impl PopService {
     fn apply_handover_checkpoint(&mut self, mut checkpoint: Checkpoint, next: QueueOffset, cx: &mut Context<'_>) {
         let CheckpointKey { queue, pop_time, .. } = checkpoint.key.clone();
         // Ignore the checkpoint if the slave has popped messages that this master does not have.
-        if next > cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max {
+        if next > cx.broker.view.queue_range(&queue.topic_group.topic, queue.id).max {
             return;
         }
         self.init_cursor_from_committed(&queue, cx);
@@ -148,7 +148,7 @@ impl PopService {
         }
         // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`). Later checkpoints
         // of this handover may hold in-flight messages at lower offsets, and the committed offset must not pass those.
-        self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+        self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }
 

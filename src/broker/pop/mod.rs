@@ -47,10 +47,10 @@ mod timer_records;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::engine::context::Turn;
+use super::engine::context::BrokerContext;
 use super::engine::scan::Scan;
 use super::filter::sql::FilterCache;
-use super::metadata::Catalogue;
+use super::metadata::Metadata;
 use super::metrics::stats::Stats;
 use super::offsets::ConsumerOffsets;
 use super::offsets::TopicGroup;
@@ -161,8 +161,8 @@ enum AdminChange {
 
 /// The parts of the broker that POP borrows for a call.
 struct Context<'a> {
-    turn: &'a Turn,
-    catalogue: &'a mut Catalogue,
+    broker: &'a BrokerContext,
+    metadata: &'a mut Metadata,
     offsets: &'a mut ConsumerOffsets,
     filters: &'a mut FilterCache,
     stats: &'a mut Stats,

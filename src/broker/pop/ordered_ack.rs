@@ -43,7 +43,7 @@ impl PopService {
         // The deferred ack is recorded as a new checkpoint for this message alone. Its later pop time makes it replace
         // the earlier checkpoint wherever both are read: in a replay of the revive topic, and on a master that receives
         // the checkpoints of an acting master.
-        let pop_time = cx.turn.time.wall.max(existing.key.pop_time.plus(1));
+        let pop_time = cx.broker.time.wall.max(existing.key.pop_time.plus(1));
         let key = CheckpointKey {
             start: offset,
             pop_time,
@@ -53,7 +53,7 @@ impl PopService {
         };
         let checkpoint = Checkpoint {
             attempt_id: existing.attempt_id.clone(),
-            ..Checkpoint::new(key, smallvec![lease], cx.turn.time.steady)
+            ..Checkpoint::new(key, smallvec![lease], cx.broker.time.steady)
         };
         if let Some(previous_key) = self.leases.release(queue, offset) {
             // Queue the ack record that ends the earlier checkpoint in the revive topic.

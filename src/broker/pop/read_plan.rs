@@ -61,7 +61,7 @@ impl PopService {
 
     /// Starts reads for the groups that were woken, that is, marked as having polls to check again.
     pub fn serve_polls(&mut self, cx: &mut Context<'_>) {
-        self.polls.wake_overdue(cx.turn.time.steady);
+        self.polls.wake_overdue(cx.broker.time.steady);
         while self.may_read()
             && let Some(topic_group) = self.polls.take_next_woken()
         {
@@ -149,7 +149,7 @@ impl PopService {
         let Some([v1, v2]) = self.polls.get(topic_group).map(|polls| polls.retry_topics.clone()) else {
             return Vec::new();
         };
-        let options = &cx.turn.config.pop;
+        let options = &cx.broker.config.pop;
         // `v1` and `v2` are the names of the retry topic in RocketMQ's old and new naming scheme.
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
         let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&topic_group.topic));
@@ -160,7 +160,7 @@ impl PopService {
             // to have this many queues.
             let default_queue_count = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
             let queue_count =
-                cx.catalogue.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
+                cx.metadata.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
             let mut queue = GroupQueue {
                 topic_group: TopicGroup { topic: name, group: Arc::clone(&topic_group.group) },
                 id: QueueId(0),
@@ -174,7 +174,7 @@ impl PopService {
             backlogs.extend(removed_queues.filter_map(|(other, cursor)| self.backlog_until(topic_group, other, cursor.next)));
         }
         for backlog in &mut backlogs {
-            backlog.retry_filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &backlog.queue.topic_group);
+            backlog.retry_filter = retry::retry_filter_for(cx.metadata, cx.offsets, &backlog.queue.topic_group);
         }
         backlogs
     }
@@ -188,8 +188,8 @@ impl PopService {
         cx: &mut Context<'_>,
     ) -> Option<QueueBacklog> {
         let is_retry = queue.topic_group.topic != topic_group.topic;
-        let range = cx.turn.view.queue_range(&queue.topic_group.topic, queue.id);
-        if is_retry && (range.max.0 == 0 || cx.catalogue.is_being_deleted(cx.turn, &queue.topic_group.topic)) {
+        let range = cx.broker.view.queue_range(&queue.topic_group.topic, queue.id);
+        if is_retry && (range.max.0 == 0 || cx.metadata.is_being_deleted(cx.broker, &queue.topic_group.topic)) {
             return None;
         }
         let from_oldest = start_positions.starts_at_oldest(queue.id, is_retry);
@@ -206,7 +206,7 @@ impl PopService {
             let from = cx.offsets.committed(&queue.topic_group, queue.id).unwrap_or_default().max(range.min);
             return (from < range.max).then(|| QueueBacklog::new(queue.clone(), is_retry, from..range.max));
         };
-        let end = if is_over_in_flight_limit(cursor, &cx.turn.config.pop) { cursor.next } else { range.max };
+        let end = if is_over_in_flight_limit(cursor, &cx.broker.config.pop) { cursor.next } else { range.max };
         self.backlog_until(topic_group, queue, end)
     }
 
@@ -240,7 +240,7 @@ impl PopService {
         let mut unassigned_messages: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
         let mut timed_out = BTreeSet::new();
         for WaitingPoll { poll, scanned_to, was_congested, .. } in &mut poll_queue.waiting {
-            let is_overdue = poll.deadline <= cx.turn.time.steady;
+            let is_overdue = poll.deadline <= cx.broker.time.steady;
             let can_add_poll = unassigned_messages > 0 && read.plans.len() < POLLS_PER_READ_MAX;
             if !can_add_poll && poll_queue.overdue_count == 0 {
                 break;
@@ -248,7 +248,7 @@ impl PopService {
             if !can_add_poll && !is_overdue {
                 continue;
             }
-            if *was_congested && cx.turn.time.steady.since(poll.deadline) > CONGESTED_OVERDUE_MILLIS_MAX {
+            if *was_congested && cx.broker.time.steady.since(poll.deadline) > CONGESTED_OVERDUE_MILLIS_MAX {
                 timed_out.insert(poll.request_id);
                 continue;
             }
@@ -277,7 +277,7 @@ impl PopService {
                 timed_out.extend(is_overdue.then_some(poll.request_id));
             } else if can_add_poll {
                 poll_queue.pops_served = poll_queue.pops_served.wrapping_add(1);
-                let order = QueueOrder::new(poll_queue.pops_served, poll, priority_order_percent, &cx.turn.config.pop);
+                let order = QueueOrder::new(poll_queue.pops_served, poll, priority_order_percent, &cx.broker.config.pop);
                 order.arrange(&mut backlog_indexes, &read.backlogs);
                 unassigned_messages = unassigned_messages.saturating_sub(poll.messages_max);
                 read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: false });
@@ -285,7 +285,7 @@ impl PopService {
         }
         if !timed_out.is_empty() {
             let polls = self.polls.take(&read.topic_group, &|poll| timed_out.contains(&poll.request_id));
-            cx.effects.extend(polls.iter().map(|poll| empty_response(poll, cx.turn)));
+            cx.effects.extend(polls.iter().map(|poll| empty_response(poll, cx.broker)));
         }
     }
 }

@@ -11,7 +11,7 @@ use super::PopEffect;
 use super::long_poll::{Poll, PollKind};
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
@@ -86,9 +86,9 @@ impl PopService {
         }
         let (tags, filter) = parse_filters(&header, cx)?;
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
-        let age_millis = if header.born_time == 0 { 0 } else { cx.turn.time.wall.since(Millis(header.born_time)).max(0) };
+        let age_millis = if header.born_time == 0 { 0 } else { cx.broker.time.wall.since(Millis(header.born_time)).max(0) };
         let remaining_millis = header.poll_time.saturating_sub(age_millis);
-        let options = &cx.turn.config.pop;
+        let options = &cx.broker.config.pop;
         // `polls_in_all` limits the waiting polls of the whole broker, and `polls_per_queue` those of one group in one
         // queue.
         let is_at_poll_limit = self.polls.len() >= options.polls_in_all
@@ -106,20 +106,20 @@ impl PopService {
             attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,
             filter,
-            deadline: cx.turn.time.steady.plus(if is_at_poll_limit { 0 } else { remaining_millis.clamp(0, HOLD_MILLIS_MAX) }),
+            deadline: cx.broker.time.steady.plus(if is_at_poll_limit { 0 } else { remaining_millis.clamp(0, HOLD_MILLIS_MAX) }),
             late_millis: (remaining_millis < -LATE_TOLERANCE_MILLIS).then(|| remaining_millis.saturating_neg()),
             is_over_limit: is_at_poll_limit && remaining_millis > 0,
         };
-        if let Some(late_millis) = poll.late_millis.filter(|_| cx.turn.time.steady >= self.next_expired_poll_warning_at)
+        if let Some(late_millis) = poll.late_millis.filter(|_| cx.broker.time.steady >= self.next_expired_poll_warning_at)
         {
             // Log a warning, because the Java client does not show the remark of the response.
-            self.next_expired_poll_warning_at = cx.turn.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
-            tracing::warn!(broker = %cx.turn.identity, client = %client.remote, topic_group = %topic_group, late_millis,
+            self.next_expired_poll_warning_at = cx.broker.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
+            tracing::warn!(broker = %cx.broker.identity, client = %client.remote, topic_group = %topic_group, late_millis,
                 "a poll arrived after its poll time, so it is not held and a pop gets no messages; check whether the \
                  client's clock is behind");
         }
         if self.is_stopping || kind == PollKind::Pop && poll.late_millis.is_some() {
-            cx.effects.push(empty_response(&poll, cx.turn));
+            cx.effects.push(empty_response(&poll, cx.broker));
             return Ok(());
         }
         if let Some(attempt_id) = &poll.attempt_id
@@ -130,7 +130,7 @@ impl PopService {
             let superseded = self.polls.take(&topic_group, &|other| {
                 other.attempt_id == poll.attempt_id && (other.kind, other.queue) == (kind, queue)
             });
-            cx.effects.extend(superseded.iter().map(|poll| empty_response(poll, cx.turn)));
+            cx.effects.extend(superseded.iter().map(|poll| empty_response(poll, cx.broker)));
         }
         self.polls.add(&topic_group, poll);
         Ok(())
@@ -213,19 +213,19 @@ pub(super) fn check_readable(
     group: &str,
     cx: &mut Context<'_>,
 ) -> Result<(TopicGroup, Arc<TopicConfig>, Arc<SubscriptionGroupConfig>), Error> {
-    if !perm::is_readable(i32::from(cx.turn.config.requests.permission)) {
-        return Err(Error::BrokerNotReadable { broker: cx.turn.config.addresses.client.to_string() });
+    if !perm::is_readable(i32::from(cx.broker.config.requests.permission)) {
+        return Err(Error::BrokerNotReadable { broker: cx.broker.config.addresses.client.to_string() });
     }
-    let (topic, config) = cx.catalogue.topic_or_lmq(cx.turn, topic)?;
+    let (topic, config) = cx.metadata.topic_or_lmq(cx.broker, topic)?;
     if !perm::is_readable(config.perm) {
         return Err(Error::TopicNotReadable { topic: topic.to_string() });
     }
-    let (group, settings) = cx.catalogue.get_or_create_group(cx.turn, group)?;
+    let (group, settings) = cx.metadata.get_or_create_group(cx.broker, group)?;
     if !settings.consume_enable {
         return Err(Error::GroupDisabled { group: group.to_string() });
     }
-    if cx.catalogue.groups.is_reading_forbidden(&group, &topic) {
-        return Err(Error::GroupForbidden { group: group.to_string(), topic: topic.to_string() });
+    if cx.metadata.groups.is_reading_forbidden(&group, &topic) {
+        return Err(Error::GroupForbiddenForTopic { group: group.to_string(), topic: topic.to_string() });
     }
     Ok((TopicGroup { topic, group }, config, settings))
 }
@@ -234,7 +234,7 @@ fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFi
     let Some(expression) = header.exp.filter(|expression| !expression.is_empty()) else {
         return Ok((TagFilter::All, None));
     };
-    let is_property_filter_enabled = cx.turn.config.requests.property_filter;
+    let is_property_filter_enabled = cx.broker.config.requests.property_filter;
     if let Some(filter) =
         cx.filters.get_or_parse_filter(is_property_filter_enabled, header.exp_type.unwrap_or_default(), expression)?
     {
@@ -260,16 +260,16 @@ pub(super) fn notification_response(has_msg: bool, polling_full: bool) -> Comman
 }
 
 /// Builds the response to a poll that gets no messages.
-pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
+pub(super) fn empty_response(poll: &Poll, context: &BrokerContext) -> PopEffect {
     let late_remark = poll.late_millis.map(|millis| {
         format!(
             "the broker[{}] {LATE_POP_REMARK}: the request arrived {millis} ms after bornTime + pollTime; the client's \
              clock is behind the broker's, or the request was delayed",
-            turn.config.addresses.client
+            context.config.addresses.client
         )
     });
     let remark = late_remark.or_else(|| {
-        let (polls_in_all, polls_per_queue) = (turn.config.pop.polls_in_all, turn.config.pop.polls_per_queue);
+        let (polls_in_all, polls_per_queue) = (context.config.pop.polls_in_all, context.config.pop.polls_per_queue);
         poll.is_over_limit.then(|| {
             format!(
                 "NO_MESSAGE_IN_QUEUE; the poll is not held, because the broker holds at most {polls_in_all} \
@@ -288,6 +288,6 @@ pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
     };
     let mut response =
         Command { code, remark: remark.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
-    pop_header(poll, turn.time.wall).encode(&mut response.ext);
+    pop_header(poll, context.time.wall).encode(&mut response.ext);
     PopEffect::Reply { to: poll.request_id, response }
 }

@@ -19,7 +19,7 @@ use super::reader::read_in_flight_message;
 use super::service::{PopService, RETRY_MILLIS};
 use super::timer_records::to_timer_message;
 use super::{AppendPurpose, BrokerProgress, Context, PopScanResult, ScanOutput};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
@@ -72,13 +72,13 @@ pub(super) struct ReviveState {
 }
 
 impl ReviveState {
-    pub fn on_read(&mut self, to_copy: Result<Vec<MessageToCopy>, String>, turn: &Turn) {
+    pub fn on_read(&mut self, to_copy: Result<Vec<MessageToCopy>, String>, context: &BrokerContext) {
         self.is_reading = false;
         match to_copy {
             Ok(to_copy) => self.to_copy = to_copy,
             Err(reason) => {
-                tracing::warn!(broker = %turn.identity, reason, "cannot read in-flight POP messages to copy them; will retry");
-                self.next_read_at = turn.time.steady.plus(RETRY_MILLIS);
+                tracing::warn!(broker = %context.identity, reason, "cannot read in-flight POP messages to copy them; will retry");
+                self.next_read_at = context.time.steady.plus(RETRY_MILLIS);
             }
         }
     }
@@ -92,14 +92,14 @@ impl ReviveState {
 impl PopService {
     /// Expires the checkpoints whose invisible time has ended.
     pub fn expire(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
-        let now = cx.turn.time.steady;
+        let now = cx.broker.time.steady;
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.next_to_expire().filter(|(until, _)| *until <= now) else { break };
             let Some(Checkpoint { acks_due_by, key, .. }) = self.leases.get(id) else { break };
             // Cap `acks_due_by` at the current wall-clock time. Ack timers fire by the wall clock, so setting that
             // clock back would otherwise delay the expiry, although the invisible time has ended on the monotonic
             // clock.
-            let acks_due_by = acks_due_by.map(|until| until.min(cx.turn.time.wall));
+            let acks_due_by = acks_due_by.map(|until| until.min(cx.broker.time.wall));
             // A slave that acts as master cannot write to the commit log, so it cannot copy to a retry topic.
             let stays_in_queue = key.is_ordered || !self.can_write;
             if self.can_write && acks_due_by.is_some_and(|until| !self.check_acks_read_until(until, progress)) {
@@ -145,11 +145,11 @@ impl PopService {
         if !self.can_write
             || self.is_stopping
             || self.revive_state.is_reading
-            || cx.turn.time.steady < self.revive_state.next_read_at
+            || cx.broker.time.steady < self.revive_state.next_read_at
         {
             return;
         }
-        let expiring_before = self.find_checkpoints_in_expiring_files(cx.turn);
+        let expiring_before = self.find_checkpoints_in_expiring_files(cx.broker);
         let mut to_read = Vec::new();
         let in_expiring_files = self.revive_state.in_expiring_files.iter().map(|id| (*id, false));
         for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(in_expiring_files) {
@@ -174,15 +174,15 @@ impl PopService {
     }
 
     /// Updates `in_expiring_files`, and returns the commit log offset before which retention is about to delete files.
-    fn find_checkpoints_in_expiring_files(&mut self, turn: &Turn) -> PhysicalOffset {
-        let expiring_before = turn.view.pending_deletion_end().unwrap_or_default();
+    fn find_checkpoints_in_expiring_files(&mut self, context: &BrokerContext) -> PhysicalOffset {
+        let expiring_before = context.view.pending_deletion_end().unwrap_or_default();
         let is_in_expiring_file = |id: &CheckpointId| {
             self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before)
         };
         let ReviveState { in_expiring_files, next_search_at, .. } = &mut self.revive_state;
         while in_expiring_files.pop_front_if(|id| !is_in_expiring_file(id)).is_some() {}
-        if expiring_before.0 > 0 && in_expiring_files.is_empty() && turn.time.steady >= *next_search_at {
-            *next_search_at = turn.time.steady.plus(RETRY_MILLIS);
+        if expiring_before.0 > 0 && in_expiring_files.is_empty() && context.time.steady >= *next_search_at {
+            *next_search_at = context.time.steady.plus(RETRY_MILLIS);
             in_expiring_files.extend(self.leases.checkpoints().keys().copied().filter(is_in_expiring_file));
         }
         expiring_before
@@ -197,12 +197,12 @@ impl PopService {
         // After a consumer offset reset, a filter on the retry topic hides the older retries of the queues that were
         // reset. Such a retry may have been popped before the reset and still be in flight. Drop it here, because its
         // copy would look like a new retry and pass the filter.
-        let filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &queue.topic_group);
+        let filter = retry::retry_filter_for(cx.metadata, cx.offsets, &queue.topic_group);
         let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
         if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {
             return self.finish_message(&queue, lease.offset, cx);
         }
-        let Some((mut copy, mut properties_text)) = record.and_then(|record| build_copy(&record, cx.turn)) else {
+        let Some((mut copy, mut properties_text)) = record.and_then(|record| build_copy(&record, cx.broker)) else {
             return self.drop_lost_message(&queue, lease.offset, cx);
         };
         if checkpoint.phase != Phase::Expired {
@@ -221,14 +221,14 @@ impl PopService {
         ((copy.topic, copy.queue), copy.properties) = (destination, properties_text.into());
         let attempts = lease.redeliveries.saturating_add((!checkpoint.skips_attempt_count).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
-        let (builder, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
+        let (builder, topic) = (self.record_builder(cx.broker), Arc::clone(&copy.topic));
         // A crash may keep the copy but lose the ack that follows it. The marker record before the copy then counts as
         // the ack, so that the message is not revived twice.
         let mut records: SmallVec<_> =
             smallvec![builder.revive_marker(key, lease.offset), copy, builder.ack(key, &[lease.offset])];
         // A checkpoint with a long invisible time was also written as a timer message, so its ack must be too.
         if records::has_long_invisible_time(key) {
-            records.extend(to_timer_message(cx.turn, key, builder.timed_ack(key, &[lease.offset])));
+            records.extend(to_timer_message(cx.broker, key, builder.timed_ack(key, &[lease.offset])));
         }
         cx.effects.push(self.append_effect(records, AppendPurpose::RetryCopy { id, lease, topic }));
     }
@@ -247,7 +247,7 @@ impl PopService {
         let Ok(appended) = result else { return self.make_visible(id) };
         // The append consists of the marker, the copy and the ack, so the copy ends where the ack starts.
         let copy_bytes = appended.physical_offsets.get(2).map_or(0, |ack| *ack - appended.physical_offsets[1]);
-        cx.stats.record_put(cx.turn.time.steady, topic, None, 1, copy_bytes.unsigned_abs());
+        cx.stats.record_put(cx.broker.time.steady, topic, None, 1, copy_bytes.unsigned_abs());
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
         // Keep retention from deleting the original until the copy is durable.
@@ -268,8 +268,8 @@ impl PopService {
         let appended = match result {
             Ok(appended) => appended,
             Err(error) => {
-                tracing::warn!(broker = %cx.turn.identity, topic_group = %queue.topic_group, %error, "cannot copy an in-flight POP message out of an expiring commit log file; will retry");
-                self.revive_state.next_read_at = cx.turn.time.steady.plus(RETRY_MILLIS);
+                tracing::warn!(broker = %cx.broker.identity, topic_group = %queue.topic_group, %error, "cannot copy an in-flight POP message out of an expiring commit log file; will retry");
+                self.revive_state.next_read_at = cx.broker.time.steady.plus(RETRY_MILLIS);
                 return;
             }
         };
@@ -285,7 +285,7 @@ impl PopService {
 
 /// Builds a copy of a record, addressed to `POP_KEPT`. For a retry, the caller replaces the topic and queue. The
 /// properties are returned separately for editing.
-fn build_copy(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
+fn build_copy(record: &Bytes, context: &BrokerContext) -> Option<(NewMessage, String)> {
     let stored = RecordView::parse(record, BodyCrc::Trust).ok()?;
     let mut properties_text = stored.properties_text().into_owned();
     // The copy must not end a transaction or be dispatched to a light message queue (LMQ).
@@ -295,7 +295,7 @@ fn build_copy(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
         topic: topic_name::POP_KEPT.into(),
         queue: QueueId(0),
         sys_flag: sys_flag::with_transaction(stored.sys_flag, sys_flag::TRANSACTION_NONE),
-        store_host: turn.store_host(),
+        store_host: context.store_host(),
         prepared_transaction_offset: PhysicalOffset(0),
         ..NewMessage::from_record(&stored, record)
     };
@@ -306,10 +306,10 @@ fn build_copy(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
 /// if that is impossible, for example because the name would be too long or the queue is a light message queue. The
 /// messages are then redelivered from their own queue.
 fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>) -> Option<(Arc<str>, QueueId)> {
-    let (options, now) = (&cx.turn.config.pop, cx.turn.time.wall);
+    let (options, now) = (&cx.broker.config.pop, cx.broker.time.wall);
     let source = match topic_name::is_retry(&topic_group.topic) {
         // This is another group's retry topic. A copy there would reach that group too, so none is made.
-        true if retry::retry_filter_for(cx.catalogue, cx.offsets, topic_group).is_none() => return None,
+        true if retry::retry_filter_for(cx.metadata, cx.offsets, topic_group).is_none() => return None,
         // A message that is already in the group's own retry topic is copied to that same topic.
         true => Source::Topic,
         false if options.retry_v2 => Source::RetryV2,
@@ -317,13 +317,13 @@ fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>
     };
     let name = source.topic(&topic_group.topic, &topic_group.group);
     topic_name::check_group(&topic_group.group).ok()?;
-    cx.catalogue.check_not_being_deleted(cx.turn, &name).ok()?;
-    let (_, original_topic) = cx.catalogue.topics.get(Source::popped_topic(&topic_group.topic, &topic_group.group))?;
+    cx.metadata.check_not_being_deleted(cx.broker, &name).ok()?;
+    let (_, original_topic) = cx.metadata.topics.get(Source::popped_topic(&topic_group.topic, &topic_group.group))?;
     let queue_count = if options.separate_retry_queues { original_topic.write_queue_nums.max(1) } else { 1 };
-    let is_new = cx.catalogue.topics.get(&name).is_none() && cx.turn.view.queue_range(&name, QueueId(0)).max.0 == 0;
-    let (name, config) = cx.catalogue.topics.get_or_create(now, &name, queue_count, false, 0)?;
+    let is_new = cx.metadata.topics.get(&name).is_none() && cx.broker.view.queue_range(&name, QueueId(0)).max.0 == 0;
+    let (name, config) = cx.metadata.topics.get_or_create(now, &name, queue_count, false, 0)?;
     if config.read_queue_nums < queue_count {
-        cx.catalogue
+        cx.metadata
             .topics
             .put(now, TopicConfig { read_queue_nums: queue_count, write_queue_nums: queue_count, ..(*config).clone() });
     }

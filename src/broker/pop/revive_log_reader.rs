@@ -15,7 +15,7 @@ use super::PopEffect;
 use super::service::{PopService, RETRY_MILLIS};
 use super::timer_records::TimerOrigin;
 use super::{Context, PopScanResult, ScanOutput};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
@@ -64,14 +64,14 @@ pub(super) struct ReviveLog {
 }
 
 impl ReviveLog {
-    pub fn new(turn: &Turn) -> ReviveLog {
-        let topic = topic_name::revive_topic(&turn.identity.cluster).into();
+    pub fn new(context: &BrokerContext) -> ReviveLog {
+        let topic = topic_name::revive_topic(&context.identity.cluster).into();
         ReviveLog {
             topic_group: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
             queues: BTreeMap::new(),
             // The commit log of a slave may end in the middle of a record, so a slave waits only for what is already
             // dispatched.
-            awaited_dispatch_offset: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
+            awaited_dispatch_offset: Some(if context.is_slave() { context.view.dispatched() } else { context.view.log_range().1 }),
             newest_popped_offsets: BTreeMap::new(),
             is_reading: false,
             next_read_at: Moment(0),
@@ -160,7 +160,7 @@ impl ReviveLog {
 
     fn commit_replay_start(&self, queue: QueueId, replay_start: QueueOffset, cx: &mut Context<'_>) {
         cx.offsets.commit(
-            cx.turn.time.wall,
+            cx.broker.time.wall,
             &self.topic_group.topic,
             &self.topic_group.group,
             queue,
@@ -173,11 +173,11 @@ impl ReviveLog {
         for queue in (0..REVIVE_QUEUES_MAX).map(QueueId) {
             let (replay_start, end) = (
                 self.committed_replay_start(queue, cx.offsets),
-                cx.turn.view.queue_range(&self.topic_group.topic, queue).max,
+                cx.broker.view.queue_range(&self.topic_group.topic, queue).max,
             );
             // If the end of the commit log was lost, the committed offset may be beyond the end of the queue. Lower it,
             // or new records would count as already processed.
-            if replay_start > end && !cx.turn.is_slave() {
+            if replay_start > end && !cx.broker.is_slave() {
                 self.commit_replay_start(queue, end, cx);
             }
             if end.0 > 0 {
@@ -191,19 +191,19 @@ impl PopService {
     /// Starts reading the next revive records. The first time that none are left, the initial replay is complete and
     /// `is_loaded` is set.
     pub fn read_revive_log(&mut self, cx: &mut Context<'_>) {
-        if self.revive_log.awaited_dispatch_offset.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
+        if self.revive_log.awaited_dispatch_offset.take_if(|end| cx.broker.view.dispatched() >= *end).is_some() {
             self.revive_log.init_read_progress(cx);
         }
         if self.revive_log.awaited_dispatch_offset.is_some()
             || self.revive_log.is_reading
-            || cx.turn.time.steady < self.revive_log.next_read_at
+            || cx.broker.time.steady < self.revive_log.next_read_at
         {
             return;
         }
         if let Some(from) = self.revive_log.next_read_position() {
             self.revive_log.is_reading = true;
-            let (topic, broker_name) = (Arc::clone(self.revive_log.topic()), cx.turn.identity.name.clone());
-            let scan = ReviveBatchScan { service_id: self.id, topic, from, broker_name, now: cx.turn.time };
+            let (topic, broker_name) = (Arc::clone(self.revive_log.topic()), cx.broker.identity.name.clone());
+            let scan = ReviveBatchScan { service_id: self.id, topic, from, broker_name, now: cx.broker.time };
             cx.effects.push(PopEffect::Scan(Arc::new(scan)));
         } else if !self.is_loaded {
             self.is_loaded = true;
@@ -214,11 +214,11 @@ impl PopService {
     pub fn replay(&mut self, batch: ReviveBatch, cx: &mut Context<'_>) {
         let ReviveBatch { queue, next, records, read_error } = batch;
         if let Some(reason) = read_error {
-            tracing::warn!(broker = %cx.turn.identity, %queue, reason, "cannot read some records of the revive topic");
+            tracing::warn!(broker = %cx.broker.identity, %queue, reason, "cannot read some records of the revive topic");
         }
         let progress = self.revive_log.queues.entry(queue).or_default();
         if next <= progress.next {
-            self.revive_log.next_read_at = cx.turn.time.steady.plus(RETRY_MILLIS);
+            self.revive_log.next_read_at = cx.broker.time.steady.plus(RETRY_MILLIS);
         }
         progress.next = progress.next.max(next);
         (self.revive_log.is_reading, self.revive_log.needs_commit) = (false, true);
@@ -255,7 +255,7 @@ impl PopService {
                         self.leases.release(&queue, offset);
                     } else if let Some(timer_origin) = timer_origin {
                         // A timer may deliver an ack before its checkpoint.
-                        self.keep_early_ack((queue.clone(), pop_time, offset), timer_origin, cx.turn);
+                        self.keep_early_ack((queue.clone(), pop_time, offset), timer_origin, cx.broker);
                     }
                 }
             }

@@ -14,7 +14,7 @@ use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::timer_records::to_timer_message;
 use super::{AppendPurpose, Context, PopAppendTag};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::RequestId;
 use crate::broker::pop::inflight::records;
 use crate::broker::pop::inflight::records::RecordBuilder;
@@ -192,28 +192,28 @@ impl PopService {
     /// Builds the journal's records, checkpoints before acks. A change of invisible time writes a new checkpoint and an
     /// ack for the old one. In this order, the message stays in flight even if a crash loses the second record.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
-        let builder = self.record_builder(cx.turn);
+        let builder = self.record_builder(cx.broker);
         let mut records: Vec<_> =
             self.journal.resets.iter().map(|queue| builder.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
         for (checkpoint, is_new, resume_at) in self.unwritten_checkpoints().into_iter().rev() {
             records.push(builder.checkpoint(checkpoint, resume_at));
             // A checkpoint that only records an out-of-order ack of an ordered message is not a new delivery.
             if !checkpoint.is_ack_deferred {
-                cx.stats.record_checkpoint(cx.turn.time.steady, &checkpoint.key.queue.topic_group);
+                cx.stats.record_checkpoint(cx.broker.time.steady, &checkpoint.key.queue.topic_group);
             }
             if is_new && records::has_long_invisible_time(&checkpoint.key) {
-                records.extend(to_timer_message(cx.turn, &checkpoint.key, builder.timed_checkpoint(checkpoint)));
+                records.extend(to_timer_message(cx.broker, &checkpoint.key, builder.timed_checkpoint(checkpoint)));
             }
         }
         for PendingAck { key, offsets, options } in &self.journal.acks {
             if options.needs_timer_ack {
-                records.extend(to_timer_message(cx.turn, key, builder.timed_ack(key, offsets)));
+                records.extend(to_timer_message(cx.broker, key, builder.timed_ack(key, offsets)));
             }
             records.push(builder.ack(key, offsets));
             // Leases that end because their topic or group was deleted do not count as acks. Their queue no longer has
             // a cursor (the group's POP position).
             if options.counts_in_metrics && self.leases.cursor(&key.queue).is_some() {
-                cx.stats.record_acks(cx.turn.time.steady, &key.queue.topic_group, offsets.len() as u64);
+                cx.stats.record_acks(cx.broker.time.steady, &key.queue.topic_group, offsets.len() as u64);
             }
         }
         records
@@ -239,13 +239,13 @@ impl PopService {
         with_resume_offset.collect()
     }
 
-    pub fn record_builder<'a>(&'a self, turn: &'a Turn) -> RecordBuilder<'a> {
+    pub fn record_builder<'a>(&'a self, context: &'a BrokerContext) -> RecordBuilder<'a> {
         RecordBuilder {
             topic: self.revive_log.topic(),
-            broker_name: &turn.identity.name,
-            host: turn.store_host(),
-            now: turn.time.wall,
-            has_timers: turn.config.timers.enabled,
+            broker_name: &context.identity.name,
+            host: context.store_host(),
+            now: context.time.wall,
+            has_timers: context.config.timers.enabled,
         }
     }
 

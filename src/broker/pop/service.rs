@@ -16,7 +16,7 @@ use super::revive_log_reader::ReviveLog;
 use super::revive_log_writer::Journal;
 use super::timer_records::TimerRecords;
 use super::{AdminChange, BrokerProgress, Context, DeferredRequest, PopState, ScanOutput};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::effects::Effects;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
@@ -77,8 +77,8 @@ impl PopService {
     pub fn start(id: u64, cx: &Context<'_>) -> PopService {
         PopService {
             id,
-            can_write: !cx.turn.is_slave(),
-            started_at: cx.turn.time.wall,
+            can_write: !cx.broker.is_slave(),
+            started_at: cx.broker.time.wall,
             earliest_pop_time: Millis(0),
             is_loaded: false,
             is_stopping: false,
@@ -87,14 +87,14 @@ impl PopService {
             leases: LeaseTable::default(),
             polls: Polls::default(),
             congested_connections: BTreeMap::new(),
-            revive_log: ReviveLog::new(cx.turn),
+            revive_log: ReviveLog::new(cx.broker),
             journal: Journal::default(),
             offset_commits: OffsetCommits::default(),
             revive_state: ReviveState::default(),
             timer_records: TimerRecords::default(),
-            next_expired_poll_warning_at: cx.turn.time.steady,
+            next_expired_poll_warning_at: cx.broker.time.steady,
             read_results: Vec::new(),
-            next_commit_round: cx.turn.time.steady,
+            next_commit_round: cx.broker.time.steady,
         }
     }
 
@@ -120,7 +120,7 @@ impl PopService {
                     batches: Ok(Vec::new()),
                 });
             }
-            ScanOutput::MessagesToCopy(to_copy) => self.revive_state.on_read(to_copy, cx.turn),
+            ScanOutput::MessagesToCopy(to_copy) => self.revive_state.on_read(to_copy, cx.broker),
         }
     }
 
@@ -182,9 +182,9 @@ impl PopService {
     }
 
     fn begin_commit_round(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
-        let is_due = cx.turn.time.steady >= self.next_commit_round;
+        let is_due = cx.broker.time.steady >= self.next_commit_round;
         if is_due {
-            self.next_commit_round = cx.turn.time.steady.plus(COMMIT_INTERVAL_MILLIS);
+            self.next_commit_round = cx.broker.time.steady.plus(COMMIT_INTERVAL_MILLIS);
         }
         if self.needs_commit_round() && (self.is_stopping || is_due && !self.offset_commits.is_round_in_progress()) {
             self.rewrite_old_checkpoints();
@@ -202,13 +202,13 @@ impl PopService {
         }
         // During a shutdown, everything dispatched counts as durable, because the broker flushes all that it has
         // written before it stops.
-        let durable_end = if self.is_stopping { cx.turn.view.dispatched() } else { progress.durable_end };
-        let Some(round) = self.offset_commits.finish_if_durable(cx.turn.view.log_range().1, durable_end) else {
+        let durable_end = if self.is_stopping { cx.broker.view.dispatched() } else { progress.durable_end };
+        let Some(round) = self.offset_commits.finish_if_durable(cx.broker.view.log_range().1, durable_end) else {
             return;
         };
         for (queue, offset) in round.offsets {
             let cursor = self.leases.cursor_mut(&queue);
-            if !offset_commit::commit(cx.turn.time.wall, &queue, offset, cursor, cx.offsets) {
+            if !offset_commit::commit(cx.broker.time.wall, &queue, offset, cursor, cx.offsets) {
                 // Something other than POP has changed the consumer offset, so continue from that offset.
                 self.reset_to_committed(&queue, cx);
             }
@@ -233,12 +233,12 @@ impl PopState {
     pub fn on_connection_closed(
         &mut self,
         connection: ConnectionId,
-        turn: &Turn,
+        context: &BrokerContext,
         effects: &mut dyn Effects<PopEffect>,
     ) {
         if let Some(service) = &mut self.service {
             let polls = service.polls.take_for_connection(connection);
-            effects.extend(polls.iter().map(|poll| empty_response(poll, turn)));
+            effects.extend(polls.iter().map(|poll| empty_response(poll, context)));
         }
     }
 
@@ -258,30 +258,30 @@ impl PopState {
     }
 
     /// Begins a shutdown: waiting polls get empty responses, and offsets are committed without delay.
-    pub fn begin_shutdown(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
+    pub fn begin_shutdown(&mut self, context: &BrokerContext, effects: &mut dyn Effects<PopEffect>) {
         if let Some(service) = &mut self.service {
             service.is_stopping = true;
         }
-        self.cancel_polls(turn, effects);
+        self.cancel_polls(context, effects);
     }
 
     /// Sends an empty response to every waiting poll.
-    pub fn cancel_polls(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
+    pub fn cancel_polls(&mut self, context: &BrokerContext, effects: &mut dyn Effects<PopEffect>) {
         if let Some(service) = &mut self.service {
-            effects.extend(service.polls.take_all().iter().map(|poll| empty_response(poll, turn)));
+            effects.extend(service.polls.take_all().iter().map(|poll| empty_response(poll, context)));
         }
     }
 
     /// Stops the service and discards its in-memory state. Requests whose records were not written get an error.
-    pub fn stop_service(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
-        self.begin_shutdown(turn, effects);
+    pub fn stop_service(&mut self, context: &BrokerContext, effects: &mut dyn Effects<PopEffect>) {
+        self.begin_shutdown(context, effects);
         let has_unsaved_state = |service: &PopService| !service.can_write && !service.is_handed_over;
         if self
             .service
             .as_deref()
             .is_some_and(|service| has_unsaved_state(service) && !service.leases.checkpoints().is_empty())
         {
-            tracing::warn!(broker = %turn.identity,
+            tracing::warn!(broker = %context.identity,
                 "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");
         }
         let unsent_responses = self.service.take().into_iter().flat_map(|service| service.journal.responses);
@@ -307,11 +307,11 @@ impl PopState {
     /// Starts, stops or restarts the service to match the broker's role. `serves_consumers` says whether the broker
     /// delivers messages now, as a master or an acting master.
     pub(super) fn apply_role(&mut self, serves_consumers: bool, cx: &mut Context<'_>) {
-        let can_write = !cx.turn.is_slave();
+        let can_write = !cx.broker.is_slave();
         if self.service.as_ref().is_some_and(|service| !serves_consumers || service.can_write != can_write) {
-            self.stop_service(cx.turn, cx.effects);
+            self.stop_service(cx.broker, cx.effects);
         }
-        self.paused_until.take_if(|until| *until <= cx.turn.time.steady);
+        self.paused_until.take_if(|until| *until <= cx.broker.time.steady);
         if !serves_consumers {
             self.admin_changes.clear();
         } else if self.service.is_none() && self.paused_until.is_none() {
@@ -324,7 +324,7 @@ impl PopState {
     /// passed.
     pub(super) fn serve_deferred(&mut self, cx: &mut Context<'_>) {
         let mut service = self.service.as_mut().filter(|service| service.is_loaded);
-        let (is_loaded, now) = (service.is_some(), cx.turn.time.steady);
+        let (is_loaded, now) = (service.is_some(), cx.broker.time.steady);
         while let Some(DeferredRequest { request_id: to, client, command, .. }) =
             self.deferred_requests.pop_front_if(|deferred| is_loaded || deferred.deadline <= now)
         {

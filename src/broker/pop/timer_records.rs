@@ -16,7 +16,7 @@ use super::revive_log_reader::REVIVE_QUEUES_MAX;
 use super::revive_log_writer::AckOptions;
 use super::service::PopService;
 use super::{BrokerProgress, Context};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::internal_messages::schedule_as_timer;
 use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue, RevivePosition};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -88,12 +88,12 @@ impl PopService {
         &mut self,
         ack_id: (GroupQueue, Millis, QueueOffset),
         timer_origin: TimerOrigin,
-        turn: &Turn,
+        context: &BrokerContext,
     ) {
         if self.timer_records.early_acks.len() < EARLY_ACKS_MAX {
             self.timer_records.early_acks.entry(ack_id).or_insert(timer_origin);
         } else if !std::mem::replace(&mut self.timer_records.has_overflowed, true) {
-            tracing::warn!(broker = %turn.identity, limit = EARLY_ACKS_MAX,
+            tracing::warn!(broker = %context.identity, limit = EARLY_ACKS_MAX,
                 "timers are far behind and too many acks wait for them; acknowledged messages may be delivered again");
         }
     }
@@ -137,9 +137,9 @@ impl PopService {
     pub fn ack_timer_checkpoint(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &Context<'_>) -> bool {
         let may_be_in_timer = handle_key.pop_time < self.started_at
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)
-            && cx.turn.time.wall.since(handle_key.visible_at()) < LATE_TIMER_MILLIS
-            && self.may_have_checkpoints_in_timers(cx.turn)
-            && cx.catalogue.group_or_lmq_group(cx.turn, &handle_key.queue.topic_group.group).is_ok()
+            && cx.broker.time.wall.since(handle_key.visible_at()) < LATE_TIMER_MILLIS
+            && self.may_have_checkpoints_in_timers(cx.broker)
+            && cx.metadata.group_or_lmq_group(cx.broker, &handle_key.queue.topic_group.group).is_ok()
             && !self.timer_records.is_finished(handle_key, offset);
         if may_be_in_timer {
             self.timer_records.mark_finished(handle_key, offset);
@@ -154,9 +154,9 @@ impl PopService {
 
     /// Returns whether any checkpoint may still be in a timer, or delivered by one but not yet read into the lease
     /// table.
-    fn may_have_checkpoints_in_timers(&self, turn: &Turn) -> bool {
-        let has_had_timers = turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0;
-        let wheel_metrics = turn
+    fn may_have_checkpoints_in_timers(&self, context: &BrokerContext) -> bool {
+        let has_had_timers = context.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0;
+        let wheel_metrics = context
             .view
             .timer_metrics()
             .filter(|wheel| wheel.sampled_at.wall >= self.started_at && wheel.enqueue_lag == 0);
@@ -172,12 +172,12 @@ impl PopService {
 ///
 /// The limit on timers per slot (`timerCongestNumEachSlot`) is not enforced here: if the ack of a twin were rejected,
 /// the twin would cause a redelivery.
-pub(super) fn to_timer_message(turn: &Turn, key: &CheckpointKey, mut record: NewMessage) -> Option<NewMessage> {
-    let (options, now) = (&turn.config.timers, turn.time.wall);
+pub(super) fn to_timer_message(context: &BrokerContext, key: &CheckpointKey, mut record: NewMessage) -> Option<NewMessage> {
+    let (options, now) = (&context.config.timers, context.time.wall);
     if !options.enabled || key.remaining_millis(now) > options.delay_max_millis {
         return None;
     }
     let time = timer::Properties::parse(&record.properties).delivery_time(now)?;
-    schedule_as_timer(turn, &mut record, time);
+    schedule_as_timer(context, &mut record, time);
     Some(record)
 }

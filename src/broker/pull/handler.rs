@@ -8,24 +8,24 @@
 //! A pull with an SQL92 filter keeps reading past messages that do not match (`broker/filter/sql.rs`). The validation
 //! rules and their order follow Java's `PullMessageProcessor`.
 //!
-//! `turn` is the context that all handlers share (time, configuration, role and a view of the store), and `ha` is the
-//! broker's replication state. A read is cold if its messages are too old to be in memory, and hot otherwise. A
-//! `to: RequestId` is the request to respond to, and `catalogue` holds the topic and group tables.
+//! `ha` is the broker's replication state.
+//! A read is cold if its messages are too old to be in memory, and hot otherwise. A
+//! `to: RequestId` is the request to respond to.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::broker::engine::action::Action;
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::filter::sql::SqlSearch;
 use crate::broker::filter::{retry, sql};
 use crate::broker::ha::HaState;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pull::long_poll::{Pull, PullResponsePolicy, SlavePullPolicy};
@@ -75,11 +75,11 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = PullRequest::decode(&command.ext)?;
-        if !perm::is_readable(i32::from(self.turn.config.requests.permission)) {
-            return Err(Error::BrokerNotReadable { broker: self.turn.config.addresses.client.to_string() });
+        if !perm::is_readable(i32::from(self.context.config.requests.permission)) {
+            return Err(Error::BrokerNotReadable { broker: self.context.config.addresses.client.to_string() });
         }
-        let (group, settings) = consumable_group(&mut self.metadata, &self.turn, header.consumer_group)?;
-        let (topic, config) = self.metadata.topic_or_lmq(&self.turn, header.topic)?;
+        let (group, settings) = consumable_group(&mut self.metadata, &self.context, header.consumer_group)?;
+        let (topic, config) = self.metadata.topic_or_lmq(&self.context, header.topic)?;
         if !perm::is_readable(config.perm) {
             return Err(Error::TopicNotReadable { topic: topic.to_string() });
         }
@@ -88,10 +88,10 @@ impl Core {
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues: config.read_queue_nums, client });
         }
         let (tags, filter) = self.resolve_subscription(client, &header, &group, &settings)?;
-        let hold_until = hold_until(&self.turn, &header);
-        let search_deadline = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
+        let hold_until = hold_until(&self.context, &header);
+        let search_deadline = hold_until.unwrap_or_else(|| self.context.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
         let topic_group = TopicGroup { topic, group };
-        let retry_filter = retry::retry_filter_for(&self.metadata, &self.consumption.offsets, &topic_group);
+        let retry_filter = retry::retry_filter_for(&self.metadata, &self.consumer_state.offsets, &topic_group);
         let TopicGroup { topic, group } = topic_group;
         let pull = Box::new(Pull {
             retry_filter,
@@ -107,13 +107,13 @@ impl Core {
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            response_policy: response_policy_for(&self.ha, &self.turn, &settings),
+            response_policy: response_policy_for(&self.ha, &self.context, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
-            self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
+            self.consumer_state.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
         }
-        if let Some(offset) = self.consumption.offsets.take_reset(&pull.topic, &pull.group, pull.queue) {
-            actions.push(Action::Reply { to, response: offset_reset_response(&self.turn, &pull, offset) });
+        if let Some(offset) = self.consumer_state.offsets.take_reset(&pull.topic, &pull.group, pull.queue) {
+            actions.push(Action::Reply { to, response: offset_reset_response(&self.context, &pull, offset) });
             return Ok(());
         }
         actions.push(Action::Pull { pull });
@@ -128,12 +128,12 @@ impl Core {
         group: &str,
         settings: &SubscriptionGroupConfig,
     ) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
-        let is_sql_enabled = self.turn.config.requests.property_filter;
+        let is_sql_enabled = self.context.config.requests.property_filter;
         let expression_type = header.expression_type.unwrap_or_default();
         if header.sys_flag & sys_flag::pull::SUBSCRIPTION != 0 {
             let expression = header.subscription.unwrap_or_default();
             if let Some(filter) =
-                self.consumption.filters.get_or_parse_filter(is_sql_enabled, expression_type, expression)?
+                self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, expression)?
             {
                 return Ok((TagFilter::All, Some(filter)));
             }
@@ -143,13 +143,13 @@ impl Core {
         }
         let consumer_group = self.clients.consumers.get(group);
         let consumer_group =
-            consumer_group.ok_or_else(|| Error::SubscriptionGroupUnknown { group: group.to_owned() })?;
+            consumer_group.ok_or_else(|| Error::NoConsumerRegistered { group: group.to_owned() })?;
         if !settings.consume_broadcast_enable && consumer_group.message_model == MessageModel::Broadcasting {
             return Err(Error::BroadcastForbidden { group: group.to_owned() });
         }
         let (topic, group) = (|| header.topic.to_owned(), || group.to_owned());
         if self.metadata.groups.is_reading_forbidden(&settings.group_name, header.topic) {
-            return Err(Error::GroupForbidden { group: group(), topic: topic() });
+            return Err(Error::GroupForbiddenForTopic { group: group(), topic: topic() });
         }
         let subscription = consumer_group.subscriptions.get(header.topic);
         let subscription =
@@ -158,22 +158,22 @@ impl Core {
             let last_heartbeat =
                 consumer_group.members.get(&client.connection).map(|member| member.last_heartbeat.steady);
             let within_grace_period = last_heartbeat
-                .is_some_and(|last_heartbeat| self.turn.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
+                .is_some_and(|last_heartbeat| self.context.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
             // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull must never be served unfiltered.
             if within_grace_period || (is_sql_enabled && !filter::is_tag_type(Some(expression_type))) {
                 return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
             }
             // This call only rejects an expression type that is unknown or disabled.
-            self.consumption.filters.get_or_parse_filter(is_sql_enabled, expression_type, "")?;
+            self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, "")?;
             return Ok((TagFilter::All, None));
         }
-        let filter = self.consumption.filters.get_or_parse_filter(
+        let filter = self.consumer_state.filters.get_or_parse_filter(
             is_sql_enabled,
             &subscription.expression_type,
             &subscription.sub_string,
         );
         let filter = filter.map_err(|error| match error {
-            Error::SubscriptionIllegal { reason } => Error::FilterNotExist { reason },
+            Error::SubscriptionIllegal { reason } => Error::RegisteredFilterIllegal { reason },
             error => error,
         })?;
         Ok(if filter.is_some() { (TagFilter::All, filter) } else { (tag_filter_of(subscription), None) })
@@ -189,40 +189,40 @@ impl HaState {
     ///
     /// In a DLedger group, only the leader's queues count as complete. The leader must hold its lease, must have
     /// committed an entry of its own term, and must have dispatched everything that is committed.
-    pub(crate) fn may_have_incomplete_queues(&self, turn: &Turn) -> bool {
+    pub(crate) fn may_have_incomplete_queues(&self, context: &BrokerContext) -> bool {
         if let Some(replica) = self.controller_replica() {
-            return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
+            return self.is_fenced(context) || !replica.has_dispatched_earlier_epochs(context.view.dispatched());
         }
         let Some(member) = &self.log.raft_member else { return false };
         let committed = member.raft().committed();
         let has_committed_in_epoch = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
-        !(member.has_leader_lease() && has_committed_in_epoch && turn.view.dispatched() >= committed)
+        !(member.has_leader_lease() && has_committed_in_epoch && context.view.dispatched() >= committed)
     }
 }
 
 /// Decides which broker the consumer should pull from next, and whether its offset may be corrected. Java's
 /// BrokerContainer never directs a consumer to a slave; mqcontainer does, like a standalone Java broker.
-fn response_policy_for(ha: &HaState, turn: &Turn, settings: &SubscriptionGroupConfig) -> PullResponsePolicy {
-    let (hot_read_broker, cold_read_broker) = match turn.config.requests.slave_read {
+fn response_policy_for(ha: &HaState, context: &BrokerContext, settings: &SubscriptionGroupConfig) -> PullResponsePolicy {
+    let (hot_read_broker, cold_read_broker) = match context.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
     };
-    let slave = turn.is_slave().then(|| SlavePullPolicy {
-        master_online: ha.is_master_available(turn),
-        corrects_offsets: turn.config.requests.slave_corrects_offsets,
+    let slave = context.is_slave().then(|| SlavePullPolicy {
+        master_online: ha.is_master_available(context),
+        corrects_offsets: context.config.requests.slave_corrects_offsets,
     });
     PullResponsePolicy {
         hot_read_broker,
         cold_read_broker,
         slave,
-        may_have_incomplete_queues: ha.may_have_incomplete_queues(turn),
+        may_have_incomplete_queues: ha.may_have_incomplete_queues(context),
     }
 }
 
 /// Releases all held pulls when this slave's master is back online, so that their consumers are redirected to it (Java:
 /// `notifyMasterOnline`).
-pub(in crate::broker) fn on_master_online(consumption: &mut Consumption, actions: &mut Vec<Action>) {
-    let mut pulls = consumption.pending_pulls.release_all(None);
+pub(in crate::broker) fn on_master_online(consumer_state: &mut ConsumerState, actions: &mut Vec<Action>) {
+    let mut pulls = consumer_state.pending_pulls.release_all(None);
     for pull in &mut pulls {
         pull.hold_until = None;
         if let Some(slave) = &mut pull.response_policy.slave {
@@ -234,11 +234,11 @@ pub(in crate::broker) fn on_master_online(consumption: &mut Consumption, actions
 
 /// Returns the name and settings of a consumer group, or an error if it may not consume.
 fn consumable_group(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     name: &str,
 ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-    let (group, settings) = catalogue.get_or_create_group(turn, name)?;
+    let (group, settings) = metadata.get_or_create_group(context, name)?;
     if !settings.consume_enable {
         return Err(Error::GroupDisabled { group: name.to_owned() });
     }
@@ -246,41 +246,41 @@ fn consumable_group(
 }
 
 /// Returns the long-poll deadline of a pull, or `None` if the client did not ask the broker to hold it.
-fn hold_until(turn: &Turn, header: &PullRequest<'_>) -> Option<Moment> {
+fn hold_until(context: &BrokerContext, header: &PullRequest<'_>) -> Option<Moment> {
     if header.sys_flag & sys_flag::pull::SUSPEND == 0 {
         return None;
     }
-    let short_poll_millis = i64::try_from(turn.config.requests.short_polling.as_millis()).unwrap_or(HOLD_MILLIS_MAX);
+    let short_poll_millis = i64::try_from(context.config.requests.short_polling.as_millis()).unwrap_or(HOLD_MILLIS_MAX);
     let requested_millis =
-        if turn.config.requests.long_polling { header.suspend_timeout_millis } else { short_poll_millis };
-    Some(turn.time.steady.plus(requested_millis.clamp(0, HOLD_MILLIS_MAX)))
+        if context.config.requests.long_polling { header.suspend_timeout_millis } else { short_poll_millis };
+    Some(context.time.steady.plus(requested_millis.clamp(0, HOLD_MILLIS_MAX)))
 }
 
 /// Handles a read that found no messages for the pull: reads again, holds the pull, or responds.
 pub(in crate::broker) fn on_empty_pull(
-    consumption: &mut Consumption,
+    consumer_state: &mut ConsumerState,
     ha: &HaState,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     mut pull: Box<Pull>,
     read: &ReadResult,
     actions: &mut Vec<Action>,
 ) {
     // This broker may have lost leadership since the pull arrived, so its queues may now end before the consumer's
     // offset.
-    pull.response_policy.may_have_incomplete_queues |= ha.may_have_incomplete_queues(turn);
+    pull.response_policy.may_have_incomplete_queues |= ha.may_have_incomplete_queues(context);
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
     // If an SQL92 filter rejected all messages read, continue after them, unless `record_skipped` reports that the
     // search has reached its limits.
     if let Some(search) = &mut pull.sql_search
         && read.status == GetStatus::NoMatchedMessage
-        && search.record_skipped(turn.time.steady, read.next - pull.from)
+        && search.record_skipped(context.time.steady, read.next - pull.from)
     {
         pull.from = read.next;
         actions.push(Action::Pull { pull });
         return;
     }
-    stats.pulls_missed.add(turn.time.steady, 1);
+    stats.pulls_missed.add(context.time.steady, 1);
     let may_hold = pull.hold_until.is_some() && PullOutcome::from_read(&pull, read).code == response::PULL_NOT_FOUND;
     if !may_hold {
         let has_skipped = is_at_end && pull.sql_search.as_ref().is_some_and(SqlSearch::has_skipped);
@@ -291,7 +291,7 @@ pub(in crate::broker) fn on_empty_pull(
     }
     // A message may have arrived since the read. The pull was not held yet and missed that wakeup, so read again
     // instead of holding.
-    let range = turn.view.queue_range(&pull.topic, pull.queue);
+    let range = context.view.queue_range(&pull.topic, pull.queue);
     if (range.min.0..range.max.0).contains(&pull.from.0) {
         // Clear the deadline, so that the pull is not held after this read. An SQL92 pull at the end of the queue keeps
         // its deadline, because the new message may not match.
@@ -300,7 +300,7 @@ pub(in crate::broker) fn on_empty_pull(
         return;
     }
     // Holding fails at the limit of held pulls.
-    if let Err(pull) = consumption.pending_pulls.hold(pull) {
+    if let Err(pull) = consumer_state.pending_pulls.hold(pull) {
         actions.push(Action::Reply { to: pull.request_id, response: pull_response(&pull, read, Bytes::new()) });
     }
 }
@@ -311,17 +311,17 @@ pub(in crate::broker) fn read_again(pulls: Vec<Pull>, actions: &mut Vec<Action>)
 }
 
 /// Builds the response for a held pull that is ended without another read.
-pub(in crate::broker) fn not_found_response(turn: &Turn, pull: &Pull) -> Command {
-    empty_response(turn, pull, response::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", pull.from)
+pub(in crate::broker) fn not_found_response(context: &BrokerContext, pull: &Pull) -> Command {
+    empty_response(context, pull, response::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", pull.from)
 }
 
 /// Builds the response that directs the client to continue at `next` after an offset reset.
-pub(crate) fn offset_reset_response(turn: &Turn, pull: &Pull, next: QueueOffset) -> Command {
-    empty_response(turn, pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
+pub(crate) fn offset_reset_response(context: &BrokerContext, pull: &Pull, next: QueueOffset) -> Command {
+    empty_response(context, pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
 }
 
-fn empty_response(turn: &Turn, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
-    let range = turn.view.queue_range(&pull.topic, pull.queue);
+fn empty_response(context: &BrokerContext, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
+    let range = context.view.queue_range(&pull.topic, pull.queue);
     let mut response = Command { code, remark: Some(status.to_owned()), ..Command::default() };
     let outcome = PullOutcome { code, suggested_broker: pull.response_policy.hot_read_broker, next };
     outcome.header(pull, range.min, range.max).encode(&mut response.ext);
@@ -521,10 +521,10 @@ mod tests {
         let read =
             ReadResult { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, is_cold: false };
         on_empty_pull(
-            &mut core.consumption,
+            &mut core.consumer_state,
             &core.ha,
             &mut core.stats,
-            &core.turn,
+            &core.context,
             Box::new(pull(None, false)),
             &read,
             &mut actions,
@@ -559,7 +559,7 @@ mod tests {
         // `expected` is (broker for hot reads, broker for cold reads, whether this broker is a slave).
         let check = |lines: &str, expected: (i64, i64, bool)| {
             let core = TestBroker::with_config(lines).machine.core;
-            let response_policy = response_policy_for(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
+            let response_policy = response_policy_for(&core.ha, &core.context, &SubscriptionGroupConfig::default());
             assert_eq!(
                 (response_policy.hot_read_broker, response_policy.cold_read_broker, response_policy.slave.is_some()),
                 expected

@@ -320,7 +320,7 @@ fn a_pull_can_commit_an_offset() {
     let mut broker = broker_with_consumer();
     broker.produce("t", 0, "one", "");
     pull(&mut broker, "0", "1");
-    assert_eq!(broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0), Some(1));
+    assert_eq!(broker.machine.core.consumer_state.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0), Some(1));
 }
 
 #[test]

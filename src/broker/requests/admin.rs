@@ -1,7 +1,6 @@
 //! Routing of admin requests to their handlers (Java: `AdminBrokerProcessor.processRequest`).
 //!
-//! `to` is the request to respond to. `turn` is the context that all handlers share: time, configuration, role and a
-//! view of the store.
+//! `to` is the request to respond to.
 
 use crate::broker::admin::handler::cleanup::{clean_unused_topics, schedule_cleanup};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
@@ -54,28 +53,28 @@ impl Core {
             request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),
             request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => consumer_status(&self.clients, to, command, actions),
             request::CONSUME_MESSAGE_DIRECTLY => {
-                consume_directly(&self.metadata, &self.clients, &self.turn, to, command, actions)
+                consume_directly(&self.metadata, &self.clients, &self.context, to, command, actions)
             }
             request::QUERY_ASSIGNMENT => {
-                let assignment = assignment::query_assignment(&self.clients, &self.consumption, &self.turn, command)?;
-                if let Some(response) = assignment.light_queue_response(&self.turn) {
+                let assignment = assignment::query_assignment(&self.clients, &self.consumer_state, &self.context, command)?;
+                if let Some(response) = assignment.light_queue_response(&self.context) {
                     return Ok(response.into());
                 }
                 actions.push(Action::QueryAssignment { to, assignment });
                 Ok(Outcome::Deferred)
             }
-            request::GET_BROKER_HA_STATUS => Ok(self.ha.ha_status(&self.turn).into()),
+            request::GET_BROKER_HA_STATUS => Ok(self.ha.ha_status(&self.context).into()),
             request::EXCHANGE_BROKER_HA_INFO => {
-                Ok(exchange_ha_info(&mut self.ha, &mut self.responses, &self.turn, command, actions)?.into())
+                Ok(exchange_ha_info(&mut self.ha, &mut self.responses, &self.context, command, actions)?.into())
             }
-            request::RESET_MASTER_FLUSH_OFFSET => Ok(self.ha.reset_master_flush_offset(&self.turn, command)?.into()),
+            request::RESET_MASTER_FLUSH_OFFSET => Ok(self.ha.reset_master_flush_offset(&self.context, command)?.into()),
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
-            request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache(&self.turn).into()),
+            request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache(&self.context).into()),
             request::GET_BROKER_CONFIG => Ok(self.get_config().into()),
-            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.turn, CleanupTarget::Queues, actions)),
-            request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.turn, CleanupTarget::Log, actions)),
+            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.context, CleanupTarget::Queues, actions)),
+            request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.context, CleanupTarget::Log, actions)),
             request::CLEAN_UNUSED_TOPIC => {
-                Ok(clean_unused_topics(&self.metadata, &mut self.stats, &self.turn, actions))
+                Ok(clean_unused_topics(&self.metadata, &mut self.stats, &self.context, actions))
             }
             _ => self.dispatch_metadata_or_query(command),
         }
@@ -83,51 +82,51 @@ impl Core {
 
     /// Dispatches the requests that only change metadata tables or only read state.
     fn dispatch_metadata_or_query(&mut self, command: &Command) -> Result<Outcome, Error> {
-        // `consumption` holds the consumer offsets, and `schedule` the state of delayed messages.
-        let Core { turn, metadata, clients, consumption, schedule, stats, .. } = self;
+        // `schedule` holds the state of delayed messages.
+        let Core { context, metadata, clients, consumer_state, schedule, stats, .. } = self;
         Ok(match command.code {
-            request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(metadata, turn, command)?.into(),
-            request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(metadata, turn, command)?.into(),
-            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => groups::update_group(metadata, turn, command)?.into(),
-            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => groups::update_groups(metadata, turn, command)?.into(),
+            request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(metadata, context, command)?.into(),
+            request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(metadata, context, command)?.into(),
+            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => groups::update_group(metadata, context, command)?.into(),
+            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => groups::update_groups(metadata, context, command)?.into(),
             request::UPDATE_AND_GET_GROUP_FORBIDDEN => {
-                groups::update_and_get_group_forbidden(metadata, turn, command)?.into()
+                groups::update_and_get_group_forbidden(metadata, context, command)?.into()
             }
             request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
                 Outcome::whole_table(command, groups::all_groups(metadata, command)?)
             }
-            request::GET_SUBSCRIPTIONGROUP_CONFIG => groups::group_config(metadata, turn, command)?.into(),
-            request::QUERY_CORRECTION_OFFSET => groups::correction_offsets(consumption, turn, command)?.into(),
+            request::GET_SUBSCRIPTIONGROUP_CONFIG => groups::group_config(metadata, context, command)?.into(),
+            request::QUERY_CORRECTION_OFFSET => groups::correction_offsets(consumer_state, context, command)?.into(),
             request::GET_ALL_TOPIC_CONFIG => Outcome::whole_table(command, topics::all_topics(metadata, command)?),
-            request::GET_TOPIC_CONFIG => topics::topic_config(metadata, turn, command)?.into(),
+            request::GET_TOPIC_CONFIG => topics::topic_config(metadata, context, command)?.into(),
             request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topics::system_topic_list(metadata).into(),
-            request::QUERY_TOPIC_CONSUME_BY_WHO => topics::groups_of_topic(clients, consumption, command)?.into(),
-            request::QUERY_TOPICS_BY_CONSUMER => Outcome::Compute(topics::topics_of_group(consumption, turn, command)?),
+            request::QUERY_TOPIC_CONSUME_BY_WHO => topics::groups_of_topic(clients, consumer_state, command)?.into(),
+            request::QUERY_TOPICS_BY_CONSUMER => Outcome::Compute(topics::topics_of_group(consumer_state, context, command)?),
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
-            request::GET_TOPIC_STATS_INFO => stats::topic_stats(metadata, stats, turn, command)?.into(),
+            request::GET_TOPIC_STATS_INFO => stats::topic_stats(metadata, stats, context, command)?.into(),
             request::GET_CONSUME_STATS => {
-                stats::consume_stats(metadata, clients, consumption, stats, turn, command)?.into()
+                stats::consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()
             }
             request::GET_BROKER_CONSUME_STATS => {
-                stats::broker_consume_stats(metadata, clients, consumption, stats, turn, command)?.into()
+                stats::broker_consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()
             }
-            request::QUERY_CONSUME_TIME_SPAN => stats::consume_time_span(metadata, consumption, turn, command)?.into(),
+            request::QUERY_CONSUME_TIME_SPAN => stats::consume_time_span(metadata, consumer_state, context, command)?.into(),
             request::GET_CONSUMER_CONNECTION_LIST => stats::consumer_connection(clients, command)?.into(),
             request::GET_PRODUCER_CONNECTION_LIST => stats::producer_connection(clients, command)?.into(),
             request::GET_ALL_PRODUCER_INFO => stats::producer_table(clients).into(),
             request::VIEW_BROKER_STATS_DATA => stats::broker_stats(stats, command)?.into(),
-            request::QUERY_CONSUME_QUEUE => consume_queue::build_query(metadata, clients, turn, command)?.into(),
-            request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, turn).into(),
+            request::QUERY_CONSUME_QUEUE => consume_queue::build_query(metadata, clients, context, command)?.into(),
+            request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, context).into(),
             request::GET_ALL_CONSUMER_OFFSET => {
-                Outcome::whole_table(command, broker_config::all_consumer_offsets(consumption))
+                Outcome::whole_table(command, broker_config::all_consumer_offsets(consumer_state))
             }
             request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule).into(),
             request::GET_ALL_MESSAGE_REQUEST_MODE => {
-                Outcome::Compute(consumption.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }))
+                Outcome::Compute(consumer_state.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }))
             }
-            request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(metadata, consumption, turn, command)?.into(),
-            request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(turn).into(),
-            request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(metadata, turn)),
+            request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(metadata, consumer_state, context, command)?.into(),
+            request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(context).into(),
+            request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(metadata, context)),
             code => return Err(crate::broker::requests::unsupported::unsupported_code_error(code)),
         })
     }

@@ -7,10 +7,9 @@
 //!                                               -> Err: Error::to_response, the only mapping of errors to codes
 //! ```
 //!
-//! A `to: RequestId` parameter is the request to respond to. `turn` is the context that all handlers share: time,
-//! configuration, role and a view of the store. `metadata` (a `Catalogue`) holds the topic and group tables, and `ha`
-//! is the replication state. A pre-online broker is still catching up with its group. The request codes in `own` are
-//! mqcontainer's additions to RocketMQ's protocol.
+//! A `to: RequestId` parameter is the request to respond to.
+//! `ha` is the replication state. A pre-online broker is still catching up with its group. The request codes in `own`
+//! are mqcontainer's additions to RocketMQ's protocol.
 
 mod admin;
 pub(super) mod body;
@@ -32,11 +31,11 @@ use crate::protocol::requests::{Port, Requirement};
 
 use super::admin::handler::query_message::{Query, query};
 use super::engine::action::Action;
-use super::engine::context::Turn;
+use super::engine::context::BrokerContext;
 use super::engine::core::Core;
 use super::error::Error;
 use super::ha::HaState;
-use super::metadata::Catalogue;
+use super::metadata::Metadata;
 use super::metadata::creation_latency::CreationKind;
 use super::responses::{GatedResponse, PendingResponses};
 use crate::broker::clients::handler::lock::{lock_queues, unlock_queues};
@@ -104,7 +103,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         if let Some(creation_kind) = creation_kind(&self.metadata, &command) {
-            self.metadata.creation_latency.on_request(self.turn.time.steady, to, creation_kind);
+            self.metadata.creation_latency.on_request(self.context.time.steady, to, creation_kind);
         }
         match self.dispatch(now, to, client, &mut command, actions) {
             Ok(Outcome::Respond(response)) => self.respond(to, response, actions),
@@ -115,7 +114,7 @@ impl Core {
             }),
             Ok(Outcome::Deferred) => {}
             Err(error) => {
-                tracing::debug!(broker = %self.turn.identity, code = command.code, client = %client.remote, %error, "request refused");
+                tracing::debug!(broker = %self.context.identity, code = command.code, client = %client.remote, %error, "request refused");
                 actions.push(Action::Reply { to, response: error.to_response() });
             }
         }
@@ -130,11 +129,11 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         let requirements = Port::Broker.policy(command.code).unwrap_or_default().needs;
-        check_requirements(&self.metadata, &self.ha, &self.responses, &self.turn, command.code, requirements)?;
+        check_requirements(&self.metadata, &self.ha, &self.responses, &self.context, command.code, requirements)?;
         let response = match command.code {
             // After a failover, offset queries wait until this broker knows the correct max offsets of its queues.
-            _ if must_defer_query(&self.consumption, &self.ha, &self.turn, requirements, command) => {
-                return deferred(defer_query(&mut self.deferred_queries, &self.turn, to, client, command));
+            _ if must_defer_query(&self.consumer_state, &self.ha, &self.context, requirements, command) => {
+                return deferred(defer_query(&mut self.deferred_queries, &self.context, to, client, command));
             }
             request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
                 return deferred(self.handle_send(now, to, client, command, actions));
@@ -146,8 +145,8 @@ impl Core {
                 return lite::handler::request(self, to, client.connection, command, actions);
             }
             request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
-                let Core { transactions, metadata: catalogue, turn, .. } = self;
-                return transactions::handler::handle(transactions, catalogue, turn, to, command, actions);
+                let Core { transactions, metadata, context, .. } = self;
+                return transactions::handler::handle(transactions, metadata, context, to, command, actions);
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
                 return deferred(self.handle_pull(now, to, client, command, actions));
@@ -156,42 +155,42 @@ impl Core {
                 return deferred(pop::handler::handle_request(self, to, client, command, actions));
             }
             request::RECALL_MESSAGE => {
-                actions.push(recall(&self.metadata, &self.turn, to, client, command)?);
+                actions.push(recall(&self.metadata, &self.context, to, client, command)?);
                 return Ok(Outcome::Deferred);
             }
             // A slave's long poll for changes of the metadata tables.
             own::WATCH_TABLES => return deferred(self.watch_tables(to, command, actions)),
             request::CONSUMER_SEND_MSG_BACK => return deferred(self.send_back(to, command, actions)),
             request::LOCK_BATCH_MQ => {
-                let Core { turn, clients, ha, .. } = self;
-                return deferred(lock_queues(clients, ha, turn, to, command, actions));
+                let Core { context, clients, ha, .. } = self;
+                return deferred(lock_queues(clients, ha, context, to, command, actions));
             }
             request::QUERY_MESSAGE
             | request::VIEW_MESSAGE_BY_ID
             | request::SEARCH_OFFSET_BY_TIMESTAMP
             | request::GET_EARLIEST_MSG_STORETIME => {
-                return Ok(query(&self.turn, command)?.into());
+                return Ok(query(&self.context, command)?.into());
             }
             request::QUERY_CONSUMER_OFFSET => {
-                query_consumer_offset(&self.metadata, &self.consumption, &self.turn, command)
+                query_consumer_offset(&self.metadata, &self.consumer_state, &self.context, command)
             }
             request::UPDATE_CONSUMER_OFFSET => {
-                let Core { turn, metadata: catalogue, consumption, .. } = self;
-                update_consumer_offset(catalogue, consumption, turn, command)
+                let Core { context, metadata, consumer_state, .. } = self;
+                update_consumer_offset(metadata, consumer_state, context, command)
             }
-            request::GET_MAX_OFFSET => max_offset(&self.turn, command),
-            request::GET_MIN_OFFSET => min_offset(&self.turn, command),
+            request::GET_MAX_OFFSET => max_offset(&self.context, command),
+            request::GET_MIN_OFFSET => min_offset(&self.context, command),
             // A query for the max offsets of all queues.
             own::QUEUE_ENDS => {
-                return Ok(Outcome::Compute(queue_ends(&self.metadata, &self.consumption, &self.turn, command)));
+                return Ok(Outcome::Compute(queue_ends(&self.metadata, &self.consumer_state, &self.context, command)));
             }
             own::STEP_DOWN => self.handle_step_down_request(actions),
             request::HEART_BEAT | request::UNREGISTER_CLIENT => {
                 return heartbeat::handle(self, to, client, command, actions);
             }
-            request::CHECK_CLIENT_CONFIG => check_client_config(&mut self.consumption, &self.turn, command),
-            request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&mut self.clients, &mut self.budget, command),
-            request::UNLOCK_BATCH_MQ => unlock_queues(&mut self.clients, &self.ha, &self.turn, command, actions),
+            request::CHECK_CLIENT_CONFIG => check_client_config(&mut self.consumer_state, &self.context, command),
+            request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&mut self.clients, &mut self.turn_budget, command),
+            request::UNLOCK_BATCH_MQ => unlock_queues(&mut self.clients, &self.ha, &self.context, command, actions),
             _ => return self.dispatch_admin(now, to, client, command, actions),
         };
         Ok(response?.into())
@@ -199,10 +198,10 @@ impl Core {
 }
 
 /// Returns what a request creates (topics or groups), or `None` if it creates neither.
-fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKind> {
+fn creation_kind(metadata: &Metadata, command: &Command) -> Option<CreationKind> {
     match command.code {
         request::UPDATE_AND_CREATE_TOPIC => {
-            let is_system = command.ext.get("topic").is_some_and(|topic| catalogue.is_system_topic(topic));
+            let is_system = command.ext.get("topic").is_some_and(|topic| metadata.is_system_topic(topic));
             Some(CreationKind::Topic { is_system })
         }
         request::UPDATE_AND_CREATE_TOPIC_LIST => Some(CreationKind::Topic { is_system: false }),
@@ -215,16 +214,16 @@ fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKin
 
 /// Rejects a request whose requirements the broker cannot meet in its current role.
 pub(super) fn check_requirements(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     ha: &HaState,
     responses: &PendingResponses,
-    turn: &Turn,
+    context: &BrokerContext,
     code: i32,
     requirements: Requirement,
 ) -> Result<(), Error> {
-    ha.check_pre_online(turn, requirements)?;
-    check_leadership(catalogue, ha, responses, turn, requirements)?;
-    check_slave(turn, code, requirements)
+    ha.check_pre_online(context, requirements)?;
+    check_leadership(metadata, ha, responses, context, requirements)?;
+    check_slave(context, code, requirements)
 }
 
 /// Converts the result of a handler that arranges its own response.

@@ -7,25 +7,24 @@
 //! A slave handles everything else like a master: it serves messages, accepts offsets, tracks clients, locks queues and
 //! responds to admin tools.
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::protocol::codes::request;
 use crate::protocol::requests::Requirement;
 
 /// Rejects requests that would make a slave diverge from its master: appends (`Write`), topic and group changes
-/// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false. `turn` is the handlers'
-/// shared context, which holds the role and the configuration.
-pub(super) fn check_slave(turn: &Turn, code: i32, requirement: Requirement) -> Result<(), Error> {
-    if !turn.is_slave() {
+/// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false.
+pub(super) fn check_slave(context: &BrokerContext, code: i32, requirement: Requirement) -> Result<(), Error> {
+    if !context.is_slave() {
         return Ok(());
     }
-    let broker = || turn.identity.name.clone();
+    let broker = || context.identity.name.clone();
     match requirement {
         Requirement::Write if matches!(code, request::END_TRANSACTION | request::RECALL_MESSAGE) => {
             Err(Error::MasterOnlyOperation { broker: broker() })
         }
         Requirement::Write => Err(Error::SlaveNotWritable { broker: broker() }),
-        Requirement::Read if !turn.config.requests.slave_read => Err(Error::SlaveNotReadable { broker: broker() }),
+        Requirement::Read if !context.config.requests.slave_read => Err(Error::SlaveNotReadable { broker: broker() }),
         Requirement::Tables => {
             let reason = "Can't modify topic or subscription group from slave broker, please execute it from master \
                           broker."

@@ -56,7 +56,7 @@ fn a_consumer_sends_back_only_messages_of_the_named_topic() {
 
     // Clients name the original topic for a message from the retry topic too.
     let limit = ScanLimit { messages: 1, bytes: 1 };
-    let view = &broker.machine.core.turn.view;
+    let view = &broker.machine.core.context.view;
     let scanned = view.scan_queue("%RETRY%g", QueueId(0), QueueOffset(0), limit, ReadMode::Blocking).unwrap();
     let record = scanned.entries[0].record.clone().unwrap();
     let offset = RecordView::parse(&record, BodyCrc::Trust).unwrap().physical_offset.to_string();
@@ -95,7 +95,7 @@ fn resuming_a_transaction_check_requires_the_right_topic_and_committing_requires
         let response = call_bound(&mut broker, end_request(&half, COMMIT, &[("transactionId", guess), ("msgId", "x")]));
         assert!(response.code != 0 && !response.remark.unwrap().contains("hidden-id"), "a wrong id must be rejected without revealing the right one");
     }
-    let id = message_id::encode(broker.machine.core.turn.store_host(), half.physical);
+    let id = message_id::encode(broker.machine.core.context.store_host(), half.physical);
     let resume = |topic| command(RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id), ("topic", topic)], "");
     assert_eq!(["other", "t"].map(|topic| call_bound(&mut broker, resume(topic)).code == 0), [false, true]);
     assert_eq!(call_bound(&mut broker, end_request(&half, COMMIT, &[("transactionId", "")])).code, 0);

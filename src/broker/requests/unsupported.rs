@@ -1,7 +1,7 @@
 //! Java broker features that mqcontainer does not implement. Requests for them are rejected with the feature's name,
 //! and their data in a store causes a warning at startup.
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::broker::metadata::topics::Topics;
 use crate::env::Disk;
@@ -65,9 +65,8 @@ pub(crate) fn unsupported_code_error(code: i32) -> Error {
 }
 
 /// Returns one warning for each kind of unsupported data in the store, with its consequence, remedy and location.
-/// `turn` is the handlers' shared context, which provides the configuration and a view of the store.
-pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<String> {
-    let store = &turn.config.store;
+pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, context: &BrokerContext) -> Vec<String> {
+    let store = &context.config.store;
     let topics_with_attribute = |name: &str, value: &str| {
         let matching =
             topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|actual| actual == value));
@@ -75,10 +74,10 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
     };
     let non_empty_topics = |predicate: fn(&str) -> bool| {
         let has_messages = |topic: &str| {
-            let range = turn.view.queue_range(topic, QueueId(0));
+            let range = context.view.queue_range(topic, QueueId(0));
             range.min < range.max
         };
-        turn.view
+        context.view
             .topics()
             .iter()
             .filter(|topic| predicate(topic) && has_messages(topic))
@@ -111,7 +110,7 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
              finish the open transactions",
         ),
         (
-            first_timer_outside_wheel(disk, turn)
+            first_timer_outside_wheel(disk, context)
                 .map(|from| format!("{} from {from}", topic_name::WHEEL_TIMER))
                 .into_iter()
                 .collect(),
@@ -138,15 +137,15 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
 
 /// Returns the queue offset of the first timer message that Java's timer wheel never enqueued although the wheel kept
 /// running. Such a message indicates that Java stored its timers in RocksDB.
-fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
+fn first_timer_outside_wheel(disk: &dyn Disk, context: &BrokerContext) -> Option<QueueOffset> {
     let range =
-        Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
-    let bytes = disk.read(&turn.config.store.config_dir().join("timercheck")).ok()?;
+        Some(context.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
+    let bytes = disk.read(&context.config.store.config_dir().join("timercheck")).ok()?;
     // Only a checkpoint written by Java counts. One written by mqcontainer has more data after Java's fields.
     let (java_checkpoint, _) =
         TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
     let next_to_enqueue = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
-    let stored_at = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;
+    let stored_at = context.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;
     let delivered_until = java_checkpoint.last_read;
     (delivered_until.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(next_to_enqueue)
 }
@@ -184,7 +183,7 @@ mod tests {
         broker.create_topic("t");
         assert_eq!(broker.produce("t", 0, "m", "TIMER_DELAY_SEC\u{1}9\u{2}").code, 0);
         let core = &broker.machine.core;
-        std::fs::create_dir_all(core.turn.config.store.config_dir()).unwrap();
+        std::fs::create_dir_all(core.context.config.store.config_dir()).unwrap();
         // Each case is (offset of the next timer that Java's wheel would enqueue, how long the wheel kept running).
         let warnings = [(0, 60_000), (0, 1_000), (1, 60_000)].map(|(master_queue_offset, wheel_ahead_millis)| {
             let java_checkpoint = TimerCheckpoint {
@@ -192,8 +191,8 @@ mod tests {
                 last_read: broker.now.wall.plus(wheel_ahead_millis),
                 ..Default::default()
             };
-            std::fs::write(core.turn.config.store.config_dir().join("timercheck"), java_checkpoint.encode()).unwrap();
-            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn)
+            std::fs::write(core.context.config.store.config_dir().join("timercheck"), java_checkpoint.encode()).unwrap();
+            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.context)
                 .concat()
                 .contains("timerRocksDBEnable")
         });
@@ -205,14 +204,14 @@ mod tests {
         let mut broker = TestBroker::new();
         let core = &mut broker.machine.core;
         let write_file = |file: &str, content: &str| {
-            let path = core.turn.config.store.root.join(file);
+            let path = core.context.config.store.root.join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, content).unwrap();
         };
         write_file("rocksdbstore/IDENTITY", "");
         write_file("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{}}"#);
         assert_eq!(
-            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn),
+            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.context),
             [""; 0],
             "files that every Java store has cause no warning"
         );
@@ -225,7 +224,7 @@ mod tests {
         core.metadata
             .topics
             .put(broker.now.wall, TopicConfig { topic_name: "state".to_owned(), attributes, ..TopicConfig::default() });
-        let warnings = unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn);
+        let warnings = unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.context);
         let kinds_and_locations: Vec<_> =
             warnings.iter().map(|line| (line.split(' ').nth(3).unwrap(), line.rsplit(' ').next().unwrap())).collect();
         assert_eq!(kinds_and_locations, [("static", "(fixed)"), ("compaction", "(state)"), ("popped", "(kvStore/)")]);

@@ -14,8 +14,7 @@
 //! before the message is stored. A producer's send waits only for the last change of its own topic, not for later
 //! changes of other topics, because saving or replicating a large table is slow.
 //!
-//! In this file, `to` identifies the request to respond to. `turn` is the context that all handlers share: time,
-//! configuration, role and a view of the store.
+//! In this file, `to` identifies the request to respond to.
 
 use crate::config::Role;
 use crate::protocol::codes::response;
@@ -27,12 +26,12 @@ use super::slave_sync_waiters::Revisions;
 use super::waiters::{Deadlines, Durability, DurabilityTimeout};
 use super::{AwaitingDurability, ChangeKind, GatedResponse, ResponseGate};
 use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
 use crate::broker::ha::controller_mode::handler::controller_mode_required_slaves;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::pull::handler::not_found_response;
 use crate::broker::responses;
@@ -57,7 +56,7 @@ pub(crate) enum DurabilityAdvanced {
 impl Core {
     /// Sends a response as soon as its gate is satisfied.
     pub(crate) fn respond(&mut self, to: RequestId, gated: GatedResponse, actions: &mut Vec<Action>) {
-        let (GatedResponse { response, gate }, now) = (gated, self.turn.time.steady);
+        let (GatedResponse { response, gate }, now) = (gated, self.context.time.steady);
         match gate {
             ResponseGate::Immediate => actions.push(Action::Reply { to, response }),
             ResponseGate::Stored { durability, end } => {
@@ -87,8 +86,8 @@ impl Core {
         let topics = &self.metadata.topics;
         let is_topic_saved = || topics.revision_of(topic).is_some_and(|revision| topics.is_revision_saved(revision));
         if durability.is_immediate()
-            && required_slaves(&self.turn, ChangeKind::TopicOfSend(None)) == 0
-            && (self.is_saved(ConfigFile::Topics) || is_topic_saved())
+            && required_slaves(&self.context, ChangeKind::TopicOfSend(None)) == 0
+            && (self.is_saved(MetadataFile::Topics) || is_topic_saved())
         {
             return actions.push(Action::RespondLazily { to, lazy_response: response });
         }
@@ -110,17 +109,17 @@ impl Core {
         if durability.is_immediate() {
             return self.respond_when_slaves_synced(ChangeKind::TopicOfSend(topic_revision), to, response, actions);
         }
-        let appended_at = self.turn.time.steady;
+        let appended_at = self.context.time.steady;
         let waiting = AwaitingDurability { to, response, appended_at, is_best_effort: false, topic_revision };
         self.wait_for_log(durability, end, waiting);
     }
 
     fn wait_for_log(&mut self, durability: Durability, end: PhysicalOffset, waiting: AwaitingDurability) {
         let replicated = self.ha.replicated_offset(durability.replicas);
-        let slave_timeout = i64::try_from(self.turn.config.replication.slave_timeout.as_millis()).unwrap_or(i64::MAX);
+        let slave_timeout = i64::try_from(self.context.config.replication.slave_timeout.as_millis()).unwrap_or(i64::MAX);
         let appended_at = waiting.appended_at;
         let deadlines = Deadlines {
-            flush: appended_at.plus(self.turn.sync_flush_timeout_millis()),
+            flush: appended_at.plus(self.context.sync_flush_timeout_millis()),
             replicas: appended_at.plus(slave_timeout),
             commit: appended_at.plus(COMMIT_TIMEOUT_MILLIS),
         };
@@ -141,14 +140,14 @@ impl Core {
                 actions.push(Action::Reply { to, response });
                 continue;
             }
-            self.stats.record_put_latency_millis(self.turn.time.steady.since(appended_at));
+            self.stats.record_put_latency_millis(self.context.time.steady.since(appended_at));
             self.respond_when_slaves_synced(ChangeKind::TopicOfSend(topic_revision), to, response, actions);
         }
     }
 
     /// Responds to the requests whose records did not become durable in time.
     pub(crate) fn respond_to_timed_out(&mut self, actions: &mut Vec<Action>) {
-        let now = self.turn.time.steady;
+        let now = self.context.time.steady;
         for (timeout, AwaitingDurability { to, response, appended_at, is_best_effort, .. }) in
             self.responses.waiters.take_expired(now)
         {
@@ -166,7 +165,7 @@ impl Core {
     /// Fails every response that is waiting for commit log durability.
     pub(crate) fn fail_durability_waiters(&mut self, error: &Error, actions: &mut Vec<Action>) {
         for AwaitingDurability { to, appended_at, .. } in self.responses.waiters.drain() {
-            self.stats.record_put_latency_millis(self.turn.time.steady.since(appended_at));
+            self.stats.record_put_latency_millis(self.context.time.steady.since(appended_at));
             actions.push(Action::Reply { to, response: error.to_response() });
         }
     }
@@ -180,8 +179,8 @@ impl Core {
         for (to, change, response) in unconfirmed {
             self.respond_when_persisted(change, to, response, actions);
         }
-        for pull in self.consumption.pending_pulls.release_all(None) {
-            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.turn, &pull) });
+        for pull in self.consumer_state.pending_pulls.release_all(None) {
+            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.context, &pull) });
         }
     }
 
@@ -197,19 +196,19 @@ impl Core {
         if is_dledger_member {
             return match change {
                 ChangeKind::TopicOfSend(_) => actions.push(Action::Reply { to, response }),
-                ChangeKind::Metadata(ConfigFile::Topics | ConfigFile::Groups) => {
+                ChangeKind::Metadata(MetadataFile::Topics | MetadataFile::Groups) => {
                     self.metadata.uncommitted.defer_response(to, response)
                 }
                 ChangeKind::Metadata(_) => self.respond_when_persisted(change, to, response, actions),
             };
         }
-        let options = &self.turn.config.replication;
-        let slaves = required_slaves(&self.turn, change);
+        let options = &self.context.config.replication;
+        let slaves = required_slaves(&self.context, change);
         let revisions = match change {
             ChangeKind::TopicOfSend(Some(revision)) => Revisions { topics: revision, ..Revisions::default() },
             _ => self.revisions(),
         };
-        if self.responses.slave_sync.is_synced(self.turn.time.steady, slaves, revisions) {
+        if self.responses.slave_sync.is_synced(self.context.time.steady, slaves, revisions) {
             return self.respond_when_persisted(change, to, response, actions);
         }
         let timeout = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
@@ -221,20 +220,20 @@ impl Core {
         self.responses.slave_sync.add_waiter(
             slaves,
             revisions,
-            self.turn.time.steady.plus(timeout),
+            self.context.time.steady.plus(timeout),
             (to, change, response),
         );
     }
 
     /// Releases the responses whose metadata has reached enough slaves, or whose wait has timed out.
     pub(crate) fn release_synced_responses(&mut self, actions: &mut Vec<Action>) {
-        for (is_synced, (to, change, response)) in self.responses.slave_sync.take_completed(self.turn.time.steady) {
+        for (is_synced, (to, change, response)) in self.responses.slave_sync.take_completed(self.context.time.steady) {
             let response = match change {
                 ChangeKind::TopicOfSend(_) if !is_synced => topic_sync_timeout_response(response),
                 // Report success: the change is applied, and admin tools treat any other code as a failure.
                 ChangeKind::Metadata(file) if !is_synced => {
-                    if self.responses.slave_sync.allow_timeout_warning(self.turn.time.steady) {
-                        let (broker, file) = (&self.turn.identity, file.file_name());
+                    if self.responses.slave_sync.allow_timeout_warning(self.context.time.steady) {
+                        let (broker, file) = (&self.context.identity, file.file_name());
                         tracing::warn!(%broker, file, "metadata changed on this broker, but too few slaves confirmed \
                             it in time; they will sync it later (logged at most once a minute)");
                     }
@@ -261,7 +260,7 @@ impl Core {
             ChangeKind::TopicOfSend(revision) => {
                 let topics = &self.metadata.topics;
                 let is_dirty = !topics.has_begun_saving(revision.unwrap_or(topics.change_count()));
-                self.responses.metadata_writes.respond_when_saved(ConfigFile::Topics, is_dirty, to, response)
+                self.responses.metadata_writes.respond_when_saved(MetadataFile::Topics, is_dirty, to, response)
             }
             ChangeKind::Metadata(file) if !self.is_saved(file) => {
                 self.responses.metadata_writes.respond_after_next_write(file, to, response);
@@ -273,18 +272,18 @@ impl Core {
     }
 
     /// Returns whether all changes to this metadata file are on disk.
-    pub(crate) fn is_saved(&self, file: ConfigFile) -> bool {
+    pub(crate) fn is_saved(&self, file: MetadataFile) -> bool {
         !self.is_dirty(file) && !self.responses.metadata_writes.has_unfinished_write(file)
     }
 
-    fn is_dirty(&self, file: ConfigFile) -> bool {
+    fn is_dirty(&self, file: MetadataFile) -> bool {
         match file {
-            ConfigFile::Topics => self.metadata.topics.is_dirty(),
-            ConfigFile::Groups => self.metadata.groups.is_dirty(),
-            ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => self.consumption.offsets.is_dirty(),
-            ConfigFile::DelayOffsets => self.schedule.delays.is_dirty(),
-            ConfigFile::RequestModes => self.consumption.request_modes.is_dirty(),
-            ConfigFile::OrderInfo => false,
+            MetadataFile::Topics => self.metadata.topics.is_dirty(),
+            MetadataFile::Groups => self.metadata.groups.is_dirty(),
+            MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => self.consumer_state.offsets.is_dirty(),
+            MetadataFile::DelayOffsets => self.schedule.delays.is_dirty(),
+            MetadataFile::RequestModes => self.consumer_state.request_modes.is_dirty(),
+            MetadataFile::OrderInfo => false,
         }
     }
 
@@ -295,7 +294,7 @@ impl Core {
         Revisions {
             topics: if uses_slave_sync { self.metadata.topics.change_count() } else { 0 },
             groups: if uses_slave_sync { self.metadata.groups.change_count() } else { 0 },
-            consumer_offsets: self.consumption.offsets.change_count(),
+            consumer_offsets: self.consumer_state.offsets.change_count(),
             delay_offsets: self.schedule.delays.change_count(),
         }
     }
@@ -311,12 +310,12 @@ impl Core {
 /// Responds to a duplicate request, whose record is already in the commit log, without appending again. That record may
 /// not be durable yet, so the response waits until the log is durable up to its current end.
 pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
-    let (turn, ha) = (&core.turn, &core.ha);
-    let end = turn.view.log_range().1;
+    let (context, ha) = (&core.context, &core.ha);
+    let end = context.view.log_range().1;
     let wait_store_ok = true;
-    let gated = match ha.required_durability(turn, wait_store_ok) {
+    let gated = match ha.required_durability(context, wait_store_ok) {
         Ok(durability) => {
-            let is_durable = (!durability.flush || end <= turn.view.flushed())
+            let is_durable = (!durability.flush || end <= context.view.flushed())
                 && (durability.replicas == 0 || end <= ha.replicated_offset(durability.replicas))
                 && (!durability.commit || core.responses.waiters.is_committed(end));
             GatedResponse {
@@ -330,13 +329,13 @@ pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Com
 }
 
 /// Returns how many slaves must have the metadata before this kind of change is acknowledged.
-fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
-    let slaves = match turn.role {
-        Role::SyncMaster => (turn.config.replication.in_sync as usize).saturating_sub(1),
+fn required_slaves(context: &BrokerContext, change: ChangeKind) -> usize {
+    let slaves = match context.role {
+        Role::SyncMaster => (context.config.replication.in_sync as usize).saturating_sub(1),
         Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
     };
     // Controller mode may have its own requirement, which takes precedence.
-    controller_mode_required_slaves(turn, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
+    controller_mode_required_slaves(context, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
 }
 
 /// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.

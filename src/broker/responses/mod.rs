@@ -17,7 +17,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 use super::metadata::broker_config_file::ConfigFileWrites;
-use super::metadata::persistence::{ConfigFile, Persistence};
+use super::metadata::persistence::{MetadataFile, MetadataWrites};
 use crate::broker::engine::request::RequestId;
 use slave_sync_waiters::SlaveSyncWaiters;
 use waiters::{Durability, DurabilityWaiters};
@@ -69,13 +69,13 @@ pub enum ResponseGate {
         end: PhysicalOffset,
     },
     /// The change to this metadata table must be durable.
-    MetadataChanged(ConfigFile),
+    MetadataChanged(MetadataFile),
 }
 
 impl GatedResponse {
     /// Creates a response that waits until a metadata change is durable.
     #[must_use]
-    pub fn after_metadata_change(file: ConfigFile, response: Command) -> GatedResponse {
+    pub fn after_metadata_change(file: MetadataFile, response: Command) -> GatedResponse {
         GatedResponse { response, gate: ResponseGate::MetadataChanged(file) }
     }
 }
@@ -91,7 +91,7 @@ impl From<Command> for GatedResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     /// The request changed this table.
-    Metadata(ConfigFile),
+    Metadata(MetadataFile),
     /// The request was a send, which may have auto-created its topic. The topic table's revision counts its changes.
     /// The value is the revision at which the send's topic last changed, and the response waits until that revision is
     /// durable. With `None`, it waits for all changes made so far.
@@ -110,7 +110,7 @@ pub struct PendingResponses {
     pub slave_sync: SlaveSyncWaiters<RequestId, AwaitingSlaveSync>,
     /// Schedules the writes of the metadata files (`topics.json` and so on), and holds the responses that wait for
     /// them.
-    pub metadata_writes: Persistence,
+    pub metadata_writes: MetadataWrites,
     /// Responses that wait for the broker's properties file to be written.
     pub config_file: ConfigFileWrites,
 }

@@ -126,7 +126,7 @@ fn a_lower_max_message_size_applies_to_new_messages_only() {
     for extra_property in [("a", "b"), ("DELAY", "1"), (key::TIMER_DELAY_SEC, "1")] {
         send(&mut broker, "t", &body, &[extra_property]);
     }
-    let mut store_config = broker.machine.core.turn.config.store.clone();
+    let mut store_config = broker.machine.core.context.config.store.clone();
     store_config.max_message_bytes = 1_024;
     broker.machine.store.reconfigure(&store_config);
     assert_eq!(broker.produce("t", 0, &body, "").code, response::MESSAGE_ILLEGAL);

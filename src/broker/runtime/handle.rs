@@ -102,7 +102,7 @@ pub(crate) enum Control {
     /// Hands over the master role before a shutdown.
     HandOver(oneshot::Sender<()>),
     /// Requests the broker-wide metrics.
-    Snapshot(oneshot::Sender<SnapshotStart>),
+    BeginMetricsSnapshot(oneshot::Sender<SnapshotStart>),
     /// Requests the next chunk of per-topic and per-group metrics.
     NextMetricsChunk(SnapshotCursor, oneshot::Sender<(SnapshotChunk, Option<SnapshotCursor>)>),
     /// Requests a description of the other replicas, for the task that replicates access control users.

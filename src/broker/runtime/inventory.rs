@@ -56,7 +56,7 @@ impl Handle {
     /// Passes every topic to `visit`. Returns `None` if the broker stalled or stopped before the end of the list.
     pub(crate) async fn list_topics(&self, env: &Env, mut visit: impl FnMut(TopicEntry)) -> Option<()> {
         let names_and_view =
-            |core: &Core| (core.metadata.topics.names().cloned().collect::<Vec<_>>(), core.turn.view.clone());
+            |core: &Core| (core.metadata.topics.names().cloned().collect::<Vec<_>>(), core.context.view.clone());
         let (mut names, view) = self.inspect(env, names_and_view).await?;
         while !names.is_empty() {
             let chunk = names.split_off(names.len().saturating_sub(CHUNK_SIZE_MAX));
@@ -111,7 +111,7 @@ impl Handle {
 fn topic_entries(core: &Core, names: Vec<Arc<str>>) -> Vec<TopicEntry> {
     let entry = |name: Arc<str>| {
         let (_, config) = core.metadata.topics.get(&name)?;
-        let rates = core.stats.topic(&name).map(|stats| stats.recent_rates(core.turn.time.steady));
+        let rates = core.stats.topic(&name).map(|stats| stats.recent_rates(core.context.time.steady));
         let (messages_per_second, bytes_per_second) = rates.unwrap_or_default();
         Some(TopicEntry {
             config: Arc::clone(config),

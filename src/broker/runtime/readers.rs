@@ -22,9 +22,9 @@ use crate::protocol::topic_name;
 use crate::remoting::{Connection, ReadPermit, ReplySlot};
 use crate::store::{GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, View};
 
-use super::actor::Inbound;
+use super::actor::TaskResult;
 use crate::broker::admin::handler::query_message::Query;
-use crate::broker::engine::action::AfterRecord;
+use crate::broker::engine::action::AfterRecordRead;
 use crate::broker::engine::event::{DelayedEntry, Event, PullCompleted};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
@@ -58,7 +58,7 @@ pub(crate) enum InlineRead {
     /// Messages were found. `completion` holds the statistics for the Core.
     Found { slot: ReplySlot, response: Command, completion: PullCompleted },
     /// No messages were found. Holds the report for the Core.
-    Empty(Inbound),
+    Empty(TaskResult),
     /// A reader task will read and respond.
     Deferred,
 }
@@ -76,7 +76,7 @@ pub(crate) struct Readers {
     /// Runs the decoding of large heartbeats. It does not use `large_response_lock`, because a heartbeat must not wait
     /// behind a series of large responses.
     compute_queue: ComputeQueue,
-    inbound_sender: Sender<Inbound>,
+    task_result_sender: Sender<TaskResult>,
     /// Completed pulls not yet reported to the actor. They only update statistics, so they do not wake it.
     completed_pulls: Arc<Mutex<Vec<PullCompleted>>>,
     /// The broker's name in logs and task accounting.
@@ -88,7 +88,7 @@ impl Readers {
         view: View,
         tasks: Tasks,
         (io_share, io_weight): (PoolShare, usize),
-        inbound_sender: Sender<Inbound>,
+        task_result_sender: Sender<TaskResult>,
         broker_label: Arc<str>,
     ) -> Readers {
         let (cold_read_permits, completed_pulls) =
@@ -102,7 +102,7 @@ impl Readers {
             cold_read_permits,
             large_response_lock,
             compute_queue,
-            inbound_sender,
+            task_result_sender,
             completed_pulls,
             broker_label,
         }
@@ -124,7 +124,7 @@ impl Readers {
             }
             completed
         };
-        self.report(Inbound::Event(Event::PullCompleted(excess))).await;
+        self.report(TaskResult::Event(Event::PullCompleted(excess))).await;
     }
 
     /// Reads a pull on the caller's thread if it needs only a few cached messages and its connection has outbound
@@ -139,7 +139,7 @@ impl Readers {
             && let Ok(batch) = read_batch(&self.view, &pull, ReadMode::CacheOnly)
         {
             if batch.result.status != GetStatus::Found {
-                return InlineRead::Empty(Inbound::PullEmpty { pull, read: batch.result, slot });
+                return InlineRead::Empty(TaskResult::PullEmpty { pull, read: batch.result, slot });
             }
             let (completion, response) = build_pull_response(&pull, batch);
             return InlineRead::Found { slot, response, completion };
@@ -174,7 +174,7 @@ impl Readers {
                         // such reads does not starve the runtime's network I/O.
                         let_sockets_be_polled().await;
                     }
-                    readers.report(Inbound::PullEmpty { pull, read: batch.result, slot }).await;
+                    readers.report(TaskResult::PullEmpty { pull, read: batch.result, slot }).await;
                 }
                 Err(error) => slot.respond(error.to_response()),
             }
@@ -229,12 +229,12 @@ impl Readers {
     }
 
     /// Reads the record at commit log offset `at` for the Core. `then` says how the Core continues with it.
-    pub(crate) fn read_record(&self, at: PhysicalOffset, then: AfterRecord) {
+    pub(crate) fn read_record(&self, at: PhysicalOffset, then: AfterRecordRead) {
         let readers = self.clone();
         self.spawn(async move {
             let record = readers.read(move |view, read_mode| view.record_at(at, read_mode)).await;
             let record = record.map_err(|error| error.to_string());
-            readers.report(Inbound::Event(Event::RecordRead { then, record })).await;
+            readers.report(TaskResult::Event(Event::RecordRead { then, record })).await;
         });
     }
 
@@ -244,7 +244,7 @@ impl Readers {
         self.spawn(async move {
             let entries = readers.read(move |view, read_mode| read_delayed_entries(view, level, from, read_mode)).await;
             let entries = entries.map_err(|error| error.to_string());
-            readers.report(Inbound::Event(Event::DelayedRead { level, from, entries })).await;
+            readers.report(TaskResult::Event(Event::DelayQueueRead { level, from, entries })).await;
         });
     }
 
@@ -253,7 +253,7 @@ impl Readers {
         let readers = self.clone();
         self.spawn(async move {
             let event = readers.compute_queue.run(computation).await;
-            readers.report(Inbound::Event(event)).await;
+            readers.report(TaskResult::Event(event)).await;
         });
     }
 
@@ -262,7 +262,7 @@ impl Readers {
         let readers = self.clone();
         self.spawn(async move {
             let event = readers.run_scan(scan).await;
-            readers.report(Inbound::Event(event)).await;
+            readers.report(TaskResult::Event(event)).await;
         });
     }
 
@@ -284,7 +284,7 @@ impl Readers {
                 && let Some(event) = scan.postponed_event(congested.iter().map(Connection::id).collect())
             {
                 drop(permits);
-                return readers.report(Inbound::ScanPostponed { event, congested }).await;
+                return readers.report(TaskResult::ScanPostponed { event, congested }).await;
             }
             for connection in congested {
                 permits.extend(connection.acquire_read_permit().await);
@@ -293,11 +293,11 @@ impl Readers {
             // Exchange each permit, which reserved an estimated size, for a charge, which counts the bytes actually
             // read against the connection's outbound capacity.
             let charge = |permit: ReadPermit| {
-                let bytes = event.bytes_for(permit.connection());
+                let bytes = event.scanned_bytes_for(permit.connection());
                 permit.into_charge(bytes)
             };
             let charges = permits.into_iter().map(charge).collect();
-            readers.report(Inbound::ScanFinished { event, charges }).await;
+            readers.report(TaskResult::ScanFinished { event, charges }).await;
         });
     }
 
@@ -312,22 +312,22 @@ impl Readers {
 
     /// Notifies the actor when a connection has outbound capacity again.
     pub(super) fn notify_when_capacity_frees(&self, connection: Connection) {
-        let inbound_sender = self.inbound_sender.clone();
+        let task_result_sender = self.task_result_sender.clone();
         self.spawn(async move {
             let permit = connection.acquire_read_permit().await;
             let _send_result =
-                inbound_sender.send(Inbound::CongestionCleared { connection: connection.id(), permit }).await;
+                task_result_sender.send(TaskResult::CongestionCleared { connection: connection.id(), permit }).await;
         });
     }
 
     /// Looks up the offsets for a timestamp and reports them to the Core.
-    pub(super) fn find_offsets(&self, search: Box<ResetLookup>) {
+    pub(super) fn find_reset_offsets(&self, lookup: Box<ResetLookup>) {
         let readers = self.clone();
         self.spawn(async move {
-            let owned_search = search.clone();
-            let offsets = readers.read(move |view, read_mode| offsets_by_time(view, &owned_search, read_mode)).await;
+            let owned_lookup = lookup.clone();
+            let offsets = readers.read(move |view, read_mode| offsets_by_time(view, &owned_lookup, read_mode)).await;
             let offsets = offsets.map_err(|error| error.to_string());
-            readers.report(Inbound::Event(Event::OffsetsFound { search, offsets })).await;
+            readers.report(TaskResult::Event(Event::OffsetsFound { lookup, offsets })).await;
         });
     }
 
@@ -378,8 +378,8 @@ impl Readers {
     }
 
     /// Sends a result to the actor, or drops it if the actor has ended.
-    async fn report(&self, inbound: Inbound) {
-        let _send_result = self.inbound_sender.send(inbound).await;
+    async fn report(&self, task_result: TaskResult) {
+        let _send_result = self.task_result_sender.send(task_result).await;
     }
 
     fn spawn(&self, read: impl Future<Output = ()> + Send + 'static) {
@@ -469,14 +469,14 @@ pub fn read_delayed_entries(
 /// [`ReadError`].
 pub fn offsets_by_time(
     view: &View,
-    search: &ResetLookup,
+    lookup: &ResetLookup,
     read_mode: ReadMode,
 ) -> Result<Vec<(crate::protocol::ids::QueueId, QueueOffset)>, ReadError> {
-    let offset = |queue| match search.time {
-        Some(time) => view.offset_by_time(&search.topic, queue, time, Boundary::Lower, read_mode),
-        None => Ok(view.queue_range(&search.topic, queue).max),
+    let offset = |queue| match lookup.time {
+        Some(time) => view.offset_by_time(&lookup.topic, queue, time, Boundary::Lower, read_mode),
+        None => Ok(view.queue_range(&lookup.topic, queue).max),
     };
-    search.queues.iter().map(|queue| Ok((*queue, offset(*queue)?))).collect()
+    lookup.queues.iter().map(|queue| Ok((*queue, offset(*queue)?))).collect()
 }
 
 #[cfg(test)]
@@ -488,9 +488,9 @@ mod tests {
     #[tokio::test]
     async fn a_large_query_that_reads_from_disk_does_not_block_table_responses() {
         let (broker, io_pool) = (TestBroker::new(), IoPool::start(1, 16).unwrap());
-        let (inbound_sender, _inbound) = mailbox::bounded(1);
+        let (task_result_sender, _task_results) = mailbox::bounded(1);
         let view = broker.machine.store.view();
-        let readers = Readers::new(view, Tasks::new(), (io_pool.share(1, 1), 1), inbound_sender, "test".into());
+        let readers = Readers::new(view, Tasks::new(), (io_pool.share(1, 1), 1), task_result_sender, "test".into());
         let (lock, was_locked) = (Arc::clone(&readers.large_response_lock), Arc::new(Mutex::new(Vec::new())));
         let recorded = Arc::clone(&was_locked);
         let read = readers.read_many_queues(INLINE_ITEMS_MAX + 1, move |_, read_mode| {

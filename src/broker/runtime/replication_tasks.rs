@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::actor::Inbound;
+use super::actor::TaskResult;
 use crate::broker::ha::replication::catch_up::MasterOffsetPoller;
 use crate::broker::ha::slave_sync::SlaveSyncTask;
 use crate::broker::ha::upstream::MasterAddresses;
@@ -25,8 +25,8 @@ use crate::replication::link::tcp::Listener;
 use crate::replication::sender::{LinkOptions, LogState};
 use crate::store::View;
 
-/// Spawns the replication tasks. It holds their shared inputs, not the tasks themselves.
-pub(crate) struct ReplicationTasks<'a> {
+/// Spawns the replication tasks.
+pub(crate) struct ReplicationTaskSpawner<'a> {
     pub(crate) config: &'a Broker,
     /// The broker's initial role and id.
     pub(crate) role_and_id: (Role, BrokerId),
@@ -41,7 +41,7 @@ pub(crate) struct ReplicationTasks<'a> {
     pub(crate) security: LinkSecurity,
 }
 
-impl ReplicationTasks<'_> {
+impl ReplicationTaskSpawner<'_> {
     /// On a slave, spawns the task that syncs metadata from the current master. In Controller mode, `users_synced_with`
     /// names the master from which this slave has already copied the ACL users.
     pub(super) fn spawn_slave_sync(
@@ -49,7 +49,7 @@ impl ReplicationTasks<'_> {
         client: Client,
         upstream: watch::Receiver<MasterAddresses>,
         (is_acting_master, users_synced_with): (watch::Receiver<bool>, Option<watch::Receiver<Option<String>>>),
-        inbound_sender: Sender<Inbound>,
+        task_result_sender: Sender<TaskResult>,
     ) {
         if self.role_and_id.0 == Role::Slave {
             let clock = Arc::clone(&self.env.clock);
@@ -57,7 +57,7 @@ impl ReplicationTasks<'_> {
             let sync_task = SlaveSyncTask::new(
                 (self.config, self.role_and_id.1),
                 (client, upstream, self.log_state.clone()),
-                (is_acting_master, inbound_sender),
+                (is_acting_master, task_result_sender),
                 users_synced_with,
                 (clock, self.env.tasks.compute_pool().clone()),
             );
@@ -71,10 +71,10 @@ impl ReplicationTasks<'_> {
         &self,
         client: Client,
         upstream: watch::Receiver<MasterAddresses>,
-        inbound_sender: Sender<Inbound>,
+        task_result_sender: Sender<TaskResult>,
     ) {
         if self.role_and_id.0 == Role::Slave && self.config.dledger.is_none() {
-            let poller = MasterOffsetPoller::new(self.config, (client, upstream), inbound_sender);
+            let poller = MasterOffsetPoller::new(self.config, (client, upstream), task_result_sender);
             drop(self.env.tasks.spawn(TaskKind::SlaveMetadataSync, self.broker_label, poller.run()));
         }
     }

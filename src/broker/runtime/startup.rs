@@ -33,7 +33,7 @@ use crate::store::{self, CommitOffsetSource, Progress, Store};
 use super::actor::{Actor, ActorResources, LocalLinks};
 use super::handle::{Control, Exit, Handle, StartedBroker};
 use super::readers::Readers;
-use super::replication_tasks::ReplicationTasks;
+use super::replication_tasks::ReplicationTaskSpawner;
 use crate::broker::access::handler::{self as access, RoleSources, UserService};
 use crate::broker::access::{AccessContext, LoadError, Storage};
 use crate::broker::engine::context::initial_role;
@@ -52,7 +52,7 @@ use crate::broker::ha::state_error::StateFileError;
 use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::metadata::handler::load;
 use crate::broker::metadata::handler::load::{restore_lost_tables, unreadable_error};
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::requests::unsupported::unsupported_data_warnings;
 
@@ -166,24 +166,24 @@ pub async fn start(
     let label: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
     let (requests, request_receiver) = mailbox::bounded(mailbox_limit(&config));
     let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
-    let (inbound_sender, inbound) = mailbox::bounded(RESULTS_LIMIT);
+    let (task_result_sender, task_results) = mailbox::bounded(RESULTS_LIMIT);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
     let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_LIMIT);
     let resources = ActorResources {
-        readers: Readers::new(store.view(), env.tasks.clone(), (io_share.clone(), weight), inbound_sender.clone(), label.clone()),
+        readers: Readers::new(store.view(), env.tasks.clone(), (io_share.clone(), weight), task_result_sender.clone(), label.clone()),
         env: env.clone(),
         broker_label: label,
         config_dir: config.store.root.join("config"),
         mailbox: request_receiver,
         control: control_receiver,
         has_missed_closes: Arc::new(AtomicBool::new(false)),
-        inbound,
+        task_results,
         link_events: link_event_receiver,
         epoch_file: config.epoch_file(),
         slaves_file: config.store.slaves_file(),
-        inbound_sender,
+        task_result_sender,
         registration: watch::Sender::new(core.registration_info()),
-        log_state: watch::Sender::new(core.ha.log_state(&core.turn, &store, 0)),
+        log_state: watch::Sender::new(core.ha.log_state(&core.context, &store, 0)),
         is_following: watch::Sender::new(false),
         is_acting_master: watch::Sender::new(false),
         presence: watch::Sender::new(core.ha.online_status()),
@@ -199,7 +199,7 @@ pub async fn start(
         leader: watch::Sender::new(LeaderEndpoint::default()),
         raft_status: watch::Sender::new(core.ha.raft_status()),
         controller_mode_status: watch::Sender::new(core.ha.controller_replica().map(Replica::status)),
-        replication_status: watch::Sender::new(core.ha.catch_up_status(&core.turn)),
+        catch_up_status: watch::Sender::new(core.ha.catch_up_status(&core.context)),
         raft_state_file: raft_state_file(&config),
         io_share,
         device,
@@ -216,7 +216,7 @@ pub async fn start(
             requests,
             (control, Arc::clone(&resources.has_missed_closes)),
             mailbox_limit(&config),
-            (Arc::clone(&resources.stage_metrics), raft_events, resources.replication_status.subscribe()),
+            (Arc::clone(&resources.stage_metrics), raft_events, resources.catch_up_status.subscribe()),
             (resources.controller_mode_status.subscribe(), users),
         ),
         retained_messages: store.view().retained_messages(is_user_topic),
@@ -276,7 +276,7 @@ fn spawn_replication(
     link_events: mailbox::Sender<LinkEvent>,
     (listener, security): (Listener, LinkSecurity),
 ) -> LocalLink {
-    let tasks = ReplicationTasks {
+    let tasks = ReplicationTaskSpawner {
         config,
         role_and_id: initial_role(config),
         broker_label: &resources.broker_label,
@@ -290,9 +290,9 @@ fn spawn_replication(
         resources.client.clone(),
         upstream(),
         (resources.is_acting_master.subscribe(), users.users_synced_with()),
-        resources.inbound_sender.clone(),
+        resources.task_result_sender.clone(),
     );
-    tasks.spawn_master_poller(resources.client.clone(), upstream(), resources.inbound_sender.clone());
+    tasks.spawn_master_poller(resources.client.clone(), upstream(), resources.task_result_sender.clone());
     tasks.spawn_log_follower(
         resources.leader.subscribe(),
         upstream(),
@@ -371,7 +371,7 @@ pub fn open(
         store.follow_master();
     }
     let config_dir = config.store.config_dir();
-    disk.create_dir(&config_dir).map_err(|error| unreadable_error(&config_dir, ConfigFile::Topics, &error))?;
+    disk.create_dir(&config_dir).map_err(|error| unreadable_error(&config_dir, MetadataFile::Topics, &error))?;
     let (tables, lost_tables) = load::load(&**disk, &config.store)?;
     let (epochs, is_epoch_unsaved) =
         load_epochs(config, &**disk, &store, starts_as_master.then(|| EpochSeed::new(now.wall, seed)))?;
@@ -383,11 +383,11 @@ pub fn open(
         store.reject_appends_until_epoch_saved();
     }
     warn_if_stored_timers_are_disabled(config, &store);
-    restore_lost_tables(&mut core.metadata, &mut core.consumption, &core.turn, now.wall, &lost_tables);
+    restore_lost_tables(&mut core.metadata, &mut core.consumer_state, &core.context, now.wall, &lost_tables);
     if store.has_lost_power() && !is_slave && !config.uses_elections() {
         save_lowered_offsets(&mut core, &**disk, &config_dir);
     }
-    for warning in unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn) {
+    for warning in unsupported_data_warnings(&**disk, &core.metadata.topics, &core.context) {
         tracing::warn!(broker = %config.identity, "{warning}");
     }
     // If a slave's log starts after offset 0, some queues may have no message in that log. The slave must fetch their
@@ -404,7 +404,7 @@ pub fn open(
         boot_marker.save(&**disk)?;
         let member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
         core.ha.set_raft_member(member.with_missing_messages(store.has_lost_messages()));
-        replay_metadata(&mut core.metadata, &mut core.consumption, &core.ha, &core.turn, now.wall)
+        replay_metadata(&mut core.metadata, &mut core.consumer_state, &core.ha, &core.context, now.wall)
             .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
         let may_have_lost_log =
@@ -430,9 +430,9 @@ fn warn_if_stored_timers_are_disabled(config: &Broker, store: &Store) {
 /// After a power loss, lowers consumer offsets that lie beyond the end of their queues, because the lost queue offsets
 /// will be reused. Saves them at once, so that another crash cannot restore the old values.
 fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
-    let path = dir.join(ConfigFile::offsets(&core.turn.config.store).file_name());
-    if clamp_offsets_after_power_loss(&mut core.consumption, &mut core.ha, &core.turn)
-        && let Err(error) = disk.replace(&path, &core.consumption.offsets.to_json(), None)
+    let path = dir.join(MetadataFile::offsets(&core.context.config.store).file_name());
+    if clamp_offsets_after_power_loss(&mut core.consumer_state, &mut core.ha, &core.context)
+        && let Err(error) = disk.replace(&path, &core.consumer_state.offsets.to_json(), None)
     {
         tracing::warn!(path = %path.display(), %error, "consumer offsets beyond the end of the commit log were lowered, but could not be saved yet");
     }

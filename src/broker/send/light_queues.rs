@@ -2,10 +2,9 @@
 //! message to them (`store/consume_queue/lmq.rs`).
 //!
 //! A delayed or transactional message is added to its LMQs only on delivery. It is still validated when it is sent,
-//! because a later error could not be returned to the producer. `Turn` provides the configuration and a read-only view
-//! of the store.
+//! because a later error could not be returned to the producer.
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::protocol::lmq;
 use crate::protocol::properties::{self, key};
@@ -18,9 +17,9 @@ const BROKER_PROPERTIES_BYTES: usize = 1_024;
 /// # Errors
 /// A name is invalid, the limit on LMQs is reached, or the properties have no space for the message's offset in each
 /// LMQ, which the store adds.
-pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) -> Result<(), Error> {
+pub(super) fn check_dispatch_list(context: &BrokerContext, topic: &str, properties: &str) -> Result<(), Error> {
     // `topic_feeds_light_queues` is false for topics whose messages are never added to LMQs, such as retry topics.
-    if !turn.config.store.multi_dispatch || !lmq::topic_feeds_light_queues(topic) {
+    if !context.config.store.multi_dispatch || !lmq::topic_feeds_light_queues(topic) {
         return Ok(());
     }
     let Some(list) = properties::get(properties, key::INNER_MULTI_DISPATCH) else { return Ok(()) };
@@ -39,7 +38,7 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
             return Err(Error::MessageIllegal { reason });
         }
     }
-    check_capacity(turn, lmq::split_list(list))?;
+    check_capacity(context, lmq::split_list(list))?;
     // The size check does not apply if the list names only the queues of lite topics.
     let has_non_lite_lmq = lmq::split_list(list).any(lmq::is_light_queue);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
@@ -58,8 +57,8 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
 ///
 /// # Errors
 /// The limit on LMQs is reached, or the process has too little memory for a new one.
-pub(super) fn check_capacity<'n>(turn: &Turn, names: impl Iterator<Item = &'n str> + Clone) -> Result<(), Error> {
-    turn.check_memory(|| names.clone().any(|name| !turn.view.has_lmq(name)))?;
-    let limit = turn.config.lite.topics_max;
-    if turn.view.has_capacity_for_lmqs(names, limit) { Ok(()) } else { Err(Error::LightQueuesFull { limit }) }
+pub(super) fn check_capacity<'n>(context: &BrokerContext, names: impl Iterator<Item = &'n str> + Clone) -> Result<(), Error> {
+    context.check_memory_for_new_entry(|| names.clone().any(|name| !context.view.has_lmq(name)))?;
+    let limit = context.config.lite.topics_max;
+    if context.view.has_capacity_for_lmqs(names, limit) { Ok(()) } else { Err(Error::LightQueuesFull { limit }) }
 }

@@ -5,7 +5,7 @@
 //! honoured them, they would fire a new timer immediately, begin a transaction that is never ended, or name the wrong
 //! topic in a retry.
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::protocol::headers::send::SendRequest;
 use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, Directives, key};
@@ -20,7 +20,7 @@ const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, 
 /// Returns the properties with the stale ones removed. Returns `None` for a send to a retry, dead letter or system
 /// topic, because such a send continues an existing delivery and keeps its properties.
 pub(super) fn without_stale_properties(
-    turn: &Turn,
+    context: &BrokerContext,
     header: &SendRequest<'_>,
     client_properties: &str,
 ) -> Option<String> {
@@ -28,7 +28,7 @@ pub(super) fn without_stale_properties(
     if topic_name::is_retry(topic) || topic_name::is_dlq(topic) || topic.starts_with(topic_name::SYSTEM_PREFIX) {
         return None;
     }
-    let mut stale = stale_delays(turn, header, client_properties).to_vec();
+    let mut stale = stale_delays(context, header, client_properties).to_vec();
     if has_stale_transaction_flag(header, client_properties) {
         stale.push(key::TRANSACTION_PREPARED);
     }
@@ -46,10 +46,10 @@ pub(super) fn without_stale_properties(
 
 /// Returns the names of the delay properties that have already elapsed and would override a new delay. If the message
 /// has only one delay property, that property is kept, because the producer may have just set it.
-fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) -> &'static [&'static str] {
+fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_properties: &str) -> &'static [&'static str] {
     let has = |name| properties::get(client_properties, name).is_some();
     let numeric_property = |name| properties::get(client_properties, name)?.parse::<i64>().ok();
-    let is_time_in_future = numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > turn.time.wall);
+    let is_time_in_future = numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > context.time.wall);
     // `TIMER_OUT_MS` is present if the message has already waited as a timer, and holds the time of its timer wheel
     // slot.
     let Some(slot_time) = numeric_property(key::TIMER_OUT_MS) else {
@@ -65,7 +65,7 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
     let matches_slot = |seconds: i64| {
         let time = numeric_property(key::TIMER_ENQUEUE_MS)
             .map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
-        time.is_some_and(|time| time.since(Millis(slot_time)).saturating_abs() <= 2 * turn.config.timers.precision_millis)
+        time.is_some_and(|time| time.since(Millis(slot_time)).saturating_abs() <= 2 * context.config.timers.precision_millis)
     };
     if is_time_in_future && !is_from_acting_master {
         // The producer has set a new delivery time.

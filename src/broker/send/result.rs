@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use smallvec::SmallVec;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::protocol::codes::response;
 use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::headers::send::SendResponse;
@@ -50,10 +50,10 @@ pub(crate) struct AppendResponseFields {
 }
 
 impl AppendResponseFields {
-    pub(crate) fn new(turn: &Turn, Appended { queue_offset, physical_offsets, .. }: Appended) -> AppendResponseFields {
-        let (region, trace_on) = (turn.config.requests.region_id.as_str().into(), turn.config.requests.trace_on);
+    pub(crate) fn new(context: &BrokerContext, Appended { queue_offset, physical_offsets, .. }: Appended) -> AppendResponseFields {
+        let (region, trace_on) = (context.config.requests.region_id.as_str().into(), context.config.requests.trace_on);
         AppendResponseFields {
-            store_host: turn.store_host(),
+            store_host: context.store_host(),
             queue_offset,
             physical_offsets,
             region,

@@ -60,7 +60,7 @@ pub(crate) fn expire_first_file(broker: &mut TestBroker) {
     while broker.machine.store.written().0 < 1_100_000 {
         broker.produce("filler", 0, &"x".repeat(2_000), "");
     }
-    let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+    let file = broker.machine.core.context.config.store.commit_log.join("00000000000000000000");
     std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     for _ in 0..90 {
         broker.call(request::DELETE_EXPIRED_COMMITLOG, &[], "");

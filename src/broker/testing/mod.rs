@@ -37,7 +37,7 @@ use super::metrics::snapshot::Snapshot;
 use super::pull::handler;
 use super::runtime::readers;
 use crate::broker::engine::request::{Client, RequestId};
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metrics::handler::topic_group_count;
 
 /// An arbitrary wall-clock time at which tests start.
@@ -60,7 +60,7 @@ pub(crate) struct TestBroker {
     /// Whether writes of metadata files succeed. While this is false, they fail with "no space".
     pub(super) metadata_writes_succeed: bool,
     /// The metadata files that the broker has tried to write, in order.
-    pub(super) written_files: Vec<ConfigFile>,
+    pub(super) written_files: Vec<MetadataFile>,
     /// The duration reported for each commit log write.
     pub(super) append_duration: Duration,
     /// Whether store jobs run. While this is false, nothing is flushed.
@@ -164,7 +164,7 @@ impl TestBroker {
     /// Simulates a process crash and opens the store again. Of the metadata files, only the topic table survives.
     pub(super) fn crash_and_reopen(self) -> TestBroker {
         let TestBroker { machine: Machine { core, store, .. }, .. } = self;
-        let config = Arc::clone(&core.turn.config);
+        let config = Arc::clone(&core.context.config);
         let loaded = LoadedMetadata { topics: Some(core.metadata.topics.to_json()), ..LoadedMetadata::default() };
         drop((core, store));
         let machine = open_machine(config, &self.disk, &loaded, self.now);
@@ -226,10 +226,10 @@ impl TestBroker {
 
     /// Collects the broker's metrics as a scrape would.
     pub(super) fn snapshot(&mut self) -> Snapshot {
-        let (snapshot, cursor) = self.machine.core.begin_snapshot(self.now);
+        let (snapshot, cursor) = self.machine.core.begin_metrics_snapshot(self.now);
         let mut slots = SeriesSlots::default();
         let (mut builder, mut next) = (
-            SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumption), &mut slots),
+            SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumer_state), &mut slots),
             Some(cursor),
         );
         while let Some(cursor) = next {
@@ -344,7 +344,7 @@ impl TestBroker {
 
     /// Commits a consumer offset of queue 0.
     pub(super) fn commit_offset(&mut self, topic: &str, group: &str, offset: i64) {
-        self.machine.core.consumption.offsets.commit(self.now.wall, topic, group, QueueId(0), QueueOffset(offset));
+        self.machine.core.consumer_state.offsets.commit(self.now.wall, topic, group, QueueId(0), QueueOffset(offset));
     }
 }
 
@@ -353,7 +353,7 @@ struct TestHost<'a> {
     view: View,
     replies: &'a mut Vec<(RequestId, Command)>,
     recorded_actions: &'a mut Vec<Action>,
-    written_files: &'a mut Vec<ConfigFile>,
+    written_files: &'a mut Vec<MetadataFile>,
     reads: &'a mut usize,
     metadata_writes_succeed: bool,
     append_duration: Duration,
@@ -364,15 +364,15 @@ struct TestHost<'a> {
 }
 
 impl Host for TestHost<'_> {
-    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn run_log_write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         self.did_work = true;
         (work(), self.append_duration)
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
         let result = if self.metadata_writes_succeed { Ok(()) } else { Err("no space".to_owned()) };
         self.written_files.push(file);
-        self.resulting_events.push(Event::Persisted { file, result });
+        self.resulting_events.push(Event::MetadataFileSaved { file, result });
     }
 
     fn submit_job(&mut self, job: Job) {
@@ -434,12 +434,12 @@ impl TestHost<'_> {
             Action::ReadDelayed { level, from } => {
                 let delayed_entries =
                     readers::read_delayed_entries(view, level, from, read_mode).map_err(|error| error.to_string());
-                Event::DelayedRead { level, from, entries: delayed_entries }
+                Event::DelayQueueRead { level, from, entries: delayed_entries }
             }
             Action::Scan(scan) => scan.run(view),
-            Action::FindOffsets { search } => {
-                let offsets = readers::offsets_by_time(view, &search, read_mode).map_err(|error| error.to_string());
-                Event::OffsetsFound { search, offsets }
+            Action::FindResetOffsets { lookup } => {
+                let offsets = readers::offsets_by_time(view, &lookup, read_mode).map_err(|error| error.to_string());
+                Event::OffsetsFound { lookup, offsets }
             }
             action => return Err(Box::new(action)),
         })

@@ -9,8 +9,8 @@
 //! acting as master cannot write, so it forwards each half message to another master (an *escape*).
 //!
 //! A half message (a *half* in names) is *inherited* if it was stored before this broker took on its current role. A
-//! *turn* is one batch of events processed by the broker's actor, and `turn` holds its time, configuration and view of
-//! the store. A record is *dispatched* once it is in its consume queue.
+//! *turn* is one batch of events processed by the broker's actor.
+//! A record is *dispatched* once it is in its consume queue.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ use super::records;
 use super::records::{PendingMessage, TransactionProperties};
 use super::table::OpenHalf;
 use super::{ResolveDestination, TransactionRole, TransactionWrite, Transactions, WriteKind};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::effects::Effects;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
@@ -71,9 +71,9 @@ struct CheckRound {
 impl Checker {
     /// Schedules the first round a full interval ahead, to give producers time to find a broker that has just taken
     /// over.
-    pub(super) fn new(turn: &Turn) -> Checker {
+    pub(super) fn new(context: &BrokerContext) -> Checker {
         Checker {
-            next_round: turn.time.steady.plus(turn.config.transactions.check_interval_millis),
+            next_round: context.time.steady.plus(context.config.transactions.check_interval_millis),
             ..Checker::default()
         }
     }
@@ -86,39 +86,39 @@ impl Checker {
 
     /// Returns when to retry sending pending checks. They remain pending if their copy was dispatched late in a turn,
     /// or while a DLedger leader cannot be sure that it is still the leader.
-    pub(super) fn checks_deadline(&self, turn: &Turn) -> Option<Moment> {
+    pub(super) fn checks_deadline(&self, context: &BrokerContext) -> Option<Moment> {
         self.pending_checks
             .front()
-            .filter(|(_, location)| location.end <= turn.view.dispatched())
-            .map(|_| turn.time.steady.plus(STEP_PAUSE_MILLIS))
+            .filter(|(_, location)| location.end <= context.view.dispatched())
+            .map(|_| context.time.steady.plus(STEP_PAUSE_MILLIS))
     }
 
     pub(super) fn queue_check(&mut self, copy: NewMessage, appended: &Appended) {
         self.pending_checks.push_back((copy, appended.clone()));
     }
 
-    fn finish_round(&mut self, turn: &Turn) {
+    fn finish_round(&mut self, context: &BrokerContext) {
         if self.running.take().is_some_and(|round| !round.is_rescue) {
             self.rounds_without_copy += usize::from(std::mem::take(&mut self.has_checked_without_copy));
-            self.next_round = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
+            self.next_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
         }
     }
 }
 
 impl Transactions {
-    pub(super) fn run_check_round(&mut self, turn: &Turn, effects: &mut dyn Effects<TransactionEffect>) {
+    pub(super) fn run_check_round(&mut self, context: &BrokerContext, effects: &mut dyn Effects<TransactionEffect>) {
         if self.table.is_empty() {
             return;
         }
-        let now = turn.time.steady;
+        let now = context.time.steady;
         // Bring the next round forward if `transactionCheckInterval` was shortened at run time.
-        self.checker.next_round = self.checker.next_round.min(now.plus(turn.config.transactions.check_interval_millis));
-        self.begin_rescue_if_needed(turn);
+        self.checker.next_round = self.checker.next_round.min(now.plus(context.config.transactions.check_interval_millis));
+        self.begin_rescue_if_needed(context);
         if self.checker.next_deadline().is_none_or(|due| now < due) {
             return;
         }
         let round = *self.checker.running.get_or_insert(CheckRound {
-            end: turn.view.dispatched(),
+            end: context.view.dispatched(),
             last_visited: None,
             next_step: now,
             is_rescue: false,
@@ -126,9 +126,9 @@ impl Transactions {
         // An acting master reports its progress to the real master as a single offset, below which all half messages
         // count as forwarded. It must therefore forward them one at a time and skip none.
         let is_acting_master = self.role == TransactionRole::ActingMaster;
-        if !is_acting_master && !round.is_rescue && turn.view.bytes_available_for_pending_work() == 0 {
+        if !is_acting_master && !round.is_rescue && context.view.bytes_available_for_pending_work() == 0 {
             // The disk is too full to store the producers' decisions.
-            return self.checker.finish_round(turn);
+            return self.checker.finish_round(context);
         }
         let is_due = |half: &&OpenHalf| round.is_rescue || half.check_back_due <= now;
         let due_halves = self
@@ -150,16 +150,16 @@ impl Transactions {
             })
             .collect();
         if lookups.is_empty() {
-            return self.checker.finish_round(turn);
+            return self.checker.finish_round(context);
         }
         self.checker.in_flight += 1;
         effects.push(self.read_effect(ReadTarget::DueHalves(lookups)));
     }
 
     /// Stops the current round and schedules the next one a full interval from now.
-    pub fn cancel_round(&mut self, turn: &Turn) {
+    pub fn cancel_round(&mut self, context: &BrokerContext) {
         self.checker.running = None;
-        self.checker.next_round = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
+        self.checker.next_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
         self.checker.next_rescue = self.checker.next_round;
     }
 
@@ -171,9 +171,9 @@ impl Transactions {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
     }
 
-    fn begin_rescue_if_needed(&mut self, turn: &Turn) {
-        let (checker, now) = (&mut self.checker, turn.time.steady);
-        if let Some(end) = turn.view.pending_deletion_end()
+    fn begin_rescue_if_needed(&mut self, context: &BrokerContext) {
+        let (checker, now) = (&mut self.checker, context.time.steady);
+        if let Some(end) = context.view.pending_deletion_end()
             && checker.running.is_none()
             && checker.next_rescue <= now
             && self.table.iter_after(None).next().is_some_and(|oldest| oldest.physical < end)
@@ -187,7 +187,7 @@ impl Transactions {
     /// message would be stored, `None` if its topic was deleted, or an error while that deletion is pending.
     pub(super) fn on_due_halves_read(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         halves: Result<DueHalves, String>,
         resolve_destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
@@ -196,21 +196,21 @@ impl Transactions {
         let halves = match halves {
             Ok(halves) => halves,
             Err(reason) => {
-                tracing::warn!(broker = %turn.identity, reason, "cannot read half messages; the next check round will retry");
-                return self.checker.finish_round(turn);
+                tracing::warn!(broker = %context.identity, reason, "cannot read half messages; the next check round will retry");
+                return self.checker.finish_round(context);
             }
         };
         if let Some(round) = &mut self.checker.running {
             round.last_visited = halves.last().map(|(offset, _)| *offset);
-            round.next_step = turn.time.steady.plus(if halves.len() < HALVES_PER_STEP_MAX { 0 } else { STEP_PAUSE_MILLIS });
+            round.next_step = context.time.steady.plus(if halves.len() < HALVES_PER_STEP_MAX { 0 } else { STEP_PAUSE_MILLIS });
         }
         let is_rescue = self.checker.running.is_some_and(|round| round.is_rescue);
-        let mut free_bytes = turn.view.bytes_available_for_sends();
+        let mut free_bytes = context.view.bytes_available_for_sends();
         for (offset, stored_half) in halves {
             let bytes = stored_half.as_ref().map_or(0, |stored_half| record::size_of(&stored_half.message.as_record()));
             free_bytes = free_bytes.saturating_sub(bytes as u64);
             if stored_half.is_none() && self.table.get(offset).is_some() {
-                tracing::error!(broker = %turn.identity, %offset, "the half message of an open transaction is gone");
+                tracing::error!(broker = %context.identity, %offset, "the half message of an open transaction is gone");
             }
             let stored_half = stored_half.filter(|stored_half| stored_half.outcome != TransactionOutcome::Committed);
             let destination = stored_half.as_ref().zip(self.table.get(offset)).map(|(stored_half, half)| {
@@ -226,21 +226,21 @@ impl Transactions {
                 // Skip the half message, because its topic is being deleted. A copy would come after the deletion's
                 // position in the commit log, and so would survive the deletion.
                 Some(Err(_)) if self.role == TransactionRole::Master => continue,
-                Some(Err(_)) => return self.checker.finish_round(turn),
+                Some(Err(_)) => return self.checker.finish_round(context),
             };
             match (self.role, stored_half) {
-                (TransactionRole::ActingMaster, Some(stored_half)) => self.escape_half(turn, stored_half, effects),
+                (TransactionRole::ActingMaster, Some(stored_half)) => self.escape_half(context, stored_half, effects),
                 (TransactionRole::ActingMaster, None) => self.remove_open_half(offset),
-                (_, Some(stored_half)) if !is_rescue && free_bytes == 0 => self.check_without_copy(turn, stored_half),
-                (_, stored_half) => self.copy_forward_or_give_up(turn, offset, stored_half, effects),
+                (_, Some(stored_half)) if !is_rescue && free_bytes == 0 => self.check_without_copy(context, stored_half),
+                (_, stored_half) => self.copy_forward_or_give_up(context, offset, stored_half, effects),
             }
         }
     }
 
     /// Queues a check without copying the half message, to leave the remaining disk space for the producers' decisions.
-    fn check_without_copy(&mut self, turn: &Turn, StoredHalf { offset, message, .. }: StoredHalf) {
-        if let Some(half) = self.table.get(offset).filter(|_| !is_immune(turn, &message)) {
-            let (physical, store_time) = (half.physical, turn.time.wall);
+    fn check_without_copy(&mut self, context: &BrokerContext, StoredHalf { offset, message, .. }: StoredHalf) {
+        if let Some(half) = self.table.get(offset).filter(|_| !is_immune(context, &message)) {
+            let (physical, store_time) = (half.physical, context.time.wall);
             let location = Appended { queue_offset: offset, physical_offsets: [physical].into(), end: physical, store_time };
             self.checker.queue_check(message, &location);
             self.checker.has_checked_without_copy = true;
@@ -252,7 +252,7 @@ impl Transactions {
     /// case, only the op record that ends the transaction is written.
     fn copy_forward_or_give_up(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         offset: QueueOffset,
         stored_half: Option<StoredHalf>,
         effects: &mut dyn Effects<TransactionEffect>,
@@ -260,16 +260,16 @@ impl Transactions {
         // The transaction may have ended during the read.
         let removed_half @ Some(_) = self.table.remove(offset) else { return };
         let Some(StoredHalf { message, fingerprint, .. }) = stored_half else {
-            return self.write(turn, None, TransactionWrite::internal(removed_half, WriteKind::OpRecordOnly), effects);
+            return self.write(context, None, TransactionWrite::internal(removed_half, WriteKind::OpRecordOnly), effects);
         };
         let checks: i32 = records::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
-        let sends_check = !self.checker.running.is_some_and(|round| round.is_rescue) && !is_immune(turn, &message);
-        if sends_check && checks >= turn.config.transactions.checks_max {
+        let sends_check = !self.checker.running.is_some_and(|round| round.is_rescue) && !is_immune(context, &message);
+        if sends_check && checks >= context.config.transactions.checks_max {
             let TransactionProperties { topic, id, group, .. } = TransactionProperties::parse(&message.properties);
-            tracing::warn!(broker = %turn.identity, topic, id, group, checks, "transaction given up after too many checks; its message is moved to TRANS_CHECK_MAX_TIME_TOPIC");
+            tracing::warn!(broker = %context.identity, topic, id, group, checks, "transaction given up after too many checks; its message is moved to TRANS_CHECK_MAX_TIME_TOPIC");
             return self.write(
-                turn,
-                Some(records::to_given_up(turn, message)),
+                context,
+                Some(records::to_given_up(context, message)),
                 TransactionWrite::internal(
                     removed_half,
                     WriteKind::GiveUp(EndedTransaction {
@@ -281,9 +281,9 @@ impl Transactions {
                 effects,
             );
         }
-        let copy = self.record_builder.copy_half(turn, message, checks + i32::from(sends_check));
+        let copy = self.record_builder.copy_half(context, message, checks + i32::from(sends_check));
         self.write(
-            turn,
+            context,
             Some(copy.clone()),
             TransactionWrite::internal(removed_half, WriteKind::Copy { copy: Box::new(copy), fingerprint, sends_check }),
             effects,
@@ -291,12 +291,12 @@ impl Transactions {
     }
 
     /// Returns the next check to send: the producer group, a number that selects one of its members, and the request.
-    pub fn next_check(&mut self, turn: &Turn) -> Option<(String, usize, Command)> {
+    pub fn next_check(&mut self, context: &BrokerContext) -> Option<(String, usize, Command)> {
         loop {
             let (copy, location) =
-                self.checker.pending_checks.pop_front_if(|(_, location)| location.end <= turn.view.dispatched())?;
+                self.checker.pending_checks.pop_front_if(|(_, location)| location.end <= context.view.dispatched())?;
             if self.table.get(location.queue_offset).is_some()
-                && let Some(command) = records::check_request(turn, &copy, &location)
+                && let Some(command) = records::check_request(context, &copy, &location)
             {
                 // Each check of a transaction goes to the next producer of the group, because perhaps only one producer
                 // knows the outcome.
@@ -311,18 +311,18 @@ impl Transactions {
     }
 
     /// Forwards a half message to another master, which stores it as a new transaction and checks it.
-    fn escape_half(&mut self, turn: &Turn, stored_half: StoredHalf, effects: &mut dyn Effects<TransactionEffect>) {
+    fn escape_half(&mut self, context: &BrokerContext, stored_half: StoredHalf, effects: &mut dyn Effects<TransactionEffect>) {
         if self.table.get(stored_half.offset).is_none() {
             return;
         }
-        let message = Box::new(PendingMessage::from_half(turn, stored_half.message).message);
+        let message = Box::new(PendingMessage::from_half(context, stored_half.message).message);
         self.checker.in_flight += 1;
         effects.push(TransactionEffect::Escape { message, generation: self.generation, offset: stored_half.offset });
     }
 
     /// Handles the result of forwarding a half message. After a failure, the transaction stays open for the next round.
     /// A result from before the last role change has an outdated `generation` and is ignored.
-    pub fn on_escaped(&mut self, turn: &Turn, (generation, offset): (u64, QueueOffset), result: Result<(), String>) {
+    pub fn on_escaped(&mut self, context: &BrokerContext, (generation, offset): (u64, QueueOffset), result: Result<(), String>) {
         if generation != self.generation {
             return;
         }
@@ -330,8 +330,8 @@ impl Transactions {
         match result {
             Ok(()) => self.remove_open_half(offset),
             Err(reason) if self.checker.running.is_some() => {
-                tracing::warn!(broker = %turn.identity, %offset, reason, "cannot hand open transactions over to another master; the next check round will retry");
-                self.checker.finish_round(turn);
+                tracing::warn!(broker = %context.identity, %offset, reason, "cannot hand open transactions over to another master; the next check round will retry");
+                self.checker.finish_round(context);
             }
             Err(_) => {}
         }
@@ -346,9 +346,9 @@ impl Transactions {
 /// Returns whether a half message is still within its check immunity time. The immunity time is capped at the retention
 /// time. The message's age is measured from its born timestamp, as an absolute value because the producer's clock may
 /// be ahead.
-fn is_immune(turn: &Turn, half: &NewMessage) -> bool {
-    let age = turn.time.wall.since(half.born_timestamp).saturating_abs();
-    let retention_millis = i64::try_from(turn.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);
+fn is_immune(context: &BrokerContext, half: &NewMessage) -> bool {
+    let age = context.time.wall.since(half.born_timestamp).saturating_abs();
+    let retention_millis = i64::try_from(context.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);
     TransactionProperties::parse(&half.properties)
         .immunity_millis()
         .is_some_and(|immunity| age <= immunity.min(retention_millis))

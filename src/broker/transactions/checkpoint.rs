@@ -1,12 +1,10 @@
 //! Transaction checkpoint: the position from which the commit log is replayed after a restart or failover to find the
 //! open transactions. It is stored as the consumer offsets of Java's system group `CID_RMQ_SYS_TRANS`, which are saved
 //! and replicated like all other offsets.
-//!
-//! `turn` is the context that all handlers share: time, configuration and a view of the store.
 
 use super::records::TRANSACTION_QUEUE_ID;
 use super::{TransactionRole, Transactions};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::topic_name;
 
@@ -75,22 +73,22 @@ impl Transactions {
 
     /// Computes a checkpoint unless one is pending, and returns the pending checkpoint if it may be stored now.
     /// `durable_end` is the commit log offset below which no crash or failover can lose records.
-    pub fn advance_checkpoint(&mut self, turn: &Turn, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
+    pub fn advance_checkpoint(&mut self, context: &BrokerContext, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
         // An acting master cannot write, so it forwards open transactions to other masters. It does not wait between
         // checkpoints, because the master that it stands in for may return at any moment and ask which transactions
         // were forwarded.
         let is_master = self.role == TransactionRole::Master;
-        checkpoints.next_due = turn.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
+        checkpoints.next_due = context.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {
             checkpoints.is_changed = false;
-            checkpoints.max_offsets.op_offset = turn.view.queue_range(topic_name::TRANSACTION_OP_HALF, TRANSACTION_QUEUE_ID).max;
+            checkpoints.max_offsets.op_offset = context.view.queue_range(topic_name::TRANSACTION_OP_HALF, TRANSACTION_QUEUE_ID).max;
             let oldest_open_transaction = self.table.iter_after(None).next();
             let offsets = oldest_open_transaction.map_or(checkpoints.max_offsets, |half| CheckpointOffsets {
                 half_offset: half.offset,
                 op_offset: half.op_search_start,
             });
-            checkpoints.pending = Some((offsets, turn.view.log_range().1));
+            checkpoints.pending = Some((offsets, context.view.log_range().1));
         }
         checkpoints.pending.take_if(|(_, end)| !is_master || *end <= durable_end).map(|(offsets, _)| offsets)
     }

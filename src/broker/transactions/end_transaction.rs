@@ -16,7 +16,7 @@ use super::records::{Fingerprint, PendingMessage, TransactionProperties};
 use super::table::OpenHalf;
 use super::{ResolveDestination, TransactionRole, TransactionWrite, Transactions, WriteKind};
 use crate::auth::RecordScope;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
@@ -103,7 +103,7 @@ impl Transactions {
     /// Fails if the request does not match the half message that it refers to.
     pub fn handle_request(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         request: Request,
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
@@ -111,8 +111,8 @@ impl Transactions {
         let open_offset = request.end_request.as_ref().and_then(|end_request| self.open_half_at(end_request.offset, request.physical));
         let cached = open_offset.and_then(|offset| self.table.take_cached(offset));
         if let (Some(end_request), Some(half)) = (&request.end_request, cached) {
-            validate_end(turn, end_request, &half)?;
-            self.end_transaction(turn, (&request, end_request), *half, (open_offset, None), resolve_queue, effects)?;
+            validate_end(context, end_request, &half)?;
+            self.end_transaction(context, (&request, end_request), *half, (open_offset, None), resolve_queue, effects)?;
         } else {
             effects.push(self.read_requested_half(request));
         }
@@ -148,12 +148,12 @@ impl Transactions {
             .push(TransactionEffect::Reply { to: request.request_id, response: Error::Busy { reason }.to_response() });
     }
 
-    pub(super) fn release_parked(&mut self, turn: &Turn, effects: &mut dyn Effects<TransactionEffect>) {
+    pub(super) fn release_parked(&mut self, context: &BrokerContext, effects: &mut dyn Effects<TransactionEffect>) {
         for request in std::mem::take(&mut self.parked) {
             effects.push(if self.role == TransactionRole::Master {
                 self.read_requested_half(request)
             } else {
-                let error = Error::MasterOnlyOperation { broker: turn.identity.name.clone() };
+                let error = Error::MasterOnlyOperation { broker: context.identity.name.clone() };
                 TransactionEffect::Reply { to: request.request_id, response: error.to_response() }
             });
         }
@@ -163,7 +163,7 @@ impl Transactions {
     /// already in the commit log, so that the caller can respond with success.
     pub(super) fn on_requested_half_read(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         request: Request,
         stored: Result<Option<Box<StoredHalf>>, String>,
         resolve_queue: ResolveDestination<'_>,
@@ -174,7 +174,7 @@ impl Transactions {
         };
         let result = match stored {
             Ok(Some(stored)) if is_in_scope(&stored.message) => {
-                self.apply_request(turn, &request, *stored, resolve_queue, effects)
+                self.apply_request(context, &request, *stored, resolve_queue, effects)
             }
             Ok(_) => Err(invalid_request(&format!(
                 "Find prepared transaction message failed, none is at {}",
@@ -188,7 +188,7 @@ impl Transactions {
             // Park the duplicate and check it again later, because the append of the first decision may still fail.
             Ok(Disposition::Duplicate) => self.park(request, effects),
             Err(error) => {
-                tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "transaction request rejected");
+                tracing::debug!(broker = %context.identity, at = %request.physical, %error, "transaction request rejected");
                 effects.push(TransactionEffect::Reply { to: request.request_id, response: error.to_response() });
             }
         }
@@ -199,7 +199,7 @@ impl Transactions {
     /// already ended.
     fn apply_request(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         request: &Request,
         stored: StoredHalf,
         resolve_queue: ResolveDestination<'_>,
@@ -230,19 +230,19 @@ impl Transactions {
             }
             let props = TransactionProperties::parse(&message.properties);
             resolve_queue(props.topic, props.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
-            let copy = self.record_builder.copy_half(turn, message, 0);
+            let copy = self.record_builder.copy_half(context, message, 0);
             let write_kind = WriteKind::Copy { copy: Box::new(copy.clone()), fingerprint, sends_check: false };
             let closed_half = open_offset.and_then(|offset| self.table.remove(offset));
-            self.write(turn, Some(copy), request.pending_write(closed_half, write_kind), effects);
+            self.write(context, Some(copy), request.pending_write(closed_half, write_kind), effects);
             return Ok(Disposition::Appending);
         };
         if half_offset != Some(end_request.offset) {
             return Err(invalid_request("The transaction state table offset wrong"));
         }
-        let half = PendingMessage::from_half(turn, message);
-        validate_end(turn, end_request, &half)?;
+        let half = PendingMessage::from_half(context, message);
+        validate_end(context, end_request, &half)?;
         if is_undecided {
-            self.end_transaction(turn, (request, end_request), half, (open_offset, Some(fingerprint)), resolve_queue, effects)?;
+            self.end_transaction(context, (request, end_request), half, (open_offset, Some(fingerprint)), resolve_queue, effects)?;
             return Ok(Disposition::Appending);
         }
         let is_same_decision = (end_request.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
@@ -253,7 +253,7 @@ impl Transactions {
     /// was given up.
     fn end_transaction(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         (request, end_request): (&Request, &EndRequest),
         mut half: PendingMessage,
         (open_offset, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
@@ -275,13 +275,13 @@ impl Transactions {
                 (Some(half.into_committed(request.physical)), write_kind)
             }
         };
-        self.write(turn, message, request.pending_write(closed_half, write_kind), effects);
+        self.write(context, message, request.pending_write(closed_half, write_kind), effects);
         Ok(())
     }
 }
 
 /// Checks that an end request matches the half message and is not too late.
-fn validate_end(turn: &Turn, end_request: &EndRequest, half: &PendingMessage) -> Result<(), Error> {
+fn validate_end(context: &BrokerContext, end_request: &EndRequest, half: &PendingMessage) -> Result<(), Error> {
     if half.group != end_request.group {
         return Err(invalid_request("The producer group wrong"));
     }
@@ -294,7 +294,7 @@ fn validate_end(turn: &Turn, end_request: &EndRequest, half: &PendingMessage) ->
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
     let has_expired =
-        |immunity: i64| turn.time.wall.since(half.message.born_timestamp) > immunity.max(turn.config.transactions.timeout_millis);
+        |immunity: i64| context.time.wall.since(half.message.born_timestamp) > immunity.max(context.config.transactions.timeout_millis);
     if !end_request.is_check_response && half.immunity_millis.is_some_and(has_expired) {
         return Err(Error::TransactionClosed {
             why: "its check immunity time has expired, so only the response to a check-back can end it",

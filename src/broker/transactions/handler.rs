@@ -2,14 +2,14 @@
 //! state to the rest of the broker.
 //!
 //! A transaction is *given up* after too many check-backs. An *escape* forwards a half message from a slave acting as
-//! master to another master. `turn` is the context that all handlers share, and `catalogue` holds the topic table.
+//! master to another master.
 
 use crate::auth::RecordScope;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::responses::handler::respond_to_duplicate;
 use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::transactions::{
@@ -48,8 +48,8 @@ pub(crate) fn begins_transaction(header: &SendRequest<'_>, directives: &Directiv
 /// Handles END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323).
 pub(crate) fn handle(
     transactions: &mut Transactions,
-    catalogue: &Catalogue,
-    turn: &Turn,
+    metadata: &Metadata,
+    context: &BrokerContext,
     to: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
@@ -86,18 +86,18 @@ pub(crate) fn handle(
     };
     let request = Request { request_id: to, expects_response: !command.is_oneway(), physical: half_physical_offset, end_request, scope };
     crate::broker::requests::deferred(transactions.handle_request(
-        turn,
+        context,
         request,
-        &|topic, queue, physical_offset| catalogue.destination_queue(turn, topic, queue, physical_offset),
+        &|topic, queue, physical_offset| metadata.destination_queue(context, topic, queue, physical_offset),
         actions,
     ))
 }
 
 /// Handles the result of a store read.
 pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadResult, actions: &mut Vec<Action>) {
-    let Core { transactions, metadata: catalogue, turn, .. } = core;
-    let destination_queue = |topic: &str, queue, physical_offset| catalogue.destination_queue(turn, topic, queue, physical_offset);
-    match transactions.on_read_done(turn, result, &destination_queue, actions) {
+    let Core { transactions, metadata, context, .. } = core;
+    let destination_queue = |topic: &str, queue, physical_offset| metadata.destination_queue(context, topic, queue, physical_offset);
+    match transactions.on_read_done(context, result, &destination_queue, actions) {
         // The request repeats a decision that is already in the commit log.
         Some(Request { request_id: to, expects_response: true, .. }) => respond_to_duplicate(core, to, ok(), actions),
         Some(Request { request_id: to, .. }) => actions.push(Action::Reply { to, response: ok() }),
@@ -113,27 +113,27 @@ pub(in crate::broker) fn on_write_done(
     result: Result<Appended, Error>,
     actions: &mut Vec<Action>,
 ) {
-    let Core { transactions, metadata: catalogue, stats, turn, .. } = core;
+    let Core { transactions, metadata, stats, context, .. } = core;
     if let (Some(topic), Ok(appended)) = (write.committed_topic(), &result) {
         // A commit may append an op record, which marks the half message as finished, after the message itself. The
         // topic's statistics count only the message.
         let op_record_bytes = appended.physical_offsets.get(1).map_or(0, |start| (appended.end - *start).unsigned_abs());
-        stats.record_put(turn.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
+        stats.record_put(context.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
     }
     if write.is_give_up() && result.is_ok() {
         let (queue_count, is_ordered, topic_sys_flag) = (1, false, 0);
-        catalogue.topics.get_or_create(turn.time.wall, TRANSACTION_CHECK_MAX_TIME, queue_count, is_ordered, topic_sys_flag);
+        metadata.topics.get_or_create(context.time.wall, TRANSACTION_CHECK_MAX_TIME, queue_count, is_ordered, topic_sys_flag);
     }
     if let (false, Err(error)) = (write.expects_response, &result) {
-        tracing::warn!(broker = %turn.identity, %error, "cannot write a transaction record; the transaction stays open until the next check round");
+        tracing::warn!(broker = %context.identity, %error, "cannot write a transaction record; the transaction stays open until the next check round");
     }
     let (to, expects_response) = (write.request_id, write.expects_response);
-    transactions.on_write_done(turn, write, result.as_ref().ok());
+    transactions.on_write_done(context, write, result.as_ref().ok());
     let Some(to) = to else { return };
     // The gate is the condition for sending the response.
     let gate = result.and_then(|Appended { end, .. }| {
         Ok(if expects_response {
-            ResponseGate::Stored { durability: core.ha.required_durability(&core.turn, true)?, end }
+            ResponseGate::Stored { durability: core.ha.required_durability(&core.context, true)?, end }
         } else {
             ResponseGate::Immediate
         })
@@ -147,7 +147,7 @@ pub(in crate::broker) fn on_write_done(
 /// Runs the transaction work of a turn: sends check-backs, starts reads and saves the checkpoint. The checkpoint
 /// consists of the consumer offsets of `CHECKPOINT_GROUP` in the half and op topics.
 pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
-    let role = match (core.ha.performs_master_duties(&core.turn), core.turn.is_slave()) {
+    let role = match (core.ha.performs_master_duties(&core.context), core.context.is_slave()) {
         (false, _) => TransactionRole::None,
         (true, false) => TransactionRole::Master,
         (true, true) => TransactionRole::ActingMaster,
@@ -155,8 +155,8 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     // Without a leader lease (a period in which no other DLedger leader can be elected), another leader may already
     // have ended the transactions that this one would check.
     let may_check = role == TransactionRole::Master && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
-    let Core { transactions, clients, consumption, turn, .. } = core;
-    while may_check && let Some((group, index, command)) = transactions.next_check(turn) {
+    let Core { transactions, clients, consumer_state, context, .. } = core;
+    while may_check && let Some((group, index, command)) = transactions.next_check(context) {
         if let Some(members) = clients.producers.members(&group) {
             actions.push(Action::CheckTransaction {
                 producers: members.keys().copied().collect(),
@@ -165,24 +165,24 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
             });
         }
     }
-    let saved_offset = |topic| consumption.offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
+    let saved_offset = |topic| consumer_state.offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
     transactions.maintain(
-        turn,
+        context,
         role,
         || CheckpointOffsets { half_offset: saved_offset(TRANSACTION_HALF), op_offset: saved_offset(TRANSACTION_OP_HALF) },
         actions,
     );
-    if !transactions.is_checkpoint_due(turn.time.steady) {
+    if !transactions.is_checkpoint_due(context.time.steady) {
         return;
     }
-    let durable_end = core.ha.safe_end_offset(&core.turn);
-    let Core { transactions, consumption, turn, .. } = core;
-    if let Some(CheckpointOffsets { half_offset, op_offset }) = transactions.advance_checkpoint(turn, durable_end) {
+    let durable_end = core.ha.durable_end_offset(&core.context);
+    let Core { transactions, consumer_state, context, .. } = core;
+    if let Some(CheckpointOffsets { half_offset, op_offset }) = transactions.advance_checkpoint(context, durable_end) {
         for (topic, offset) in [(TRANSACTION_HALF, half_offset), (TRANSACTION_OP_HALF, op_offset)] {
             // After an operator's offset reset, offset commits are ignored until the group's next pull.
             // `CHECKPOINT_GROUP` never pulls, so discard the pending reset, or the checkpoint would never advance.
-            consumption.offsets.take_reset(topic, CHECKPOINT_GROUP, QueueId(0));
-            consumption.offsets.commit(turn.time.wall, topic, CHECKPOINT_GROUP, QueueId(0), offset);
+            consumer_state.offsets.take_reset(topic, CHECKPOINT_GROUP, QueueId(0));
+            consumer_state.offsets.commit(context.time.wall, topic, CHECKPOINT_GROUP, QueueId(0), offset);
         }
     }
 }

@@ -42,7 +42,7 @@ pub(crate) mod tests;
 
 use std::sync::Arc;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::engine::scan::Scan;
@@ -181,9 +181,9 @@ impl Transactions {
     ///
     /// # Errors
     /// Fails if transactions are disabled or too many are open.
-    pub fn prepare(&self, turn: &Turn, group: &str, message: &mut NewMessage) -> Result<PreparedHalf, Error> {
-        if turn.config.requests.reject_transaction {
-            return Err(Error::TransactionRejected { broker: turn.config.addresses.client.to_string() });
+    pub fn prepare(&self, context: &BrokerContext, group: &str, message: &mut NewMessage) -> Result<PreparedHalf, Error> {
+        if context.config.requests.reject_transaction {
+            return Err(Error::TransactionRejected { broker: context.config.addresses.client.to_string() });
         }
         if self.table.len() >= OPEN_TRANSACTIONS_MAX {
             return Err(Error::Busy {
@@ -192,16 +192,16 @@ impl Transactions {
         }
         let topic = Arc::clone(&message.topic);
         let pending = self.record_builder.make_half(message, group)?;
-        let check_delay_millis = check_delay_millis(turn, pending.immunity_millis);
+        let check_delay_millis = check_delay_millis(context, pending.immunity_millis);
         Ok(PreparedHalf { topic, check_delay_millis, cached: self.table.to_cached(pending) })
     }
 
     /// Registers a half message as open after it was appended.
-    pub fn on_prepared(&mut self, turn: &Turn, prepared: PreparedHalf, appended: &Appended) {
+    pub fn on_prepared(&mut self, context: &BrokerContext, prepared: PreparedHalf, appended: &Appended) {
         // Only a master adds the half message to the table. If this broker becomes master later in this turn, the
         // replay finds the half message in the commit log.
         if self.role == TransactionRole::Master {
-            let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.check_delay_millis));
+            let half = self.new_half(prepared.topic, appended, context.time.steady.plus(prepared.check_delay_millis));
             self.table.insert(OpenHalf { cached: prepared.cached, ..half });
         }
     }
@@ -217,7 +217,7 @@ impl Transactions {
     /// append and is passed to `on_write_done` with the result.
     fn write(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         message: Option<NewMessage>,
         write: TransactionWrite,
         effects: &mut dyn Effects<TransactionEffect>,
@@ -231,10 +231,10 @@ impl Transactions {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..
             } => Some(records::with_rollback_key(
-                self.record_builder.op_record(turn, &[closed_offset.unwrap_or(half)]),
+                self.record_builder.op_record(context, &[closed_offset.unwrap_or(half)]),
                 fingerprint,
             )),
-            _ => closed_offset.map(|offset| self.record_builder.op_record(turn, &[offset])),
+            _ => closed_offset.map(|offset| self.record_builder.op_record(context, &[offset])),
         };
         if let Some(ended) = write.kind.ended() {
             self.recently_ended.on_append_started(ended);
@@ -249,7 +249,7 @@ impl Transactions {
     }
 
     /// Handles the result of an append. If `appended` is `None`, the append failed and the transaction is open again.
-    pub fn on_write_done(&mut self, turn: &Turn, write: TransactionWrite, appended: Option<&Appended>) {
+    pub fn on_write_done(&mut self, context: &BrokerContext, write: TransactionWrite, appended: Option<&Appended>) {
         self.copies_in_flight -= usize::from(matches!(write.kind, WriteKind::Copy { .. }));
         if let Some(ended) = write.kind.ended() {
             self.recently_ended.on_append_finished(ended, appended.is_some());
@@ -260,14 +260,14 @@ impl Transactions {
         self.checkpoints.mark_changed();
         match (write.kind, write.closed_half) {
             (WriteKind::Commit { topic, born, .. }, _) => {
-                self.table.metrics.counts_mut(&topic).record_commit(turn.time.wall.since(born))
+                self.table.metrics.counts_mut(&topic).record_commit(context.time.wall.since(born))
             }
             (WriteKind::Rollback { topic, .. }, _) => self.table.metrics.counts_mut(&topic).rollbacks += 1,
             (WriteKind::GiveUp(_), Some(half)) => self.table.metrics.counts_mut(&half.topic).discarded += 1,
             (WriteKind::Copy { copy, fingerprint, sends_check }, closed_half) => {
                 let topic =
                     closed_half.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
-                let half = self.new_half(topic, appended, turn.time.steady);
+                let half = self.new_half(topic, appended, context.time.steady);
                 self.table.insert(OpenHalf { fingerprint: Some(fingerprint), is_copy: true, ..half });
                 if sends_check {
                     self.checker.queue_check(*copy, appended);
@@ -281,34 +281,34 @@ impl Transactions {
     /// stored checkpoint offsets, which are the consumer offsets of [`CHECKPOINT_GROUP`].
     pub fn maintain(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         role: TransactionRole,
         load_checkpoint: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         if role != self.role {
-            self.change_role(turn, role);
+            self.change_role(context, role);
         }
         if self.replay.is_some() {
-            self.continue_replay(turn, load_checkpoint, effects);
+            self.continue_replay(context, load_checkpoint, effects);
         }
         if self.replay.is_none() {
-            self.release_parked(turn, effects);
-            self.run_check_round(turn, effects);
+            self.release_parked(context, effects);
+            self.run_check_round(context, effects);
         }
     }
 
-    fn change_role(&mut self, turn: &Turn, role: TransactionRole) {
+    fn change_role(&mut self, context: &BrokerContext, role: TransactionRole) {
         self.role = role;
         self.generation += 1;
         self.table.clear();
         self.recently_ended.clear();
-        self.checker = Checker::new(turn);
+        self.checker = Checker::new(context);
         self.checkpoints = Checkpoints::default();
         self.replay = match role {
             TransactionRole::None => None,
-            TransactionRole::Master => Some(Replay::up_to(turn.view.log_range().1)),
-            TransactionRole::ActingMaster => Some(Replay::up_to(turn.view.dispatched())),
+            TransactionRole::Master => Some(Replay::up_to(context.view.log_range().1)),
+            TransactionRole::ActingMaster => Some(Replay::up_to(context.view.dispatched())),
         };
     }
 
@@ -317,7 +317,7 @@ impl Transactions {
     /// current end.
     pub fn on_read_done(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         result: TransactionReadResult,
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
@@ -328,11 +328,11 @@ impl Transactions {
                 self.park(*request, effects)
             }
             reader::ReadPayload::RequestedHalf(request, half) => {
-                return self.on_requested_half_read(turn, *request, half, resolve_queue, effects);
+                return self.on_requested_half_read(context, *request, half, resolve_queue, effects);
             }
             _ if !is_current => {}
-            reader::ReadPayload::ReplayChunk(chunk) => self.on_chunk_read(turn, chunk, effects),
-            reader::ReadPayload::DueHalves(halves) => self.on_due_halves_read(turn, halves, resolve_queue, effects),
+            reader::ReadPayload::ReplayChunk(chunk) => self.on_chunk_read(context, chunk, effects),
+            reader::ReadPayload::DueHalves(halves) => self.on_due_halves_read(context, halves, resolve_queue, effects),
         }
         None
     }
@@ -345,12 +345,12 @@ impl Transactions {
 
     /// Returns when [`Transactions::maintain`] next has work to do.
     #[must_use]
-    pub fn next_deadline(&self, turn: &Turn) -> Option<Moment> {
+    pub fn next_deadline(&self, context: &BrokerContext) -> Option<Moment> {
         if let Some(replay) = &self.replay {
-            return replay.next_deadline(turn);
+            return replay.next_deadline(context);
         }
         let round = self.checker.next_deadline().filter(|_| !self.table.is_empty());
-        [round, self.checker.checks_deadline(turn), self.checkpoints.next_deadline()].into_iter().flatten().min()
+        [round, self.checker.checks_deadline(context), self.checkpoints.next_deadline()].into_iter().flatten().min()
     }
 
     /// Returns the transaction counters by topic. The entry without a name sums up all topics that have no counters of
@@ -373,8 +373,8 @@ pub type ResolveDestination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> R
 /// Returns how long check rounds skip a new half message: `transactionTimeOut`, or the message's immunity time
 /// (`CHECK_IMMUNITY_TIME_IN_SECONDS`) if that is shorter. A message with a longer immunity time is still copied to the
 /// end of the commit log in each round, but its producer is not asked until that time has passed.
-fn check_delay_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
-    turn.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
+fn check_delay_millis(context: &BrokerContext, immunity: Option<i64>) -> i64 {
+    context.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
 }
 
 /// An action that the transaction state asks the broker to perform.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -110,14 +110,14 @@ pub(super) struct PendingMessage {
 }
 
 impl PendingMessage {
-    /// Builds the pending message from a half message that was read from the commit log. `turn` is the handler context,
-    /// which supplies this broker's address as the store host.
-    pub(super) fn from_half(turn: &Turn, half: NewMessage) -> PendingMessage {
+    /// Builds the pending message from a half message that was read from the commit log.
+    /// `context` supplies this broker's address as the store host.
+    pub(super) fn from_half(context: &BrokerContext, half: NewMessage) -> PendingMessage {
         let props = TransactionProperties::parse(&half.properties);
         let (group, id, immunity_millis) = (props.group.into(), props.id.into(), props.immunity_millis());
         let (topic, queue, properties) =
             (props.topic.into(), props.queue(), edit_properties(&half.properties, &DESTINATION_KEYS, &[]));
-        let message = NewMessage { topic, queue, store_host: turn.store_host(), properties, ..half };
+        let message = NewMessage { topic, queue, store_host: context.store_host(), properties, ..half };
         PendingMessage { message, group, id, immunity_millis }
     }
 
@@ -193,14 +193,14 @@ impl RecordBuilder {
     }
 
     /// Builds a copy of a half message with its check count set to `check_count`.
-    pub(super) fn copy_half(&self, turn: &Turn, half: NewMessage, check_count: i32) -> NewMessage {
+    pub(super) fn copy_half(&self, context: &BrokerContext, half: NewMessage, check_count: i32) -> NewMessage {
         let properties =
             edit_properties(&half.properties, &COPY_KEYS, &[(key::TRANSACTION_CHECK_TIMES, &check_count.to_string())]);
-        NewMessage { topic: Arc::clone(&self.half_topic), store_host: turn.store_host(), properties, ..half }
+        NewMessage { topic: Arc::clone(&self.half_topic), store_host: context.store_host(), properties, ..half }
     }
 
     /// Builds an op record that marks these half messages as finished.
-    pub(super) fn op_record(&self, turn: &Turn, half_offsets: &[QueueOffset]) -> NewMessage {
+    pub(super) fn op_record(&self, context: &BrokerContext, half_offsets: &[QueueOffset]) -> NewMessage {
         let mut body = String::with_capacity(half_offsets.len() * OP_ENTRY_BYTES_MAX);
         for offset in half_offsets {
             body.extend([itoa::Buffer::new().format(offset.0), ","]);
@@ -210,9 +210,9 @@ impl RecordBuilder {
             queue: TRANSACTION_QUEUE_ID,
             flag: 0,
             sys_flag: 0,
-            born_timestamp: turn.time.wall,
-            born_host: turn.store_host(),
-            store_host: turn.store_host(),
+            born_timestamp: context.time.wall,
+            born_host: context.store_host(),
+            store_host: context.store_host(),
             reconsume_times: 0,
             prepared_transaction_offset: PhysicalOffset(0),
             // The tag `d` is Java's `TransactionalMessageUtil.REMOVE_TAG`.
@@ -237,12 +237,12 @@ pub(super) fn parse_op_offsets(op_record: &[u8]) -> impl Iterator<Item = QueueOf
 }
 
 /// Returns the half message readdressed to the topic of given-up transactions, which are no longer checked.
-pub(super) fn to_given_up(turn: &Turn, half: NewMessage) -> NewMessage {
-    NewMessage { topic: topic_name::TRANSACTION_CHECK_MAX_TIME.into(), store_host: turn.store_host(), ..half }
+pub(super) fn to_given_up(context: &BrokerContext, half: NewMessage) -> NewMessage {
+    NewMessage { topic: topic_name::TRANSACTION_CHECK_MAX_TIME.into(), store_host: context.store_host(), ..half }
 }
 
 /// Builds the check-back request for a stored half message.
-pub(super) fn check_request(turn: &Turn, half: &NewMessage, stored: &Appended) -> Option<Command> {
+pub(super) fn check_request(context: &BrokerContext, half: &NewMessage, stored: &Appended) -> Option<Command> {
     let props = TransactionProperties::parse(&half.properties);
     let (topic, physical) = (props.topic, *stored.physical_offsets.first()?);
     let mut body = BytesMut::new();
@@ -258,7 +258,7 @@ pub(super) fn check_request(turn: &Turn, half: &NewMessage, stored: &Appended) -
         msg_id: id,
         transaction_id: id,
         offset_msg_id: Some(&message_id::encode(half.store_host, physical)),
-        broker_name: Some(&turn.identity.name),
+        broker_name: Some(&context.identity.name),
     }
     .encode(&mut command.ext);
     Some(command)

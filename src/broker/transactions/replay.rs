@@ -15,7 +15,7 @@ use super::records;
 use super::records::{Fingerprint, TRANSACTION_QUEUE_ID, TransactionProperties};
 use super::table::OpenHalf;
 use super::{CheckpointOffsets, TransactionRole, TransactionWrite, Transactions, WriteKind};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::effects::Effects;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
@@ -90,8 +90,8 @@ impl Replay {
         Replay { end, ..Replay::default() }
     }
 
-    pub(super) fn next_deadline(&self, turn: &Turn) -> Option<Moment> {
-        self.due.or_else(|| (self.next.is_none() && self.end <= turn.view.dispatched()).then_some(turn.time.steady))
+    pub(super) fn next_deadline(&self, context: &BrokerContext) -> Option<Moment> {
+        self.due.or_else(|| (self.next.is_none() && self.end <= context.view.dispatched()).then_some(context.time.steady))
     }
 }
 
@@ -100,14 +100,14 @@ impl Transactions {
     /// queue and the op queue, from which the replay starts.
     pub(super) fn continue_replay(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         load_checkpoint: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
-        let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= turn.view.dispatched()) else { return };
+        let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= context.view.dispatched()) else { return };
         if replay.next.is_none() {
             let [half_range, op_range] =
-                [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, TRANSACTION_QUEUE_ID));
+                [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| context.view.queue_range(topic, TRANSACTION_QUEUE_ID));
             let saved_checkpoint = load_checkpoint();
             // Ignore a checkpoint that lies beyond the end of either queue. It was saved before the commit log lost its
             // tail. If that tail held commits or rollbacks, half messages before the checkpoint are open again.
@@ -125,9 +125,9 @@ impl Transactions {
                 self.replay = None;
                 return;
             }
-            (replay.next, replay.due) = (Some(ReplayStart::Half(from.half_offset)), Some(turn.time.steady));
+            (replay.next, replay.due) = (Some(ReplayStart::Half(from.half_offset)), Some(context.time.steady));
         }
-        if let Some((start, _)) = replay.next.zip(replay.due.take_if(|due| *due <= turn.time.steady)) {
+        if let Some((start, _)) = replay.next.zip(replay.due.take_if(|due| *due <= context.time.steady)) {
             let target = ReadTarget::ReplayChunk(start, replay.end);
             effects.push(self.read_effect(target));
         }
@@ -135,7 +135,7 @@ impl Transactions {
 
     pub(super) fn on_chunk_read(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         chunk: Result<ReplayChunk, String>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
@@ -143,22 +143,22 @@ impl Transactions {
         match chunk {
             Ok(ReplayChunk { entries, next }) => {
                 for entry in entries {
-                    self.apply_entry(turn, &mut replay, entry);
+                    self.apply_entry(context, &mut replay, entry);
                 }
                 if next >= replay.end {
-                    return self.finish_replay(turn, replay, effects);
+                    return self.finish_replay(context, replay, effects);
                 }
-                (replay.next, replay.due) = (Some(ReplayStart::Log(next)), Some(turn.time.steady));
+                (replay.next, replay.due) = (Some(ReplayStart::Log(next)), Some(context.time.steady));
             }
             Err(reason) => {
-                tracing::warn!(broker = %turn.identity, reason, "cannot read open transactions from the commit log; the read will be retried");
-                replay.due = Some(turn.time.steady.plus(RETRY_MILLIS));
+                tracing::warn!(broker = %context.identity, reason, "cannot read open transactions from the commit log; the read will be retried");
+                replay.due = Some(context.time.steady.plus(RETRY_MILLIS));
             }
         }
         self.replay = Some(replay);
     }
 
-    fn apply_entry(&mut self, turn: &Turn, replay: &mut Replay, entry: ReplayEntry) {
+    fn apply_entry(&mut self, context: &BrokerContext, replay: &mut Replay, entry: ReplayEntry) {
         let table = &self.table;
         // Find the open half message that this entry finishes. A copy finishes the half message that it replaces.
         let finished_half = match &entry {
@@ -187,16 +187,16 @@ impl Transactions {
                     replay.fingerprints_by_original_offset.insert(original_offset, replayed.fingerprint);
                     replay.missing_op_records.remove(&original_offset);
                 }
-                self.inherit_half(turn, replayed);
+                self.inherit_half(context, replayed);
             }
             ReplayEntry::Committed(..) | ReplayEntry::GivenUp(_) => {}
         }
     }
 
     /// Adds a replayed half message to the table of open transactions.
-    fn inherit_half(&mut self, turn: &Turn, replayed: ReplayedHalf) {
-        let age = turn.time.wall.since(replayed.store_time).max(0);
-        let due = turn.time.steady.plus(super::check_delay_millis(turn, replayed.immunity_millis).saturating_sub(age));
+    fn inherit_half(&mut self, context: &BrokerContext, replayed: ReplayedHalf) {
+        let age = context.time.wall.since(replayed.store_time).max(0);
+        let due = context.time.steady.plus(super::check_delay_millis(context, replayed.immunity_millis).saturating_sub(age));
         let half = OpenHalf::new(replayed.topic, replayed.offsets, self.checkpoints.max_op_offset(), due);
         self.checkpoints.observe_half(half.offset);
         self.table.insert(OpenHalf {
@@ -207,13 +207,13 @@ impl Transactions {
         });
     }
 
-    fn finish_replay(&mut self, turn: &Turn, replay: Replay, effects: &mut dyn Effects<TransactionEffect>) {
-        tracing::info!(broker = %turn.identity, open = self.table.len(), "transactions taken over");
+    fn finish_replay(&mut self, context: &BrokerContext, replay: Replay, effects: &mut dyn Effects<TransactionEffect>) {
+        tracing::info!(broker = %context.identity, open = self.table.len(), "transactions taken over");
         if self.role == TransactionRole::Master {
             let missing_op_records: Vec<_> = replay.missing_op_records.into_iter().collect();
             for halves in missing_op_records.chunks(OFFSETS_PER_OP_RECORD_MAX) {
-                let op_record = self.record_builder.op_record(turn, halves);
-                self.write(turn, Some(op_record), TransactionWrite::internal(None, WriteKind::OpRecordOnly), effects);
+                let op_record = self.record_builder.op_record(context, halves);
+                self.write(context, Some(op_record), TransactionWrite::internal(None, WriteKind::OpRecordOnly), effects);
             }
         }
     }

@@ -214,7 +214,7 @@ impl RunningBroker {
             self.push_input(Input::Event(Event::Flushed(written)));
             self.machine.turn(now, DAY, &mut self.inputs, &mut effects);
         }
-        self.replication_status = self.machine.core.ha.catch_up_status(&self.machine.core.turn);
+        self.replication_status = self.machine.core.ha.catch_up_status(&self.machine.core.context);
         self.log = self.machine.log_state();
         self.log.rejected_writes += self.refused_frames;
         match self.bug {

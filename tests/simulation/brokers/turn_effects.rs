@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::MasterAddresses;
-use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, ConfigFile, RequestId, ResetLookup};
+use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId, ResetLookup};
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, LogWrite, PrePersistHook};
@@ -21,7 +21,7 @@ use mqcontainer::env::Computation;
 #[derive(Clone, Copy)]
 pub enum FileKind {
     /// A table in the `config` directory, such as the topics or the consumer offsets.
-    Table(ConfigFile),
+    Table(MetadataFile),
     /// The list of epochs, which records which master wrote each range of the commit log.
     Epochs,
     /// The list of slaves that a master knows.
@@ -53,11 +53,11 @@ pub fn offset_search(search: ResetLookup) -> Arc<dyn Scan> {
     impl Scan for Search {
         fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
             let offsets = mqcontainer::broker::offsets_by_time(view, &self.0, read_mode)?;
-            Ok(Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Ok(offsets) })
+            Ok(Event::OffsetsFound { lookup: Box::new(self.0.clone()), offsets: Ok(offsets) })
         }
 
         fn failure_event(&self, reason: String) -> Event {
-            Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Err(reason) }
+            Event::OffsetsFound { lookup: Box::new(self.0.clone()), offsets: Err(reason) }
         }
     }
     Arc::new(Search(search))
@@ -105,7 +105,7 @@ impl TurnEffects {
 }
 
 impl Host for TurnEffects {
-    fn write<T>(&mut self, write_kind: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn run_log_write<T>(&mut self, write_kind: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         let end = |view: &View| view.log_range().1;
         let from = end(&self.view);
         let result = work();
@@ -115,7 +115,7 @@ impl Host for TurnEffects {
         (result, Duration::ZERO)
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
         let content = content.run();
         self.files.push(FileWrite { kind: FileKind::Table(file), content, before });
     }
@@ -134,7 +134,7 @@ impl Host for TurnEffects {
             }
             Action::SaveEpochs { content } => self.files.push(file(FileKind::Epochs, content)),
             Action::SaveSlaves { content } => self.files.push(file(FileKind::Slaves, content)),
-            Action::CallMember { address, command, timeout_millis, then } => {
+            Action::CallPeer { address, command, timeout_millis, then } => {
                 self.calls.push(Call { to: member_at(&address), command, timeout_millis, then });
             }
             Action::CallUpstream { command, then } => {
@@ -142,7 +142,7 @@ impl Host for TurnEffects {
             }
             Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
-            Action::FindOffsets { search } => self.scans.push(offset_search(*search)),
+            Action::FindResetOffsets { lookup } => self.scans.push(offset_search(*lookup)),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
             Action::SetUpstream(upstream) => self.new_upstream = Some(upstream),
             // The simulations do not pull messages or inspect NameServer registrations, so the other actions are

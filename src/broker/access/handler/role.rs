@@ -256,20 +256,20 @@ pub(super) fn stopping_error() -> Error {
 /// Describes the other brokers of the group and how its master is chosen, from the broker's state (`core`). The actor
 /// calls it for `Control::GroupView`.
 pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
-    let Core { ha, turn, .. } = core;
-    let options = &turn.config.replication;
+    let Core { ha, context, .. } = core;
+    let options = &context.config.replication;
     let mode = if let Some(member) = ha.dledger_member() {
         let others = member.raft().membership().voters.iter().filter(|voter| **voter != member.me());
         HaMode::Dledger { voters: others.copied().map(follower_id).collect() }
     } else if let Some(replica) = ha.controller_replica() {
         let ReplicaStatus { id, sync_state_set, .. } = replica.status();
         let sync_state_set = sync_state_set.into_iter().filter(|member| Some(*member) != id).collect();
-        HaMode::Controller { sync_state_set, is_fenced: ha.is_fenced(turn) }
+        HaMode::Controller { sync_state_set, is_fenced: ha.is_fenced(context) }
     } else {
-        let may_wait_for_fewer = turn.config.group.acting_master && options.auto_in_sync;
+        let may_wait_for_fewer = context.config.group.acting_master && options.auto_in_sync;
         let replicas = if may_wait_for_fewer { options.min_in_sync } else { options.in_sync } as usize;
         let total_replicas = options.total;
-        let is_sync = turn.role == Role::SyncMaster;
+        let is_sync = context.role == Role::SyncMaster;
         HaMode::MasterSlave {
             required_slaves: if is_sync { replicas.saturating_sub(1) } else { 0 },
             known_slaves: ha.group.slaves.ids().collect(),
@@ -278,7 +278,7 @@ pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
     };
     let mut links = std::collections::BTreeMap::new();
     for (_, session) in ha.log.progress.sessions() {
-        let age = Duration::from_millis(u64::try_from(turn.time.steady.since(session.since)).unwrap_or(0));
+        let age = Duration::from_millis(u64::try_from(context.time.steady.since(session.since)).unwrap_or(0));
         links.insert(session.replica, age);
     }
     let id = |replica| match replica {

@@ -1,13 +1,12 @@
 //! Requests that read or update the broker's configuration and export its offset tables (Java: `AdminBrokerProcessor`).
 //!
-//! Runtime statistics are in `runtime_info.rs`. `turn` is the context that all handlers share: time, configuration and
-//! role.
+//! Runtime statistics are in `runtime_info.rs`.
 
 use std::fmt::Write;
 use std::sync::Arc;
 
 use crate::broker::engine::action::Action;
-use crate::broker::engine::consumption::Consumption;
+use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::metadata::broker_config_file::Remarks;
@@ -36,7 +35,7 @@ impl Core {
         let body = command.body.to_bytes();
         let text = std::str::from_utf8(&body)
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
-        let update = self.turn.config.update_on_request(text).map_err(config_update_error)?;
+        let update = self.context.config.update_on_request(text).map_err(config_update_error)?;
         let remarks = Remarks { on_success: update.remark(), on_failure: update.remark_on_failed_write() };
         let is_partial = update.is_partial();
         let (config, mut changes) = (update.config, update.applied);
@@ -48,10 +47,10 @@ impl Core {
             self.change_voters(now, config.dledger.as_ref(), actions)?;
         }
         for Change { key, from, to, .. } in &changes {
-            tracing::info!(broker = %self.turn.identity, client = %client.remote, key, from, to, "configuration changed");
+            tracing::info!(broker = %self.context.identity, client = %client.remote, key, from, to, "configuration changed");
         }
         if let Some(remark) = &remarks.on_success {
-            let broker = &self.turn.identity;
+            let broker = &self.context.identity;
             if is_partial {
                 tracing::warn!(%broker, client = %client.remote, ?remark, "update applied in part");
             } else {
@@ -60,18 +59,18 @@ impl Core {
         }
         // Changes that take effect only after a restart are saved too.
         changes.extend(update.after_restart);
-        let previous_permission = self.turn.config.requests.permission;
+        let previous_permission = self.context.config.requests.permission;
         if !changes.is_empty() {
             self.config_version.next(now, 0);
-            self.turn.reconfigure(Arc::new(config));
-            actions.push(Action::Reconfigure { config: Arc::clone(&self.turn.config) });
-            // `RegisterTopics` also publishes the new configuration to the container, which connects to any new group
+            self.context.reconfigure(Arc::new(config));
+            actions.push(Action::Reconfigure { config: Arc::clone(&self.context.config) });
+            // This action also publishes the new configuration to the container, which connects to any new group
             // members and keeps the configuration for restarting the broker after a failure.
-            actions.push(Action::RegisterTopics);
+            actions.push(Action::PublishRegistration);
         }
         // `brokerPermission` restricts the permissions with which topics are registered. Bump the topic table's
         // version, because NameServers update their routes only when the version changes.
-        if self.turn.config.requests.permission != previous_permission {
+        if self.context.config.requests.permission != previous_permission {
             self.metadata.topics.bump_version(now);
         }
         // A requested value that is already in effect is written too, because the file may have been edited.
@@ -84,7 +83,7 @@ impl Core {
     /// side effect on the configuration.
     pub(crate) fn get_config(&self) -> Command {
         let mut text = String::new();
-        for (key, value) in self.turn.config.effective() {
+        for (key, value) in self.context.config.effective() {
             let write_result = writeln!(text, "{key}={value}");
             debug_assert!(write_result.is_ok(), "writing into a String does not fail");
         }
@@ -96,8 +95,8 @@ impl Core {
 }
 
 /// Handles GET_ALL_CONSUMER_OFFSET, which a Java slave uses to replicate the consumer offsets.
-pub(crate) fn all_consumer_offsets(consumption: &Consumption) -> Computation<Command> {
-    consumption.offsets.compute(|offsets| Command { body: offsets.to_response_body().into(), ..ok() })
+pub(crate) fn all_consumer_offsets(consumer_state: &ConsumerState) -> Computation<Command> {
+    consumer_state.offsets.compute_on_snapshot(|offsets| Command { body: offsets.to_response_body().into(), ..ok() })
 }
 
 /// Handles GET_ALL_DELAY_OFFSET, which a Java slave uses to replicate the progress of the delay levels.

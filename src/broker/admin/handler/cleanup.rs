@@ -2,15 +2,12 @@
 //!
 //! The response is sent as soon as the cleanup is scheduled. The files are deleted in the background, as for a deleted
 //! topic.
-//!
-//! The handlers take `turn`, the context that all handlers share (time, configuration, role and a read-only view of the
-//! store), and `catalogue`, the broker's topic and group tables.
 
 use std::sync::Arc;
 
 use crate::broker::engine::action::{Action, CleanupTarget};
-use crate::broker::engine::context::Turn;
-use crate::broker::metadata::Catalogue;
+use crate::broker::engine::context::BrokerContext;
+use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
 use crate::protocol::topic_name;
 
@@ -18,27 +15,27 @@ use crate::broker::engine::request::ok;
 use crate::broker::requests::Outcome;
 
 /// Handles CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG.
-pub(crate) fn schedule_cleanup(turn: &Turn, cleanup: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
-    tracing::info!(broker = %turn.identity, ?cleanup, "manual cleanup requested");
-    actions.push(Action::Clean(cleanup));
+pub(crate) fn schedule_cleanup(context: &BrokerContext, cleanup: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
+    tracing::info!(broker = %context.identity, ?cleanup, "manual cleanup requested");
+    actions.push(Action::DeleteExpiredFiles(cleanup));
     ok().into()
 }
 
 /// Handles CLEAN_UNUSED_TOPIC: deletes the queues of topics that are not in the topic table, such as those left by a
 /// crash during a topic deletion.
 pub(crate) fn clean_unused_topics(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     actions: &mut Vec<Action>,
 ) -> Outcome {
     let in_use = |topic: &Arc<str>| {
-        let is_known = catalogue.topics.get(topic).is_some() || catalogue.is_being_deleted(turn, topic);
-        is_known || catalogue.is_system_topic(topic) || topic_name::is_lmq(topic)
+        let is_known = metadata.topics.get(topic).is_some() || metadata.is_being_deleted(context, topic);
+        is_known || metadata.is_system_topic(topic) || topic_name::is_lmq(topic)
     };
-    let unused: Vec<Arc<str>> = turn.view.topics().into_iter().filter(|topic| !in_use(topic)).collect();
+    let unused: Vec<Arc<str>> = context.view.topics().into_iter().filter(|topic| !in_use(topic)).collect();
     for topic in unused {
-        tracing::info!(broker = %turn.identity, %topic, "deleting the queues of a topic that is not in the topic table");
+        tracing::info!(broker = %context.identity, %topic, "deleting the queues of a topic that is not in the topic table");
         stats.remove_topic(&topic);
         actions.push(Action::DeleteTopic { topic });
     }

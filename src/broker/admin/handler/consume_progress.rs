@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::stats::store_time_at;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::progress::{ConsumeStats, ConsumeStatsList, OffsetWrapper};
@@ -44,11 +44,11 @@ pub struct ProgressSource {
 }
 
 impl ProgressSource {
-    pub(super) fn new(offsets: &ConsumerOffsets, turn: &Turn) -> ProgressSource {
+    pub(super) fn new(offsets: &ConsumerOffsets, context: &BrokerContext) -> ProgressSource {
         ProgressSource {
             offsets: Arc::new(offsets.snapshot()),
-            broker_name: turn.identity.name.clone(),
-            broker_address: turn.store_host().to_string(),
+            broker_name: context.identity.name.clone(),
+            broker_address: context.store_host().to_string(),
         }
     }
 

@@ -1,14 +1,13 @@
 //! QUERY_CONSUME_QUEUE (321), which returns raw consume queue entries (called units in some names, after Java's
 //! `CqUnit`).
 //!
-//! The handler builds a `Query`, which a reader task then runs against the store. `catalogue` holds the topic and group
-//! tables, and `turn` is the context that all handlers share.
+//! The handler builds a `Query`, which a reader task then runs against the store.
 
 use super::query_message::Query;
 use crate::broker::clients::Clients;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::protocol::body::consume_queue::{ConsumeQueueData, ConsumeQueueUnits};
 use crate::protocol::command::Command;
 use crate::protocol::headers::stats_admin::ConsumeQueueRequest;
@@ -34,21 +33,21 @@ pub struct ConsumeQueueQuery {
 /// Validates a QUERY_CONSUME_QUEUE request and builds the query for it. A negative `index` counts back from the end of
 /// the queue.
 pub(crate) fn build_query(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     clients: &Clients,
-    turn: &Turn,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Query, Error> {
     let header = ConsumeQueueRequest::decode(&command.ext)?;
     let (topic, queue) = (header.topic, header.queue_id);
-    let queue_count = catalogue
-        .topic_or_lmq(turn, topic)
+    let queue_count = metadata
+        .topic_or_lmq(context, topic)
         .ok()
         .map(|(_, config)| config.read_queue_nums.max(config.write_queue_nums));
     if !queue_count.is_some_and(|queues| (0..queues).contains(&queue.0)) {
         return Err(Error::Failed { reason: format!("{queue}@{topic} is not exist!") });
     }
-    let range = turn.view.queue_range(topic, queue);
+    let range = context.view.queue_range(topic, queue);
     let mut body = ConsumeQueueUnits {
         max_queue_index: range.max.0,
         min_queue_index: range.min.0,

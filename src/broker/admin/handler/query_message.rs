@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::auth::RecordScope;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::protocol::codes::request;
@@ -73,14 +73,14 @@ pub enum Query {
 }
 
 /// Decodes a lookup request into the query that a reader task will run.
-pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
+pub(crate) fn query(context: &BrokerContext, command: &Command) -> Result<Query, Error> {
     let ext = &command.ext;
     let query = match command.code {
         request::VIEW_MESSAGE_BY_ID => {
             let header = ViewMessageRequest::decode(ext)?;
             Query::Message { physical_offset: header.offset, scope: RecordScope::new(command, header.topic) }
         }
-        request::QUERY_MESSAGE => Query::Key(key_lookup(turn, &QueryMessageRequest::decode(ext)?)),
+        request::QUERY_MESSAGE => Query::Key(key_lookup(context, &QueryMessageRequest::decode(ext)?)),
         request::SEARCH_OFFSET_BY_TIMESTAMP => {
             let header = SearchOffsetRequest::decode(ext)?;
             let lite_queue_name =
@@ -101,9 +101,9 @@ pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
     Ok(query)
 }
 
-fn key_lookup(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
+fn key_lookup(context: &BrokerContext, header: &QueryMessageRequest<'_>) -> KeyLookup {
     // `query_messages` is `maxMsgsNumBatch`, the maximum number of messages that one query returns.
-    let limit = usize::try_from(turn.config.requests.query_messages).unwrap_or(usize::MAX);
+    let limit = usize::try_from(context.config.requests.query_messages).unwrap_or(usize::MAX);
     let requested = usize::try_from(header.max_num).unwrap_or(0);
     let messages_max = if header.unique_key_query { UNIQUE_KEY_MESSAGES_MAX } else { requested };
     KeyLookup {

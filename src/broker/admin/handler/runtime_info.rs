@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use super::query_message::Query;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::{PUT_MILLIS_BOUNDS, PutLatency, Totals};
 use crate::broker::scheduled::Schedule;
@@ -33,31 +33,31 @@ impl RuntimeInfoTable {
 
 /// Collects the runtime statistics. One value, the store time of the oldest message, may have to be read from disk, so
 /// the result is a `Query` that adds this value and then builds the response.
-pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, turn: &Turn) -> Query {
+pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, context: &BrokerContext) -> Query {
     let mut table = RuntimeInfoTable::default();
-    add_identity_keys(turn, &mut table);
-    add_counter_keys(stats, turn, &mut table);
-    add_store_keys(turn, &mut table);
-    add_thread_pool_keys(turn, &mut table);
+    add_identity_keys(context, &mut table);
+    add_counter_keys(stats, context, &mut table);
+    add_store_keys(context, &mut table);
+    add_thread_pool_keys(context, &mut table);
     for (level, next) in schedule.delays.progress().filter(|(_, next)| next.0 > 0) {
-        let end = turn.view.queue_range(topic_name::SCHEDULE, queue_of(level)).max;
+        let end = context.view.queue_range(topic_name::SCHEDULE, queue_of(level)).max;
         table.insert(&format!("scheduleMessageOffset_{level}"), format_args!("{next},{end}"));
     }
     Query::Stats(StatsQuery::RuntimeInfo(KvTable { table: table.0 }))
 }
 
-fn add_identity_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
+fn add_identity_keys(context: &BrokerContext, table: &mut RuntimeInfoTable) {
     table.insert("brokerActive", true);
     table.insert("brokerVersionDesc", VERSION);
-    table.insert("bootTimestamp", turn.started.wall);
+    table.insert("bootTimestamp", context.started.wall);
     // Java has no such key. The `mqcontainer doctor` command compares it with its own clock.
-    table.insert("currentTimestamp", turn.time.wall);
-    table.insert("runtime", format_uptime(turn.time.steady.since(turn.started.steady)));
+    table.insert("currentTimestamp", context.time.wall);
+    table.insert("runtime", format_uptime(context.time.steady.since(context.started.steady)));
     table.insert("startAcceptSendRequestTimeStamp", 0);
 }
 
-fn add_counter_keys(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
-    let (stats, now) = (&stats, turn.time.steady);
+fn add_counter_keys(stats: &Stats, context: &BrokerContext, table: &mut RuntimeInfoTable) {
+    let (stats, now) = (&stats, context.time.steady);
     let daily_totals = stats.daily_totals();
     let latency = stats.put_latency_last_minute();
     table.insert("msgPutTotalYesterdayMorning", daily_totals.put_at_start_of_yesterday);
@@ -86,9 +86,9 @@ fn add_counter_keys(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
     table.insert("dispatchMaxBuffer", 0);
 }
 
-fn add_store_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
-    let usage = turn.view.usage();
-    let commit_log_dir = turn.config.store.commit_log.display();
+fn add_store_keys(context: &BrokerContext, table: &mut RuntimeInfoTable) {
+    let usage = context.view.usage();
+    let commit_log_dir = context.config.store.commit_log.display();
     table.insert("dispatchBehindBytes", usage.dispatch_behind_bytes);
     table.insert("pageCacheLockTimeMills", 0);
     table.insert("remainTransientStoreBufferNumbs", i32::MAX);
@@ -100,7 +100,7 @@ fn add_store_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
     table.insert("consumeQueueDiskRatio", format_double(usage.queues_disk_used_ratio));
     table.insert("commitLogMinOffset", usage.log_start);
     table.insert("commitLogMaxOffset", usage.written);
-    let timer_metrics = turn.view.timer_metrics().unwrap_or_default();
+    let timer_metrics = context.view.timer_metrics().unwrap_or_default();
     table.insert("timerReadBehind", timer_metrics.dequeue_lag_millis / 1_000);
     table.insert("timerOffsetBehind", timer_metrics.enqueue_lag);
     table.insert("timerCongestNum", timer_metrics.totals.waiting.max(0));
@@ -110,9 +110,9 @@ fn add_store_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
 
 /// Reports Java's per-request-type thread pool queues as empty. This broker has no such queues: all requests share one
 /// mailbox, from which the broker takes the waiting requests as a batch before it handles them.
-fn add_thread_pool_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
-    let (send, pull) = (turn.config.requests.send_queue, turn.config.requests.pull_queue);
-    let mailbox_capacity = turn.config.limits.inflight_requests;
+fn add_thread_pool_keys(context: &BrokerContext, table: &mut RuntimeInfoTable) {
+    let (send, pull) = (context.config.requests.send_queue, context.config.requests.pull_queue);
+    let mailbox_capacity = context.config.limits.inflight_requests;
     let pools =
         [("send", send), ("pull", pull), ("litePull", pull), ("query", mailbox_capacity), ("ack", mailbox_capacity)];
     for (pool, capacity) in pools {

@@ -3,19 +3,16 @@
 //! A request that needs data from the store has two steps. Its handler fills in the values that the broker has in
 //! memory and returns a [`StatsQuery`]. A reader task then runs that query, which usually reads the store times of
 //! messages from the commit log. Handlers that need nothing from the store return their response directly.
-//!
-//! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
-//! handlers share: time, configuration and a view of the store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
 use crate::broker::clients::registry::{Member, Members};
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::name;
 use crate::protocol::body::MessageQueue;
@@ -145,17 +142,17 @@ fn time_span(
 
 /// Handles GET_TOPIC_STATS_INFO.
 pub(crate) fn topic_stats(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     stats: &Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Query, Error> {
     let topic = TopicRequest::decode(&command.ext)?.topic;
-    let (_, config) = catalogue.topic_or_lmq(turn, topic)?;
+    let (_, config) = metadata.topic_or_lmq(context, topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
         offset_table: (0..queues)
-            .map(|queue_id| (message_queue(turn, topic, queue_id), offset_range(turn, topic, queue_id)))
+            .map(|queue_id| (message_queue(context, topic, queue_id), offset_range(context, topic, queue_id)))
             .collect(),
         topic_put_tps: tps_over_last_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
@@ -165,26 +162,26 @@ pub(crate) fn topic_stats(
 /// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.
 /// Without an explicit topic list, an online group is reported only for topics that it subscribes to.
 pub(crate) fn consume_stats(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     clients: &Clients,
-    consumption: &Consumption,
+    consumer_state: &ConsumerState,
     stats: &Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Query, Error> {
     let header = ConsumeStatsRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    let topics = topics_to_report(clients, consumption, &header).into_iter().filter_map(|topic| {
-        let (topic, config) = catalogue.topic_or_lmq(turn, &topic).ok()?;
+    let topics = topics_to_report(clients, consumer_state, &header).into_iter().filter_map(|topic| {
+        let (topic, config) = metadata.topic_or_lmq(context, &topic).ok()?;
         Some(reported_topic(stats, group, topic, config.read_queue_nums))
     });
     let group = GroupTopics { group: group.into(), topics: topics.collect() };
-    Ok(Query::Stats(StatsQuery::Group(ProgressSource::new(&consumption.offsets, turn), group)))
+    Ok(Query::Stats(StatsQuery::Group(ProgressSource::new(&consumer_state.offsets, context), group)))
 }
 
 fn topics_to_report(
     clients: &Clients,
-    consumption: &Consumption,
+    consumer_state: &ConsumerState,
     header: &ConsumeStatsRequest<'_>,
 ) -> BTreeSet<String> {
     let group = header.consumer_group;
@@ -195,7 +192,7 @@ fn topics_to_report(
     }
     let candidates: BTreeSet<String> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
         Some(topic) => [topic.to_owned()].into_iter().collect(),
-        None => consumption.offsets.topics_of(group).map(ToString::to_string).collect(),
+        None => consumer_state.offsets.topics_of(group).map(ToString::to_string).collect(),
     };
     candidates
         .into_iter()
@@ -208,24 +205,24 @@ fn topics_to_report(
 /// This visits every topic-group pair in the broker's turn, because subscriptions and consume rates cannot be read from
 /// another thread. The returned query does the work for each queue outside the turn.
 pub(crate) fn broker_consume_stats(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     clients: &Clients,
-    consumption: &Consumption,
+    consumer_state: &ConsumerState,
     stats: &Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Query, Error> {
     let header = BrokerConsumeStatsRequest::decode(&command.ext)?;
-    let groups = catalogue.groups.iter().map(|(group, _)| {
-        let topics = consumption.offsets.topics_of(group).filter_map(|topic| {
-            let (topic, config) = catalogue.topic_or_lmq(turn, topic).ok()?;
+    let groups = metadata.groups.iter().map(|(group, _)| {
+        let topics = consumer_state.offsets.topics_of(group).filter_map(|topic| {
+            let (topic, config) = metadata.topic_or_lmq(context, topic).ok()?;
             let is_reported = (config.order || !header.is_order)
                 && crate::broker::metadata::handler::groups::is_subscribed_or_offline(clients, group, &topic);
             is_reported.then(|| reported_topic(stats, group, topic, config.write_queue_nums))
         });
         GroupTopics { group: Arc::clone(group), topics: topics.collect() }
     });
-    Ok(Query::Stats(StatsQuery::AllGroups(ProgressSource::new(&consumption.offsets, turn), groups.collect())))
+    Ok(Query::Stats(StatsQuery::AllGroups(ProgressSource::new(&consumer_state.offsets, context), groups.collect())))
 }
 
 fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queues: i32) -> ReportedTopic {
@@ -235,19 +232,19 @@ fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queues: i32) -> R
 
 /// Handles QUERY_CONSUME_TIME_SPAN.
 pub(crate) fn consume_time_span(
-    catalogue: &Catalogue,
-    consumption: &Consumption,
-    turn: &Turn,
+    metadata: &Metadata,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Query, Error> {
     let header = ConsumeTimeSpanRequest::decode(&command.ext)?;
     let topic = header.topic;
-    let (_, config) = catalogue.topic_or_lmq(turn, topic)?;
+    let (_, config) = metadata.topic_or_lmq(context, topic)?;
     let queues = (0..config.write_queue_nums).map(|queue_id| {
-        let committed = consumption.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
-        (message_queue(turn, topic, queue_id), offset_range(turn, topic, queue_id), committed)
+        let committed = consumer_state.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
+        (message_queue(context, topic, queue_id), offset_range(context, topic, queue_id), committed)
     });
-    Ok(Query::Stats(StatsQuery::TimeSpan { now: turn.time.wall, queues: queues.collect() }))
+    Ok(Query::Stats(StatsQuery::TimeSpan { now: context.time.wall, queues: queues.collect() }))
 }
 
 /// Handles VIEW_BROKER_STATS_DATA: returns one counter's values for the last minute, hour and day.
@@ -298,12 +295,12 @@ pub(crate) fn producer_table(clients: &Clients) -> Command {
 }
 
 /// Returns the `MessageQueue` that identifies a queue of this broker in response bodies.
-pub(crate) fn message_queue(turn: &Turn, topic: &str, queue: i32) -> MessageQueue {
-    MessageQueue { broker_name: turn.identity.name.clone(), queue_id: queue, topic: topic.to_owned() }
+pub(crate) fn message_queue(context: &BrokerContext, topic: &str, queue: i32) -> MessageQueue {
+    MessageQueue { broker_name: context.identity.name.clone(), queue_id: queue, topic: topic.to_owned() }
 }
 
-fn offset_range(turn: &Turn, topic: &str, queue: i32) -> TopicOffset {
-    let range = turn.view.queue_range(topic, QueueId(queue));
+fn offset_range(context: &BrokerContext, topic: &str, queue: i32) -> TopicOffset {
+    let range = context.view.queue_range(topic, QueueId(queue));
     TopicOffset { last_update_timestamp: 0, max_offset: range.max.0, min_offset: range.min.0 }
 }
 

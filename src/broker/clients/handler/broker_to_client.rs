@@ -7,8 +7,8 @@
 //! consumer status (223)   send GET_CONSUMER_STATUS_FROM_CLIENT to each client -> merge their responses
 //! ```
 //!
-//! `reply_to` is the administrator's request, which gets the response. `turn` holds the time, the configuration and a
-//! view of the store. `catalogue` holds the topic and group tables. `Outcome::Deferred` means that a separate action
+//! `reply_to` is the administrator's request, which gets the response.
+//! `Outcome::Deferred` means that a separate action
 //! sends the response.
 
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use bytes::Bytes;
 
 use crate::auth::{ACCESS_KEY_FIELD, CODE_FIELD, RecordScope, SIGNATURE_FIELD};
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::{Action, AfterRecord};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::action::{Action, AfterRecordRead};
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{RequestId, ok_json};
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::requests::Outcome;
 use crate::protocol::body::progress::ConsumerStatusBody;
 use crate::protocol::codes::{request, response, version};
@@ -77,15 +77,15 @@ pub(crate) fn consumer_status(
     }
     let mut command = Command { code: request::GET_CONSUMER_STATUS_FROM_CLIENT, ..Command::default() };
     ConsumerStatusRequest { topic: header.topic, group: header.group, client_address: None }.encode(&mut command.ext);
-    actions.push(Action::CallClients { clients: recipients, command, reply_to });
+    actions.push(Action::QueryConsumerStatus { clients: recipients, command, reply_to });
     Ok(Outcome::Deferred)
 }
 
 /// Handles CONSUME_MESSAGE_DIRECTLY: reads the message and sends it to one client for consumption.
 pub(crate) fn consume_directly(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     clients: &Clients,
-    turn: &Turn,
+    context: &BrokerContext,
     reply_to: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
@@ -97,14 +97,14 @@ pub(crate) fn consume_directly(
         reason: format!("msgId {id:?} is not an offset message id, which has 32 or 56 hexadecimal digits"),
     })?;
     let mut request = forwarded_request(command);
-    request.ext.set("brokerName", &turn.identity.name);
-    if let Some((_, topic)) = header.topic.and_then(|topic| catalogue.topics.get(topic)) {
+    request.ext.set("brokerName", &context.identity.name);
+    if let Some((_, topic)) = header.topic.and_then(|topic| metadata.topics.get(topic)) {
         request.ext.set("topicSysFlag", topic.topic_sys_flag);
     }
-    if let Some((_, group)) = catalogue.groups.get(header.consumer_group) {
+    if let Some((_, group)) = metadata.groups.get(header.consumer_group) {
         request.ext.set("groupSysFlag", group.group_sys_flag);
     }
-    let then = AfterRecord::ConsumeDirectly { to: reply_to, client, command: Box::new(request) };
+    let then = AfterRecordRead::ConsumeDirectly { to: reply_to, client, command: Box::new(request) };
     actions.push(Action::ReadRecord { at: physical_offset, then });
     Ok(Outcome::Deferred)
 }

@@ -11,12 +11,12 @@ use crate::auth::ACCESS_KEY_FIELD;
 use crate::broker::clients::heartbeat::{DecodedHeartbeat, DeferredClientRequests, Heartbeat, LargeHeartbeat};
 use crate::broker::clients::registry::{GroupHeartbeat, Member};
 use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::engine::turn_budget::TURN_JSON_BYTES_MAX;
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::requests::Outcome;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -36,7 +36,7 @@ pub(in crate::broker) fn handle(
         return Ok(Outcome::Deferred);
     }
     if command.code == request::UNREGISTER_CLIENT {
-        return Ok(unregister_client(&mut core.clients, &core.turn, client, command)?.into());
+        return Ok(unregister_client(&mut core.clients, &core.context, client, command)?.into());
     }
     if command.body.len() <= TURN_JSON_BYTES_MAX {
         return Ok(register(core, client, command, Heartbeat::decode(command)?).into());
@@ -68,7 +68,7 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
         }
         let response = match deferred.is_connection_closed {
             true => Ok(ok()),
-            false => unregister_client(&mut core.clients, &core.turn, &client, &command),
+            false => unregister_client(&mut core.clients, &core.context, &client, &command),
         };
         actions.push(Action::Reply { to: request_id, response: response.unwrap_or_else(|error| error.to_response()) });
     }
@@ -76,22 +76,22 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
 
 /// Registers the client in all groups of its heartbeat, and returns the response.
 fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Heartbeat) -> Command {
-    let Core { turn, metadata: catalogue, clients, .. } = core;
+    let Core { context, metadata, clients, .. } = core;
     let member = Member {
         client_id: heartbeat.client_id,
         // With access control, the signature of a request that has an access key has already been verified. Without
         // access control, the key is unverified and is ignored.
-        user: command.ext.get(ACCESS_KEY_FIELD).filter(|_| turn.config.access.is_enabled()).map(Arc::from),
+        user: command.ext.get(ACCESS_KEY_FIELD).filter(|_| context.config.access.is_enabled()).map(Arc::from),
         language: command.language,
         version: command.version,
         remote: client.remote,
-        last_heartbeat: turn.time,
+        last_heartbeat: context.time,
     };
     // The fingerprint is a hash of the subscriptions. A version 1 heartbeat has fingerprint 0 and always counts as
     // changed.
     let mut subscriptions_changed = heartbeat.fingerprint == 0;
     for group_heartbeat in heartbeat.consumer_groups {
-        let (group, settings) = match catalogue.get_or_create_group(turn, &group_heartbeat.data.group_name) {
+        let (group, settings) = match metadata.get_or_create_group(context, &group_heartbeat.data.group_name) {
             Ok(found) => found,
             Err(error) => {
                 // If the group could not be created for lack of memory, report a change, so that the client sends its
@@ -100,10 +100,10 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
                 continue;
             }
         };
-        create_retry_topic(catalogue, turn, &group, settings.retry_queue_nums, &group_heartbeat);
+        create_retry_topic(metadata, context, &group, settings.retry_queue_nums, &group_heartbeat);
         let changes = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
         subscriptions_changed |= changes.fingerprint_changed;
-        clients.notifier.on_changed(changes.needs_rebalance.then_some(group), turn.time.steady);
+        clients.notifier.on_changed(changes.needs_rebalance.then_some(group), context.time.steady);
     }
     for data in &heartbeat.producer_groups {
         clients.producers.register(&data.group_name, client.connection, member.clone());
@@ -114,22 +114,22 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
 }
 
 /// Creates a consumer group's retry topic if it does not exist.
-fn create_retry_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str, queue_count: i32, heartbeat: &GroupHeartbeat) {
+fn create_retry_topic(metadata: &mut Metadata, context: &BrokerContext, group: &str, queue_count: i32, heartbeat: &GroupHeartbeat) {
     let retry_topic = topic_name::retry_topic(group);
-    if catalogue.topics.get(&retry_topic).is_some() {
+    if metadata.topics.get(&retry_topic).is_some() {
         return;
     }
     // `uncommitted` holds the metadata changes that the DLedger group has not committed yet. Do not create the retry
     // topic while too many are pending or memory is short; the next heartbeat tries again.
-    let may_create = !turn.is_slave()
-        && turn.memory_shortage.is_none()
-        && !catalogue.uncommitted.is_full()
-        && !catalogue.is_being_deleted(turn, &retry_topic);
+    let may_create = !context.is_slave()
+        && context.memory_shortage.is_none()
+        && !metadata.uncommitted.is_full()
+        && !metadata.is_being_deleted(context, &retry_topic);
     // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
-    if may_create && (!turn.serves_lmq_group(group) || topic_name::check_group(group).is_ok()) {
+    if may_create && (!context.serves_lmq_group(group) || topic_name::check_group(group).is_ok()) {
         let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.keys());
-        let ordered = topics.any(|topic| catalogue.topics.get(topic).is_some_and(|(_, topic)| topic.order));
+        let ordered = topics.any(|topic| metadata.topics.get(topic).is_some_and(|(_, topic)| topic.order));
         let sys_flag = if heartbeat.data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
-        catalogue.topics.get_or_create(turn.time.wall, &retry_topic, queue_count, ordered, sys_flag);
+        metadata.topics.get_or_create(context.time.wall, &retry_topic, queue_count, ordered, sys_flag);
     }
 }

@@ -9,7 +9,7 @@ use crate::broker::clients::Clients;
 use crate::broker::clients::lock_quorum::VoteOutcome;
 use crate::broker::clients::locks::LockedQueue;
 use crate::broker::engine::action::{Action, AfterCall};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::protocol::body::lock::{LockRequest, LockResponse};
@@ -27,29 +27,29 @@ const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 pub(crate) fn lock_queues(
     clients: &mut Clients,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     request_id: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
     let lock_request: LockRequest = decode_body(command)?;
     let granted = clients.locks.lock(
-        turn.time.steady,
+        context.time.steady,
         &lock_request.consumer_group,
         &lock_request.client_id,
         &lock_request.mq_set,
     );
-    let total_replicas = turn.config.replication.total as usize;
+    let total_replicas = context.config.replication.total as usize;
     let quorum = total_replicas / 2 + 1;
-    if !turn.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
+    if !context.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
         actions.push(Action::Reply { to: request_id, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());
     }
-    let other_brokers = ha.other_member_addresses(turn);
+    let other_brokers = ha.other_member_addresses(context);
     let vote_request = peer_request(request::LOCK_BATCH_MQ, &lock_request);
     match clients.lock_votes.begin(request_id, lock_request, granted, other_brokers.len(), quorum) {
-        Some(outcome) => finish_vote(clients, ha, turn, request_id, outcome, actions),
-        None => call_members(other_brokers, &vote_request, &AfterCall::Lock { to: request_id }, actions),
+        Some(outcome) => finish_vote(clients, ha, context, request_id, outcome, actions),
+        None => call_members(other_brokers, &vote_request, &AfterCall::LockVote { respond_to: request_id }, actions),
     }
     Ok(())
 }
@@ -58,7 +58,7 @@ pub(crate) fn lock_queues(
 pub(in crate::broker) fn on_vote_response(
     clients: &mut Clients,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     request_id: RequestId,
     response: Result<Command, String>,
     actions: &mut Vec<Action>,
@@ -67,7 +67,7 @@ pub(in crate::broker) fn on_vote_response(
     let granted = response.and_then(|response| json::from_java::<LockResponse>(&response.body.to_bytes()).ok());
     let granted: BTreeSet<LockedQueue> = granted.unwrap_or_default().locked;
     if let Some(outcome) = clients.lock_votes.record_response(request_id, granted) {
-        finish_vote(clients, ha, turn, request_id, outcome, actions);
+        finish_vote(clients, ha, context, request_id, outcome, actions);
     }
 }
 
@@ -76,7 +76,7 @@ pub(in crate::broker) fn on_vote_response(
 fn finish_vote(
     clients: &mut Clients,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     request_id: RequestId,
     outcome: VoteOutcome,
     actions: &mut Vec<Action>,
@@ -84,7 +84,7 @@ fn finish_vote(
     let VoteOutcome { request: lock_request, locked, refused } = outcome;
     actions.push(Action::Reply { to: request_id, response: ok_json(&LockResponse { locked }) });
     if !refused.is_empty() {
-        unlock_everywhere(clients, ha, turn, &LockRequest { mq_set: refused, ..lock_request }, actions);
+        unlock_everywhere(clients, ha, context, &LockRequest { mq_set: refused, ..lock_request }, actions);
     }
 }
 
@@ -92,13 +92,13 @@ fn finish_vote(
 pub(crate) fn unlock_queues(
     clients: &mut Clients,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
     let lock_request: LockRequest = decode_body(command)?;
-    if turn.config.group.strict_lock && !lock_request.only_this_broker {
-        unlock_everywhere(clients, ha, turn, &lock_request, actions);
+    if context.config.group.strict_lock && !lock_request.only_this_broker {
+        unlock_everywhere(clients, ha, context, &lock_request, actions);
     } else {
         clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
     }
@@ -108,13 +108,13 @@ pub(crate) fn unlock_queues(
 fn unlock_everywhere(
     clients: &mut Clients,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     lock_request: &LockRequest,
     actions: &mut Vec<Action>,
 ) {
     clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
     call_members(
-        ha.other_member_addresses(turn),
+        ha.other_member_addresses(context),
         &peer_request(request::UNLOCK_BATCH_MQ, lock_request),
         &AfterCall::Ignore,
         actions,
@@ -129,7 +129,7 @@ fn peer_request(code: i32, lock_request: &LockRequest) -> Command {
 
 /// Sends `command` to each address in `members`. `then` says how the responses are handled.
 fn call_members(members: Vec<String>, command: &Command, then: &AfterCall, actions: &mut Vec<Action>) {
-    actions.extend(members.into_iter().map(|address| Action::CallMember {
+    actions.extend(members.into_iter().map(|address| Action::CallPeer {
         address,
         command: command.clone(),
         timeout_millis: VOTE_TIMEOUT_MILLIS,

@@ -1,9 +1,6 @@
 //! Client management requests: heartbeats, unregistration, filter validation and consumer lists. This module also
 //! notifies consumers when their group changes.
 //!
-//! `catalogue` holds the topic and group tables, and `turn` is the context that all handlers share: time, configuration
-//! and role.
-//!
 //! Java: `ClientManageProcessor`, `ConsumerManageProcessor`, `DefaultConsumerIdsChangeListener`.
 
 pub(crate) mod broker_to_client;
@@ -14,12 +11,12 @@ use std::sync::Arc;
 
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::Action;
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{Client, ok};
 use crate::broker::engine::turn_budget::TurnBudget;
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::requests::body::decode_body;
 use crate::protocol::body::heartbeat::CheckClientRequest;
 use crate::protocol::codes::request;
@@ -27,27 +24,27 @@ use crate::protocol::command::{Command, FLAG_ONEWAY};
 use crate::protocol::headers::client::{ConsumerGroupRequest, UnregisterClientRequest};
 
 /// Handles UNREGISTER_CLIENT: removes the client from the named producer and consumer groups.
-fn unregister_client(clients: &mut Clients, turn: &Turn, client: &Client, command: &Command) -> Result<Command, Error> {
+fn unregister_client(clients: &mut Clients, context: &BrokerContext, client: &Client, command: &Command) -> Result<Command, Error> {
     let header = UnregisterClientRequest::decode(&command.ext)?;
     if let Some(group) = header.producer_group {
         clients.producers.unregister(group, client.connection);
     }
     if let Some(group) = header.consumer_group {
         let changed = clients.consumers.unregister(group, client.connection);
-        clients.notifier.on_changed(changed, turn.time.steady);
+        clients.notifier.on_changed(changed, context.time.steady);
     }
     Ok(ok())
 }
 
 /// Handles CHECK_CLIENT_CONFIG: checks that the broker supports the client's filter expression.
 pub(crate) fn check_client_config(
-    consumption: &mut Consumption,
-    turn: &Turn,
+    consumer_state: &mut ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Command, Error> {
     let CheckClientRequest { subscription_data: subscription, .. } = decode_body(command)?;
-    consumption.filters.get_or_parse_filter(
-        turn.config.requests.property_filter,
+    consumer_state.filters.get_or_parse_filter(
+        context.config.requests.property_filter,
         &subscription.expression_type,
         &subscription.sub_string,
     )?;
@@ -75,18 +72,18 @@ pub(crate) fn consumer_list(
 
 /// Sends the NOTIFY_CONSUMER_IDS_CHANGED requests that are due, unless they are disabled for the broker or the group.
 pub(in crate::broker) fn notify_changed_groups(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     clients: &mut Clients,
-    turn: &Turn,
+    context: &BrokerContext,
     actions: &mut Vec<Action>,
 ) {
     let Clients { consumers, notifier, .. } = clients;
     let members_of = |name: &str| {
-        let is_enabled = turn.config.requests.notify_consumer_ids_changed
-            && catalogue.groups.get(name).is_none_or(|(_, settings)| settings.notify_consumer_ids_changed_enable);
+        let is_enabled = context.config.requests.notify_consumer_ids_changed
+            && metadata.groups.get(name).is_none_or(|(_, settings)| settings.notify_consumer_ids_changed_enable);
         consumers.get(name).filter(|group| is_enabled && group.needs_change_notifications()).map(|group| &group.members)
     };
-    for (group, member) in notifier.take_due(turn.time.steady, members_of) {
+    for (group, member) in notifier.take_due(context.time.steady, members_of) {
         actions.push(Action::NotifyClient { to: member, command: ids_changed_request(&group) });
     }
 }

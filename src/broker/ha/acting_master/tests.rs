@@ -51,9 +51,9 @@ fn report_members(broker: &mut TestBroker, ids: &[i64]) {
 ///   queue, the message was reconsumed 0 times, and its properties follow.
 fn take_actions(broker: &mut TestBroker) -> Vec<String> {
     let describe = |action: Action| match action {
-        Action::SetPresence(OnlineStatus::Online) => Some("online".to_owned()),
-        Action::SetPresence(OnlineStatus::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::RegisterTopics => None,
-        Action::CallMember { address, command, .. } => Some(format!("{} to {address}", command.code)),
+        Action::SetOnlineStatus(OnlineStatus::Online) => Some("online".to_owned()),
+        Action::SetOnlineStatus(OnlineStatus::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::PublishRegistration => None,
+        Action::CallPeer { address, command, .. } => Some(format!("{} to {address}", command.code)),
         Action::SetUpstream(upstream) => Some(format!("follow {:?} {:?}", upstream.address, upstream.ha_address)),
         Action::Escape { message, write_queue_count, .. } => {
             let properties = String::from_utf8_lossy(&message.properties).replace(['\u{1}', '\u{2}'], " ");
@@ -82,7 +82,7 @@ fn message(broker: &TestBroker, topic: &str, properties: String) -> NewMessage {
         sys_flag: 0,
         born_timestamp: START,
         born_host: client(1).remote,
-        store_host: broker.machine.core.turn.store_host(),
+        store_host: broker.machine.core.context.store_host(),
         reconsume_times: 0,
         prepared_transaction_offset: PhysicalOffset(0),
         properties: properties.into(),
@@ -214,7 +214,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP_CONFIG}"));
     broker.machine.core.metadata.topics.get_or_create(START, "t", 4, false, 0);
     for (queue, offset) in [(0, 5), (1, 7)] {
-        broker.machine.core.consumption.offsets.commit(START, "t", "g", QueueId(queue), QueueOffset(offset));
+        broker.machine.core.consumer_state.offsets.commit(START, "t", "g", QueueId(queue), QueueOffset(offset));
     }
     replicate_delayed(&mut broker, "one");
     replicate_delayed(&mut broker, "two");
@@ -260,7 +260,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     respond(&mut broker, PreOnlineQuery::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6},"gone@g":{0:9}}}"#);
     assert_eq!(take_actions(&mut broker), ["online"]);
     let offset = |broker: &TestBroker, topic, queue| {
-        broker.machine.core.consumption.offsets.get(topic, "g", QueueId(queue)).map(|offset| offset.0)
+        broker.machine.core.consumer_state.offsets.get(topic, "g", QueueId(queue)).map(|offset| offset.0)
     };
     assert_eq!(
         [offset(&broker, "t", 0), offset(&broker, "t", 1), offset(&broker, "gone", 0)],
@@ -268,7 +268,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     );
     // The slave had delivered the first message, so the master delivers only the second.
     broker.advance_millis(1);
-    assert_eq!(broker.machine.core.turn.view.queue_range("t", QueueId(3)).max, QueueOffset(1));
+    assert_eq!(broker.machine.core.context.view.queue_range("t", QueueId(3)).max, QueueOffset(1));
     assert_eq!(
         broker.machine.core.schedule.delays.progress().take(2).collect::<Vec<_>>(),
         [(1, QueueOffset(2)), (2, QueueOffset(0))]
@@ -300,7 +300,7 @@ fn a_returning_master_waits_longer_for_tables_than_for_other_responses() {
     complete_query(&mut broker, PreOnlineQuery::StepDown, "");
     complete_query(&mut broker, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{}}"#);
     let codes_and_timeout_seconds = broker.recorded_actions.iter().filter_map(|action| match action {
-        Action::CallMember { command, timeout_millis, .. } => Some((command.code, *timeout_millis / 1_000)),
+        Action::CallPeer { command, timeout_millis, .. } => Some((command.code, *timeout_millis / 1_000)),
         _ => None,
     });
     let expected = [(1007, 3), (906, 3), (21, 30), (201, 30), (own::STEP_DOWN, 3), (45, 3), (43, 30)];
@@ -324,9 +324,9 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
     broker.handle_event(Event::Replication(connected));
     broker.store_jobs_enabled = false;
     replicate_delayed(&mut broker, "a");
-    broker.handle_event(Event::MasterStatus(UpstreamStatus::EndsAt(broker.machine.core.turn.view.log_range().1)));
+    broker.handle_event(Event::MasterStatus(UpstreamStatus::EndsAt(broker.machine.core.context.view.log_range().1)));
     assert!(
-        broker.machine.core.ha.catch_up_status(&broker.machine.core.turn).is_some_and(|status| status.is_catching_up())
+        broker.machine.core.ha.catch_up_status(&broker.machine.core.context).is_some_and(|status| status.is_catching_up())
     );
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);
@@ -335,7 +335,7 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
             .machine
             .core
             .ha
-            .catch_up_status(&broker.machine.core.turn)
+            .catch_up_status(&broker.machine.core.context)
             .is_some_and(|status| !status.is_catching_up())
     );
 }
@@ -352,7 +352,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         broker.append_as_replicated(replicated);
         report_members(&mut broker, &[0, 1]);
         assert_eq!(take_actions(&mut broker), ["1007 to 10.0.0.1:10911"]);
-        let end = broker.machine.core.turn.view.log_range().1;
+        let end = broker.machine.core.context.view.log_range().1;
         let body = slave_log.replace("MORE", &(end.0 + 50).to_string()).replace("SAME", &end.0.to_string());
         let mut response = Command { body: body.into_bytes().into(), ..Command::default() };
         response.ext.set("haServerAddr", "10.0.0.1:10912");
@@ -371,13 +371,13 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     let follows_slave = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
     let mut broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &follows_slave);
     let rejects_followers_and_truncation = |broker: &TestBroker| {
-        !broker.machine.core.ha.accepts_followers(&broker.machine.core.turn) && !may_truncate(&broker.machine.core.turn)
+        !broker.machine.core.ha.accepts_followers(&broker.machine.core.context) && !may_truncate(&broker.machine.core.context)
     };
     assert!(rejects_followers_and_truncation(&broker));
     let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
     broker.append_as_replicated(replicated);
     assert_eq!(take_actions(&mut broker), takes_lead);
-    assert!(broker.machine.core.ha.accepts_followers(&broker.machine.core.turn));
+    assert!(broker.machine.core.ha.accepts_followers(&broker.machine.core.context));
     // The epochs from a delayed handshake must not replace the master's new epoch.
     let late_epochs = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
     broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: late_epochs, term: None }));
@@ -447,7 +447,7 @@ fn a_strict_lock_needs_more_than_half_of_the_group() {
                 "" => Err("timeout".to_owned()),
                 response => Ok(Command { body: response.to_owned().into_bytes().into(), ..Command::default() }),
             };
-            broker.handle_event(Event::CallCompleted { then: AfterCall::Lock { to: id }, response });
+            broker.handle_event(Event::CallCompleted { then: AfterCall::LockVote { respond_to: id }, response });
         }
         let locked = broker.take_response(id).unwrap();
         let locked = response_parts(&locked).2.matches("queueId").count();

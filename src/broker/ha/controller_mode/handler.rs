@@ -1,8 +1,8 @@
 //! Connects a [`Replica`], the state machine of Controller mode, to the broker. Passes the broker's state to the
 //! replica, and turns the replica's effects (the operations that it requests) into broker actions.
 //!
-//! `Core` is the state of the whole broker, and `Turn` holds its configuration, identity, store view and the current
-//! time. A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may read the log. A
+//! `Core` is the state of the whole broker.
+//! A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may read the log. A
 //! revision is a metadata table's change count.
 
 use smallvec::SmallVec;
@@ -11,7 +11,7 @@ use super::replica::BrokerState;
 use super::sync_state_set::{LogEnds, SlaveLink};
 use super::{ALL_IN_SYNC_STATE_SET, Effect, Replica, ReplicaCall, ReplicaFile};
 use crate::broker::engine::action::{Action, AfterCall};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok;
 use crate::broker::ha::HaState;
@@ -48,19 +48,19 @@ impl Core {
     }
 
     fn apply_replica_effect(&mut self, effect: Effect, actions: &mut Vec<Action>) {
-        let (Some(replica), Some(controller_config)) = (self.ha.controller_replica(), &self.turn.config.controller_mode) else {
+        let (Some(replica), Some(controller_config)) = (self.ha.controller_replica(), &self.context.config.controller_mode) else {
             return;
         };
-        let (now, id) = (self.turn.time.wall, replica.id().unwrap_or_default());
+        let (now, id) = (self.context.time.wall, replica.id().unwrap_or_default());
         match effect {
             Effect::Call(address, command, call) => {
                 let then = AfterCall::ControllerMode(call);
-                actions.push(Action::CallMember { address, command, timeout_millis: CALL_TIMEOUT_MILLIS, then });
+                actions.push(Action::CallPeer { address, command, timeout_millis: CALL_TIMEOUT_MILLIS, then });
             }
             Effect::Save(file, content) => {
                 actions.push(Action::SaveReplicaFile {
                     file,
-                    path: file.path(&self.turn.config.store.root, controller_config),
+                    path: file.path(&self.context.config.store.root, controller_config),
                     content,
                 });
             }
@@ -73,22 +73,22 @@ impl Core {
                 if master.address.is_none() {
                     self.ha.links.leader_address = None;
                 }
-                if self.turn.identity.id != id {
-                    self.turn.set_role(Role::Slave, id);
-                    actions.push(Action::RegisterTopics);
+                if self.context.identity.id != id {
+                    self.context.set_role(Role::Slave, id);
+                    actions.push(Action::PublishRegistration);
                 }
                 actions.push(Action::FollowMaster { term, master });
             }
             Effect::AppendMarker(term) => {
-                let text = format!("epoch {term} of {}: replica {id} is master", self.turn.identity.name);
-                actions.push(append_marker_action(&self.turn, term, text));
+                let text = format!("epoch {term} of {}: replica {id} is master", self.context.identity.name);
+                actions.push(append_marker_action(&self.context, term, text));
             }
             Effect::StepDown { term, has_led, is_handover } => {
                 self.metadata.topics.become_slave();
                 self.ha.links.disconnected.clear();
                 // Fail the requests that wait for metadata to reach the slaves, because the next master may not know
                 // their topics.
-                let refusal = self.ha.not_leader_error(&self.turn);
+                let refusal = self.ha.not_leader_error(&self.context);
                 for (request_id, ..) in self.responses.slave_sync.take_waiters_on_step_down() {
                     actions.push(Action::Reply { to: request_id, response: refusal.to_response() });
                 }
@@ -102,14 +102,14 @@ impl Core {
         let Some(replica) = self.ha.controller_replica() else { return };
         let (term, previously_confirmed) = (replica.term(), replica.replication_state().confirmed);
 
-        let (now, revisions, links) = (self.turn.time.steady, self.revisions(), self.slave_links(term));
+        let (now, revisions, links) = (self.context.time.steady, self.revisions(), self.slave_links(term));
         let metadata_replicated =
             self.ha.is_handing_over() && self.responses.slave_sync.is_synced(now, ALL_IN_SYNC_STATE_SET, revisions);
-        let (view, log) = (&self.turn.view, &self.ha.log);
+        let (view, log) = (&self.context.view, &self.ha.log);
         let log_ends = LogEnds { written: view.log_range().1, flushed: view.flushed() };
         let broker_state = BrokerState {
             log_ends,
-            durable_offset: self.turn.durable_offset(),
+            durable_offset: self.context.durable_offset(),
             // `last_written_epoch` is the epoch of the last byte in the log. `newest_epoch` may have no bytes yet.
             last_written_epoch: Term(log.epoch_log.epochs().newest_before(log_ends.written).map_or(0, |epoch| epoch.number)),
             newest_epoch: self.ha.newest_epoch(),
@@ -137,7 +137,7 @@ impl Core {
             self.on_committed(confirm_offset.min(log_ends.flushed), actions);
         }
         let online_status = self.ha.online_status();
-        actions.extend(self.ha.group.update_online_status(online_status).map(Action::SetPresence));
+        actions.extend(self.ha.group.update_online_status(online_status).map(Action::SetOnlineStatus));
     }
 
     /// Returns this term's replication links to slaves that can be elected, oldest first.
@@ -145,7 +145,7 @@ impl Core {
         let sessions = self.ha.log.progress.sessions().filter(|(_, session)| session.term == Some(term));
         let link = |(_, session): (_, &progress::Session)| {
             let progress::Replica::Broker(slave) = session.replica else { return None };
-            let has_metadata = !self.responses.slave_sync.is_behind(self.turn.time.steady, slave, self.revisions());
+            let has_metadata = !self.responses.slave_sync.is_behind(self.context.time.steady, slave, self.revisions());
             Some(SlaveLink { slave, acked_offset: session.acknowledged, has_metadata })
         };
         sessions.filter_map(link).collect()
@@ -156,7 +156,7 @@ impl Core {
         response: (ReplicaCall, Result<Command, String>),
         actions: &mut Vec<Action>,
     ) {
-        let now = self.turn.time;
+        let now = self.context.time;
         self.with_replica(actions, |replica, effects| replica.on_response(now, response, effects));
     }
 
@@ -184,19 +184,19 @@ impl Core {
     pub(in crate::broker) fn on_epoch_marker_appended(&mut self, term: Term, actions: &mut Vec<Action>) {
         if self.ha.controller_replica.as_mut().is_some_and(|replica| replica.on_marker_appended(term)) {
             self.ha.links.divergence_reason = None;
-            self.metadata.topics.become_master(self.turn.time.wall, term.0.into());
+            self.metadata.topics.become_master(self.context.time.wall, term.0.into());
             // Consumer offsets are synced separately from the commit log, so they may be ahead of it.
-            let (topics, view) = (&self.metadata.topics, &self.turn.view);
+            let (topics, view) = (&self.metadata.topics, &self.context.view);
             let is_known = |topic: &str| {
-                topics.get(crate::protocol::lite::topic_of(topic)).is_some() || self.turn.serves_light_queue(topic)
+                topics.get(crate::protocol::lite::topic_of(topic)).is_some() || self.context.serves_lmq(topic)
             };
-            self.consumption
+            self.consumer_state
                 .offsets
                 .clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
             // Save the clamped offsets now. Otherwise this broker could restart, be re-elected and load the unclamped
             // offsets from its file.
-            self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
-            self.become_master(self.turn.time.wall, term, actions);
+            self.responses.metadata_writes.make_offsets_due(self.context.time.steady, &self.context.config);
+            self.become_master(self.context.time.wall, term, actions);
         }
     }
 }
@@ -209,8 +209,8 @@ impl HaState {
     }
 
     /// Returns whether the broker runs in Controller mode and currently must not write.
-    pub(in crate::broker) fn is_fenced(&self, turn: &Turn) -> bool {
-        self.controller_replica().is_some_and(|replica| !replica.may_write(turn.time.steady))
+    pub(in crate::broker) fn is_fenced(&self, context: &BrokerContext) -> bool {
+        self.controller_replica().is_some_and(|replica| !replica.may_write(context.time.steady))
     }
 
     /// Returns whether this broker is a master that is handing over its role.
@@ -224,14 +224,14 @@ impl HaState {
 
     /// Starts this replica's epoch after its promotion. `end` is the current end of the log, where the new master's own
     /// records begin.
-    pub(in crate::broker) fn open_epoch(&mut self, turn: &Turn, end: PhysicalOffset) {
+    pub(in crate::broker) fn open_epoch(&mut self, context: &BrokerContext, end: PhysicalOffset) {
         let Some(replica) = &mut self.controller_replica else { return };
         replica.on_log_promoted(end);
         let (Term(number), epoch_log) = (replica.term(), &mut self.log.epoch_log);
         match epoch_log.epochs().newest() {
             // The first epoch of a log begins at the start of the log. Otherwise the existing messages would belong to
             // no epoch, and an empty slave would not receive them.
-            None => epoch_log.begin(Epoch { number, start: turn.view.log_range().0 }),
+            None => epoch_log.begin(Epoch { number, start: context.view.log_range().0 }),
             Some(newest) if newest.number < number => epoch_log.begin(Epoch { number, start: end }),
             // The log already has this epoch number or a higher one, so continue the log's own numbering. This happens
             // because the Java Controller numbers epochs from 1, regardless of what is in the log.
@@ -265,8 +265,8 @@ impl HaState {
 /// Returns how many slaves must have a new topic or group before it is acknowledged in Controller mode, or `None` if
 /// this mode adds no requirement. `is_send` is true if the response is for a sent message rather than an admin
 /// request.
-pub(in crate::broker) fn controller_mode_required_slaves(turn: &Turn, is_send: bool) -> Option<usize> {
-    let controller_config = turn.config.controller_mode.as_ref()?;
+pub(in crate::broker) fn controller_mode_required_slaves(context: &BrokerContext, is_send: bool) -> Option<usize> {
+    let controller_config = context.config.controller_mode.as_ref()?;
     (controller_config.all_ack || !is_send).then_some(ALL_IN_SYNC_STATE_SET)
 }
 
@@ -274,7 +274,7 @@ pub(in crate::broker) fn controller_mode_required_slaves(turn: &Turn, is_send: b
 pub(in crate::broker) fn handle_replica_greeting(
     ha: &mut HaState,
     responses: &mut PendingResponses,
-    turn: &Turn,
+    context: &BrokerContext,
     request: &Command,
     response: &mut Command,
 ) {
@@ -286,6 +286,6 @@ pub(in crate::broker) fn handle_replica_greeting(
     // slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on, this slave
     // also counts among those that must receive a metadata change before it is acknowledged.
     if replica.is_leading() && !greeting.promise {
-        responses.slave_sync.expect_watch(turn.time.steady, greeting.broker_id);
+        responses.slave_sync.expect_watch(context.time.steady, greeting.broker_id);
     }
 }

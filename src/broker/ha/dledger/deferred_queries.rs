@@ -2,12 +2,11 @@
 //! committed. Until then, the max offsets of its queues may be too low. Offset resets wait here too, until the
 //! master has dispatched the messages that it has acknowledged.
 //!
-//! A message is dispatched once it has been added to its consume queue. `turn` holds the current time and a view of the
-//! store.
+//! A message is dispatched once it has been added to its consume queue.
 
 use std::collections::VecDeque;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::offsets::reset_plan::ResetLookup;
@@ -49,7 +48,7 @@ pub(super) struct DeferredQuery {
 /// Queues a query for later, or fails if too many are waiting.
 pub(crate) fn defer_query(
     deferred_queries: &mut DeferredQueries,
-    turn: &Turn,
+    context: &BrokerContext,
     request_id: RequestId,
     client: &Client,
     command: &mut Command,
@@ -58,7 +57,7 @@ pub(crate) fn defer_query(
         return Err(unknown_commit_offset_error());
     }
     let (client, command) = (client.clone(), std::mem::take(command));
-    deferred_queries.queries.push_back(DeferredQuery { request_id, client, command, received_at: turn.time.steady });
+    deferred_queries.queries.push_back(DeferredQuery { request_id, client, command, received_at: context.time.steady });
     Ok(())
 }
 
@@ -81,15 +80,15 @@ impl DeferredQueries {
 
     /// Removes the oldest reset if it is due. Returns its lookup with `true` if the lookup can start, or with `false`
     /// if the reset has timed out.
-    pub(super) fn pop_due_reset(&mut self, turn: &Turn) -> Option<(ResetLookup, bool)> {
-        self.next_reset_deadline(turn).filter(|deadline| *deadline <= turn.time.steady)?;
-        self.resets.pop_front().map(|reset| (reset.lookup, turn.view.dispatched() >= reset.acknowledged_end))
+    pub(super) fn pop_due_reset(&mut self, context: &BrokerContext) -> Option<(ResetLookup, bool)> {
+        self.next_reset_deadline(context).filter(|deadline| *deadline <= context.time.steady)?;
+        self.resets.pop_front().map(|reset| (reset.lookup, context.view.dispatched() >= reset.acknowledged_end))
     }
 
     /// Returns when the oldest reset must be handled.
-    pub(super) fn next_reset_deadline(&self, turn: &Turn) -> Option<Moment> {
+    pub(super) fn next_reset_deadline(&self, context: &BrokerContext) -> Option<Moment> {
         let oldest = self.resets.front()?;
-        Some(if turn.view.dispatched() >= oldest.acknowledged_end { turn.time.steady } else { oldest.deadline })
+        Some(if context.view.dispatched() >= oldest.acknowledged_end { context.time.steady } else { oldest.deadline })
     }
 
     pub(super) fn has_queries(&self) -> bool {

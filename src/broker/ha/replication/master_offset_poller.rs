@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::catch_up::UpstreamStatus;
 use crate::broker::MasterAddresses;
 use crate::broker::engine::event::Event;
-use crate::broker::runtime::actor::Inbound;
+use crate::broker::runtime::actor::TaskResult;
 use crate::config::Broker;
 use crate::env::mailbox::Sender;
 use crate::protocol::body::stats::{HaRuntimeInfo, KvTable};
@@ -30,7 +30,7 @@ pub(crate) struct MasterOffsetPoller {
     client: Client,
     /// The addresses of the current master.
     upstream: watch::Receiver<MasterAddresses>,
-    actor_mailbox: Sender<Inbound>,
+    actor_mailbox: Sender<TaskResult>,
     /// The slave's own address, which is never polled. Just after a master has become a slave, a NameServer may still
     /// report its address as the master's.
     own_address: String,
@@ -40,7 +40,7 @@ impl MasterOffsetPoller {
     pub(in crate::broker) fn new(
         config: &Broker,
         (client, upstream): (Client, watch::Receiver<MasterAddresses>),
-        actor_mailbox: Sender<Inbound>,
+        actor_mailbox: Sender<TaskResult>,
     ) -> MasterOffsetPoller {
         let own_address = config.client_endpoint();
         MasterOffsetPoller { client, upstream, actor_mailbox, own_address }
@@ -62,7 +62,7 @@ impl MasterOffsetPoller {
             let pause = if let Some(master) = master {
                 let status = query_master(&self.client, &master).await;
                 // Sending fails only if the slave's actor has ended.
-                let _send_result = self.actor_mailbox.send(Inbound::Event(Event::MasterStatus(status))).await;
+                let _send_result = self.actor_mailbox.send(TaskResult::Event(Event::MasterStatus(status))).await;
                 POLL_INTERVAL
             } else {
                 Duration::MAX

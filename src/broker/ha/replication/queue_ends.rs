@@ -26,7 +26,7 @@ use crate::protocol::json;
 use crate::replication::epochs::Epochs;
 
 use super::QueueEndsEffect;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::effects::Effects;
 
 /// After this time, a slave accepts a log that starts at a nonzero offset even without the queue ends.
@@ -158,12 +158,12 @@ impl QueueEndsFetcher {
     /// has timed out.
     pub(super) fn may_start_log_at(
         &self,
-        turn: &Turn,
+        context: &BrokerContext,
         log_start: PhysicalOffset,
         ends_position: Option<PhysicalOffset>,
         in_dledger: bool,
     ) -> bool {
-        let waited = self.waiting_since.map_or(0, |since| turn.time.steady.since(since));
+        let waited = self.waiting_since.map_or(0, |since| context.time.steady.since(since));
         ends_position.is_some_and(|ends_position| log_start <= ends_position)
             || !in_dledger && waited >= WAIT_TIMEOUT_MILLIS
     }
@@ -172,7 +172,7 @@ impl QueueEndsFetcher {
     /// known queue ends are missing or too old.
     pub(super) fn schedule_fetch_if_needed(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         now: Moment,
         log_start: PhysicalOffset,
         ends_position: Option<PhysicalOffset>,
@@ -183,8 +183,8 @@ impl QueueEndsFetcher {
             self.waiting_since = None;
         } else if self.waiting_since.is_none() {
             self.waiting_since = Some(now);
-        } else if self.may_start_log_at(turn, log_start, ends_position, in_dledger) {
-            tracing::warn!(broker = %turn.identity, at = %log_start,
+        } else if self.may_start_log_at(context, log_start, ends_position, in_dledger) {
+            tracing::warn!(broker = %context.identity, at = %log_start,
                 "starting replication although the master has not reported the max offsets of its queues; if this \
                  broker becomes master before it does, idle queues restart at offset 0");
         }
@@ -202,12 +202,12 @@ impl QueueEndsFetcher {
     /// part of the log). The new epochs may belong to another log, whose queues end at other offsets.
     pub(super) fn on_epochs_adopted(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         old_epochs: &Epochs,
         new_epochs: &Epochs,
         effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
-        let is_log_empty = turn.view.log_range().1.0 == 0;
+        let is_log_empty = context.view.log_range().1.0 == 0;
         if is_log_empty && old_epochs != new_epochs {
             self.is_query_stale = self.is_query_in_flight;
             self.stage = FetchStage::FirstPage;
@@ -216,8 +216,8 @@ impl QueueEndsFetcher {
     }
 
     /// Sends the next query to the upstream broker, if one is due.
-    pub(crate) fn query_if_due(&mut self, turn: &Turn, effects: &mut dyn Effects<QueueEndsEffect>) {
-        if self.next_deadline().is_some_and(|at| at <= turn.time.steady) {
+    pub(crate) fn query_if_due(&mut self, context: &BrokerContext, effects: &mut dyn Effects<QueueEndsEffect>) {
+        if self.next_deadline().is_some_and(|at| at <= context.time.steady) {
             self.is_query_in_flight = true;
             effects.push(QueueEndsEffect::Query(self.stage.request()));
         }
@@ -231,7 +231,7 @@ impl QueueEndsFetcher {
     /// Handles the response to a query, or its failure.
     pub(crate) fn on_response(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         response: Result<Command, String>,
         effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
@@ -242,16 +242,16 @@ impl QueueEndsFetcher {
         match response.and_then(|response| self.stage.on_response(&response)) {
             Ok(None) => {}
             Ok(Some(ends)) => {
-                tracing::info!(broker = %turn.identity, topics = ends.ends.len(), position = ends.position,
+                tracing::info!(broker = %context.identity, topics = ends.ends.len(), position = ends.position,
                     "fetched the max offsets of queues whose messages are too old to be replicated");
                 self.is_needed = false;
-                self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
+                self.next_query_at = context.time.steady.plus(RETRY_MILLIS);
                 effects.push(QueueEndsEffect::Adopt(ends));
             }
             Err(reason) => {
-                tracing::debug!(broker = %turn.identity, reason, "cannot fetch the max offsets of queues; retrying");
+                tracing::debug!(broker = %context.identity, reason, "cannot fetch the max offsets of queues; retrying");
                 self.stage = FetchStage::FirstPage;
-                self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
+                self.next_query_at = context.time.steady.plus(RETRY_MILLIS);
             }
         }
     }
@@ -299,7 +299,7 @@ mod tests {
         let mut broker = slave();
         assert_eq!(take_request(&mut broker), None, "no query until a log starts at a nonzero offset");
         let now = broker.now.steady;
-        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.turn, now, LOG_START, None, false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.context, now, LOG_START, None, false);
         assert_eq!(take_request(&mut broker).map(|command| command.code), Some(own::QUEUE_ENDS));
         assert_eq!(take_request(&mut broker), None, "only one query is in flight");
         complete_query(&mut broker, Err("refused"));
@@ -308,14 +308,14 @@ mod tests {
         assert!(
             take_request(&mut broker).is_some()
                 && !broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(
-                    &broker.machine.core.turn,
+                    &broker.machine.core.context,
                     LOG_START,
                     None,
                     false
                 )
         );
         broker.advance_millis(WAIT_TIMEOUT_MILLIS);
-        assert!(broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(&broker.machine.core.turn, LOG_START, None, false));
+        assert!(broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(&broker.machine.core.context, LOG_START, None, false));
 
         // After a restart, the slave has the log and keeps querying.
         let mut restarted = slave();
@@ -324,10 +324,10 @@ mod tests {
 
         // Queue ends that were reported before the master's log reached `LOG_START` are too old.
         let ends_position = |offset: i64| Some(PhysicalOffset(offset));
-        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.turn, now, LOG_START, ends_position(500), false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.context, now, LOG_START, ends_position(500), false);
         assert_eq!(
             [499, 500].map(|end| broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(
-                &broker.machine.core.turn,
+                &broker.machine.core.context,
                 LOG_START,
                 ends_position(end),
                 false
@@ -364,7 +364,7 @@ mod tests {
     fn a_java_master_is_queried_for_each_queue() {
         let mut broker = slave();
         let now = broker.now.steady;
-        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.turn, now, LOG_START, None, false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.context, now, LOG_START, None, false);
         take_request(&mut broker);
         complete_query(&mut broker, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
         let exchange = |broker: &mut TestBroker, code: i32, fields: &[(&str, &str)], body: &str| {

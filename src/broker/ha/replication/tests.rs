@@ -25,7 +25,7 @@ fn send(broker: &mut TestBroker, properties: &str) -> RequestId {
 }
 
 fn current_log_end(broker: &TestBroker) -> PhysicalOffset {
-    broker.machine.core.turn.view.log_range().1
+    broker.machine.core.context.view.log_range().1
 }
 
 /// Opens the link (replication connection) with the id `session`, for a follower that already has the whole log.
@@ -81,7 +81,7 @@ fn a_slave_timeout_leaves_the_message_stored_and_visible() {
     assert_eq!(take_response_code(&mut broker, first_send), None);
     broker.advance_millis(1);
     assert_eq!((take_response_code(&mut broker, first_send), take_response_code(&mut broker, second_send)), (Some(12), None));
-    assert_eq!(broker.machine.core.turn.view.queue_range("t", crate::protocol::ids::QueueId(0)).max.0, 2);
+    assert_eq!(broker.machine.core.context.view.queue_range("t", crate::protocol::ids::QueueId(0)).max.0, 2);
     open_link(&mut broker, 1, 1);
     assert_eq!(take_response_code(&mut broker, second_send), Some(0), "a send that timed out does not block later sends");
 }

@@ -14,7 +14,7 @@ use super::plan::{FetchedTable, Outcome, SyncPlan};
 use super::watch::LONG_POLL_TIMEOUT;
 use crate::broker::MasterAddresses;
 use crate::broker::engine::event::Event;
-use crate::broker::runtime::actor::Inbound;
+use crate::broker::runtime::actor::TaskResult;
 use crate::config::Broker;
 use crate::env::mailbox::{Sender, oneshot};
 use crate::env::{Clock, Computation, ComputePool, INLINE_ITEMS_MAX};
@@ -53,7 +53,7 @@ pub(crate) struct SlaveSyncTask {
     /// The address of the master whose ACL users and policies this slave has replicated. The field is `None` if the
     /// slave need not wait for them before it sends a watch.
     users_synced_with: Option<watch::Receiver<Option<String>>>,
-    actor_mailbox: Sender<Inbound>,
+    actor_mailbox: Sender<TaskResult>,
     clock: Arc<dyn Clock>,
     /// Parses large tables and compares them with the local ones.
     compute_pool: ComputePool,
@@ -68,7 +68,7 @@ impl SlaveSyncTask {
     pub(in crate::broker) fn new(
         (config, id): (&Broker, BrokerId),
         (client, upstream, log): (Client, watch::Receiver<MasterAddresses>, watch::Receiver<LogState>),
-        (is_acting, actor_mailbox): (watch::Receiver<bool>, Sender<Inbound>),
+        (is_acting, actor_mailbox): (watch::Receiver<bool>, Sender<TaskResult>),
         users_synced_with: Option<watch::Receiver<Option<String>>>,
         (clock, compute_pool): (Arc<dyn Clock>, ComputePool),
     ) -> SlaveSyncTask {
@@ -124,7 +124,7 @@ impl SlaveSyncTask {
                     .await
                 && self
                     .actor_mailbox
-                    .send(Inbound::Event(Event::MetadataFetched(FetchedTable::RequestModes(table))))
+                    .send(TaskResult::Event(Event::MetadataFetched(FetchedTable::RequestModes(table))))
                     .await
                     .is_err()
             {
@@ -137,7 +137,7 @@ impl SlaveSyncTask {
     /// ended.
     async fn await_tables_saved(&self) -> bool {
         let (done, saved) = oneshot::channel();
-        self.actor_mailbox.send(Inbound::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
+        self.actor_mailbox.send(TaskResult::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
     }
 
     /// Waits until the slave has the master's users. This must precede the next watch, because a watch lets the slave
@@ -162,7 +162,7 @@ impl SlaveSyncTask {
         };
         let event = if items > INLINE_ITEMS_MAX {
             let (sender, snapshots) = oneshot::channel();
-            self.actor_mailbox.send(Inbound::SnapshotTables(sender)).await.ok()?;
+            self.actor_mailbox.send(TaskResult::SnapshotTables(sender)).await.ok()?;
             let (topics, groups) = snapshots.await.ok()?;
             let compare = move || {
                 let differences = match &fetched {
@@ -176,7 +176,7 @@ impl SlaveSyncTask {
         } else {
             Event::MetadataFetched(fetched)
         };
-        self.actor_mailbox.send(Inbound::Event(event)).await.ok()
+        self.actor_mailbox.send(TaskResult::Event(event)).await.ok()
     }
 
     /// Fetches the tables of one master until the actor ends.

@@ -227,7 +227,7 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     sync_tables(&mut master, &mut slave);
     assert_eq!(table_responses(&mut slave)[..2], table_responses(&mut master.0)[..2]);
     let offset = |slave: &TestBroker, topic: &str, group: &str| {
-        slave.machine.core.consumption.offsets.get(topic, group, QueueId(1))
+        slave.machine.core.consumer_state.offsets.get(topic, group, QueueId(1))
     };
     let slave_offsets = [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
     assert_eq!(slave_offsets, [Some(QueueOffset(5)), None, Some(QueueOffset(7))]);

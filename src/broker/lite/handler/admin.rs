@@ -13,14 +13,14 @@ use crate::broker::lite::ack::InheritedHandles;
 use crate::broker::lite::evictions::LITE_EVICTIONS_QUEUE;
 use crate::broker::lite::offset_reset::ResetScan;
 use crate::broker::lite::{attributes, journal};
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::store::{LITE_DELETIONS_QUEUE, LiteDeletion};
 
 /// Returns whether a group consumes a topic through its lite topics.
-pub(in crate::broker) fn consumes_lite_topics(catalogue: &Catalogue, group: &str, topic: &str) -> bool {
-    catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config) == Some(topic))
+pub(in crate::broker) fn consumes_lite_topics(metadata: &Metadata, group: &str, topic: &str) -> bool {
+    metadata.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config) == Some(topic))
 }
 
 /// Validates INVOKE_BROKER_TO_RESET_OFFSET for a group that consumes lite topics.
@@ -63,7 +63,7 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     // If the group consumes lite topics, stop accepting inherited receipt handles (those issued before the last restart
     // or failover), so that an old handle cannot acknowledge a message for a recreated group. This invalidates the
     // inherited handles of all other groups too.
-    if context.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
+    if context.metadata.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
         lite.inherited_handles = InheritedHandles::default();
     }
 }

@@ -19,8 +19,8 @@ use super::subscription_ctl::SubscriptionRequest;
 use super::subscriptions::LiteConsumer;
 use super::{Lite, LiteContext, LiteReadResult, ReadOutcome};
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
@@ -46,10 +46,10 @@ pub(super) fn lite_and_context<'a>(
     core: &'a mut Core,
     actions: &'a mut Vec<Action>,
 ) -> (&'a mut Lite, LiteContext<'a>) {
-    let Core { lite, turn, metadata: catalogue, consumption, stats, ha, .. } = core;
-    let is_serving = ha.may_start_deliveries(turn);
-    let Consumption { offsets, recent_changes, .. } = consumption;
-    let mut context = LiteContext { turn, catalogue, offsets, recent_changes, stats, effects: actions };
+    let Core { lite, context: broker, metadata, consumer_state, stats, ha, .. } = core;
+    let is_serving = ha.may_start_deliveries(broker);
+    let ConsumerState { offsets, recent_changes, .. } = consumer_state;
+    let mut context = LiteContext { broker, metadata, offsets, recent_changes, stats, effects: actions };
     if lite.is_serving != is_serving {
         lite.begin_generation(&mut context, is_serving);
     }
@@ -82,7 +82,7 @@ pub(in crate::broker) fn request(
         request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => {
             lite.handle_admin_query(context, request_id, command).map(respond_or_defer)
         }
-        _ if !lite.is_serving => Err(not_serving_error(context.turn)),
+        _ if !lite.is_serving => Err(not_serving_error(context.broker)),
         request::POP_LITE_MESSAGE => {
             let header = PopLiteRequest::decode(&command.ext)?;
             let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
@@ -111,11 +111,11 @@ fn validated_poll(
     connection: ConnectionId,
     header: &PopLiteRequest<'_>,
 ) -> Result<(LiteConsumer, LitePoll), Error> {
-    let LiteContext { turn, catalogue, .. } = context;
-    let (topic, config) = attributes::parent_topic(catalogue, header.topic)?;
-    let group = LiteGroup::find_bound_to(catalogue, header.consumer_group, topic)?;
-    if !perm::is_readable(i32::from(turn.config.requests.permission)) {
-        return Err(Error::BrokerNotReadable { broker: turn.config.addresses.client.to_string() });
+    let LiteContext { broker, metadata, .. } = context;
+    let (topic, config) = attributes::parent_topic(metadata, header.topic)?;
+    let group = LiteGroup::find_bound_to(metadata, header.consumer_group, topic)?;
+    if !perm::is_readable(i32::from(broker.config.requests.permission)) {
+        return Err(Error::BrokerNotReadable { broker: broker.config.addresses.client.to_string() });
     }
     if !perm::is_readable(config.perm) {
         return Err(Error::TopicNotReadable { topic: topic.to_string() });
@@ -135,7 +135,7 @@ fn validated_poll(
         topic: Arc::clone(topic),
         messages_max,
         invisible_millis: header.invisible_time,
-        deadline: turn.time.steady.plus(header.poll_time.min(POLL_MILLIS_MAX)),
+        deadline: broker.time.steady.plus(header.poll_time.min(POLL_MILLIS_MAX)),
         attempt_id: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),
     };
     Ok((LiteConsumer { group: Arc::clone(group.name), client: header.client_id.into() }, poll))
@@ -150,11 +150,11 @@ pub(in crate::broker) fn is_lite_or_journal(topic: &str) -> bool {
 pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     if *arrival.topic == *topic_name::LITE_JOURNAL {
         if core.lite.is_serving {
-            core.lite.journal.on_arrival(arrival.queue, core.turn.time.steady);
+            core.lite.journal.on_arrival(arrival.queue, core.context.time.steady);
         }
         return;
     }
-    if !core.ha.performs_master_duties(&core.turn) {
+    if !core.ha.performs_master_duties(&core.context) {
         return;
     }
     // After a queue has expired or the commit log was truncated, queue offsets are reused, so an old consumer offset
@@ -165,18 +165,18 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical_offset < epoch.start);
     let max_valid_offset = if is_from_earlier_master {
-        core.turn.view.next_queue_offset(&arrival.topic, LMQ_QUEUE_ID)
+        core.context.view.next_queue_offset(&arrival.topic, LMQ_QUEUE_ID)
     } else {
         arrival.queue_offset
     };
     // The offset table is sorted by topic and then by group, so this topic's entries follow the key with an empty group
     // name.
     let start_key = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
-    let pairs = core.consumption.offsets.iter_after(Some(&start_key)).take_while(|(pair, ..)| pair.topic == arrival.topic);
+    let pairs = core.consumer_state.offsets.iter_after(Some(&start_key)).take_while(|(pair, ..)| pair.topic == arrival.topic);
     let stale_pairs = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
     for pair in stale_pairs.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
-        core.consumption.offsets.commit(
-            core.turn.time.wall,
+        core.consumer_state.offsets.commit(
+            core.context.time.wall,
             &pair.topic,
             &pair.group,
             LMQ_QUEUE_ID,
@@ -201,13 +201,13 @@ pub(in crate::broker) fn on_read_result(
         ReadOutcome::Response(request_id, response) => context.effects.push(LiteEffect::Reply { to: request_id, response: *response }),
         ReadOutcome::Subscription(request) if lite.is_serving => lite.apply_subscription_request(context, request),
         ReadOutcome::Subscription(SubscriptionRequest { request_id, .. }) => {
-            context.effects.push(LiteEffect::Reply { to: request_id, response: not_serving_error(context.turn).to_response() });
+            context.effects.push(LiteEffect::Reply { to: request_id, response: not_serving_error(context.broker).to_response() });
         }
         ReadOutcome::Reset(search, result) => {
             let request_id = search.request_id;
             let reset_result = match result {
                 Ok(result) if lite.is_serving => lite.reset(context, search, result),
-                Ok(_) => Err(not_serving_error(context.turn)),
+                Ok(_) => Err(not_serving_error(context.broker)),
                 Err(reason) => Err(Error::Read { reason }),
             };
             context
@@ -229,9 +229,9 @@ pub(in crate::broker) fn on_read_result(
 }
 
 /// Logs a warning if appending a journal record failed.
-pub(in crate::broker) fn on_journal_appended(turn: &Turn, result: Result<Appended, Error>) {
+pub(in crate::broker) fn on_journal_appended(context: &BrokerContext, result: Result<Appended, Error>) {
     if let Err(error) = result {
-        tracing::warn!(broker = %turn.identity, %error, "cannot write the lite topic journal; an expiry will be retried, but an eviction lasts only until the \
+        tracing::warn!(broker = %context.identity, %error, "cannot write the lite topic journal; an expiry will be retried, but an eviction lasts only until the \
              next restart or failover");
     }
 }
@@ -275,7 +275,7 @@ impl From<LiteEffect> for Action {
             LiteEffect::Reply { to, response } => Action::Reply { to, response },
             LiteEffect::Scan(scan) => Action::Scan(scan),
             LiteEffect::AppendJournal(messages) => Action::Append { messages, then: AfterAppend::LiteJournal },
-            LiteEffect::ResetParentOffsets(search) => Action::FindOffsets { search },
+            LiteEffect::ResetParentOffsets(lookup) => Action::FindResetOffsets { lookup },
             LiteEffect::NotifyClient { to, command } => Action::NotifyClient { to, command },
         }
     }

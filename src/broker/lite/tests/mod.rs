@@ -166,7 +166,7 @@ fn consume(fixture: &mut LiteFixture, client: &str) -> String {
 }
 
 fn saved_offsets(broker: &TestBroker) -> Vec<u8> {
-    broker.machine.core.consumption.offsets.to_json()
+    broker.machine.core.consumer_state.offsets.to_json()
 }
 
 /// Restarts the broker with its commit log and the given consumer offsets.
@@ -179,7 +179,7 @@ fn restart(broker: &mut TestBroker, offsets: Vec<u8>) {
         consumer_offsets: Some(offsets),
         ..LoadedMetadata::default()
     };
-    broker.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, broker.now, 8).unwrap();
+    broker.machine.core = Core::new(core.context.config.clone(), core.context.view.clone(), &loaded, broker.now, 8).unwrap();
 }
 
 fn restart_cleanly(broker: &mut TestBroker) {
@@ -309,7 +309,7 @@ fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
     let broker = &mut lite_fixture(EXPIRING, "");
     // Returns the lite topics in the store, and the number of queues in which the group has offsets.
     let remaining = |broker: &TestBroker| {
-        (stored_lite_topics(broker), broker.machine.core.consumption.offsets.topics_of("g").count())
+        (stored_lite_topics(broker), broker.machine.core.consumer_state.offsets.topics_of("g").count())
     };
     subscribe(broker, "one", "PARTIAL_ADD", "a", "");
     send(broker, "ab");

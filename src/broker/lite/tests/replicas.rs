@@ -11,7 +11,7 @@ use super::*;
 
 fn new_slave() -> LiteFixture {
     let mut slave = lite_fixture(EXPIRING, "");
-    slave.machine.core.turn.set_role(Role::Slave, BrokerId(1));
+    slave.machine.core.context.set_role(Role::Slave, BrokerId(1));
     slave.machine.store.follow_master();
     slave
 }
@@ -31,7 +31,7 @@ fn replicate_offsets(offsets: &[u8], slave: &mut TestBroker) {
 
 fn promote(slave: &mut TestBroker) {
     assert!(slave.machine.store.try_promote());
-    slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId(0));
+    slave.machine.core.context.set_role(Role::AsyncMaster, BrokerId(0));
 }
 
 #[test]

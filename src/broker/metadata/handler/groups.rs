@@ -1,19 +1,18 @@
 //! Handlers of the consumer group admin requests (Java: `AdminBrokerProcessor`, `SubscriptionGroupManager`).
 //!
 //! A handler that changes a group returns a `GatedResponse`, which is held back until the change is durable.
-//! `Catalogue` holds the topic and group tables, and `Turn` is the context of the broker's current batch of requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::Action;
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::groups::GROUPS_MAX;
 use crate::broker::metadata::snapshot::Page;
 use crate::broker::offsets::TopicGroup;
@@ -33,39 +32,39 @@ use crate::protocol::topic_name;
 
 use super::topics::{QUEUES_MAX, remove_retry_topics, requested_page};
 use crate::broker::engine::request::{RequestId, ok, ok_json};
-use crate::broker::metadata::attributes::alter_group;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::attributes::apply_group_attribute_changes;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::requests::body::decode_body;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
-pub(crate) fn update_group(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
-    put_groups(catalogue, turn, vec![decode_body(command)?])
+pub(crate) fn update_group(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
+    put_groups(metadata, context, vec![decode_body(command)?])
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST: applies all groups of the list, or none if one is invalid.
-pub(crate) fn update_groups(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn update_groups(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
     let list: SubscriptionGroupList = decode_body(command)?;
-    put_groups(catalogue, turn, list.group_config_list)
+    put_groups(metadata, context, list.group_config_list)
 }
 
 fn put_groups(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     mut groups: Vec<SubscriptionGroupConfig>,
 ) -> Result<GatedResponse, Error> {
     for group in &mut groups {
         check_group(group)?;
-        let current = catalogue.groups.get(&group.group_name).map(|(_, existing)| &existing.attributes);
-        group.attributes = alter_group(current, &group.attributes)?;
+        let current = metadata.groups.get(&group.group_name).map(|(_, existing)| &existing.attributes);
+        group.attributes = apply_group_attribute_changes(current, &group.attributes)?;
     }
-    let new_count = groups.iter().filter(|group| catalogue.groups.get(&group.group_name).is_none()).count();
-    if catalogue.groups.len() + new_count > GROUPS_MAX {
+    let new_count = groups.iter().filter(|group| metadata.groups.get(&group.group_name).is_none()).count();
+    if metadata.groups.len() + new_count > GROUPS_MAX {
         return Err(Error::TableFull { what: "groups", limit: GROUPS_MAX });
     }
     for group in groups {
-        catalogue.groups.put(turn.time.wall, group);
+        metadata.groups.put(context.time.wall, group);
     }
-    Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, ok()))
+    Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, ok()))
 }
 
 fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
@@ -87,7 +86,7 @@ pub(crate) fn delete_group(
     actions: &mut Vec<Action>,
 ) -> Result<GatedResponse, Error> {
     let header = DeleteGroupRequest::decode(&command.ext)?;
-    let (group, now) = (header.group_name, core.turn.time.wall);
+    let (group, now) = (header.group_name, core.context.time.wall);
     // As in Java, a lite group (one bound to a parent topic by `lite.bind.topic`) always loses its offsets, even
     // without `cleanOffset`. It has offsets in very many queues, and once the group is gone they could no longer be
     // found for cleanup.
@@ -99,21 +98,21 @@ pub(crate) fn delete_group(
     let retry_topics = RetryTopics::new(core).before_group_deletion(&group.into(), keeps_offsets);
     remove_retry_topics(core, now, retry_topics, actions);
     if core.metadata.groups.remove(now, group) {
-        tracing::info!(broker = %core.turn.identity, group, clean_offset = header.clean_offset, "group deleted");
+        tracing::info!(broker = %core.context.identity, group, clean_offset = header.clean_offset, "group deleted");
     }
     if !keeps_offsets {
-        core.consumption.offsets.remove_group(now, group);
+        core.consumer_state.offsets.remove_group(now, group);
     }
-    core.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), None);
+    core.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), None);
     core.clients.consumers.remove_offline_group(group);
     core.stats.remove_group(group);
-    Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, ok()))
+    Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, ok()))
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page if the client uses pagination.
-pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Computation<Command>, Error> {
+pub(crate) fn all_groups(metadata: &Metadata, command: &Command) -> Result<Computation<Command>, Error> {
     let header = AllGroupConfigRequest::decode(&command.ext)?;
-    let groups = catalogue.groups.committed_snapshot();
+    let groups = metadata.groups.committed_snapshot();
     let (version, group_count) = (groups.configs.version, groups.configs.entry_count());
     let page =
         requested_page(command, version, group_count, header.data_version, header.group_seq, header.max_group_num);
@@ -128,36 +127,36 @@ pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG. As in Java, the query creates an unknown group if automatic creation is allowed.
 /// Java's Proxy relies on this, because it queries a group before it forwards the group's first heartbeat.
-pub(crate) fn group_config(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Command, Error> {
+pub(crate) fn group_config(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
     let group = GroupRequest::decode(&command.ext)?.group;
     if GroupLookup::decode(&command.ext)?.existing_only {
-        return Ok(ok_json(&*catalogue.group_or_lmq_group(turn, group)?.1));
+        return Ok(ok_json(&*metadata.group_or_lmq_group(context, group)?.1));
     }
-    Ok(ok_json(&*catalogue.get_or_create_group(turn, group)?.1))
+    Ok(ok_json(&*metadata.get_or_create_group(context, group)?.1))
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: forbids or allows a group to read a topic, or only reports the current setting.
 pub(crate) fn update_and_get_group_forbidden(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<GatedResponse, Error> {
     let header = GroupForbiddenRequest::decode(&command.ext)?;
     let (group, topic) = (header.group, header.topic);
     if let Some(readable) = header.readable {
         // The group must exist. The topic must exist only if reading is being forbidden.
-        catalogue.group(group)?;
+        metadata.group(group)?;
         if !readable {
-            catalogue.topic(topic)?;
+            metadata.topic(topic)?;
         }
-        catalogue.groups.set_reading_forbidden(turn.time.wall, group, topic, !readable);
+        metadata.groups.set_reading_forbidden(context.time.wall, group, topic, !readable);
     }
     let response = ok_json(&GroupForbidden {
         group: group.to_owned(),
-        readable: !catalogue.groups.is_reading_forbidden(group, topic),
+        readable: !metadata.groups.is_reading_forbidden(group, topic),
         topic: topic.to_owned(),
     });
-    Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, response))
+    Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, response))
 }
 
 /// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java copies nothing if
@@ -177,34 +176,34 @@ pub(crate) fn clone_group_offset(
         // Skip retry topics: the target group normally does not read the source group's retry topic. If the two do
         // share one, copying its offset would make the target skip its own retries.
         None => {
-            core.consumption.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
+            core.consumer_state.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
         }
     };
     for topic in topics {
         let source_topic_group = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
         // The request's `offline` flag turns off the check of the source group's subscriptions.
         let is_subscribed = header.offline || is_subscribed_or_offline(&core.clients, source, &topic);
-        if !is_subscribed || source == target || !core.consumption.offsets.contains(&source_topic_group) {
+        if !is_subscribed || source == target || !core.consumer_state.offsets.contains(&source_topic_group) {
             continue;
         }
-        let Ok((_, config)) = core.metadata.topic_or_lmq(&core.turn, &topic) else { continue };
+        let Ok((_, config)) = core.metadata.topic_or_lmq(&core.context, &topic) else { continue };
         let offset_in = |id| {
-            core.consumption
+            core.consumer_state
                 .offsets
                 .committed(&source_topic_group, id)
-                .unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
+                .unwrap_or_else(|| core.context.view.queue_range(&topic, id).max)
         };
         let offsets: Vec<_> = (0..config.read_queue_nums).map(QueueId).map(|id| (id, offset_in(id))).collect();
         let target_topic_group = TopicGroup { topic, group: target.into() };
         RetryTopics::new(core).before_offset_reset(&target_topic_group, ResetTarget::Offsets, &offsets);
-        core.consumption.offsets.clone_group(core.turn.time.wall, &target_topic_group.topic, source, target);
+        core.consumer_state.offsets.clone_group(core.context.time.wall, &target_topic_group.topic, source, target);
     }
     core.pop.on_offsets_replaced();
     if source != target {
-        core.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(target), named_topic);
+        core.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(target), named_topic);
         lite::handler::admin::clone_offsets(core, &header, actions);
     }
-    Ok(GatedResponse::after_metadata_change(ConfigFile::offsets(&core.turn.config.store), ok()))
+    Ok(GatedResponse::after_metadata_change(MetadataFile::offsets(&core.context.config.store), ok()))
 }
 
 /// Returns whether the group subscribes to the topic. Returns true for an offline group, because its subscriptions are
@@ -217,17 +216,17 @@ pub(crate) fn is_subscribed_or_offline(clients: &Clients, group: &str, topic: &s
 /// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that `filterGroups` does not list,
 /// or `i64::MAX` if `compareGroup` is behind that offset. (Java deletes the offsets of the groups in `filterGroups` as
 /// a side effect.)
-pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
+pub(crate) fn correction_offsets(consumer_state: &ConsumerState, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let excluded_groups: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
     let mut smallest_offsets: BTreeMap<i32, i64> = BTreeMap::new();
-    let topic_offsets = || consumption.offsets.pairs_of_topic(header.topic);
+    let topic_offsets = || consumer_state.offsets.pairs_of_topic(header.topic);
     for (key, queues) in topic_offsets() {
         if excluded_groups.contains(&&*key.group) {
             continue;
         }
         for (queue, offset) in queues {
-            if *offset >= turn.view.queue_range(header.topic, *queue).min {
+            if *offset >= context.view.queue_range(header.topic, *queue).min {
                 let min_offset = smallest_offsets.entry(queue.0).or_insert(offset.0);
                 *min_offset = offset.0.min(*min_offset);
             }

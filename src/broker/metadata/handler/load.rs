@@ -28,12 +28,12 @@ use crate::protocol::json::JsonError;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::LoadedMetadata;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::groups::Groups;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::broker::pop::request_modes::RequestModes;
@@ -46,8 +46,8 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A metadata file that was missing, empty, corrupt or outdated at startup.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct LostFile {
-    file: ConfigFile,
+pub(crate) struct UnusableFile {
+    file: MetadataFile,
     /// What was wrong with the file.
     problem: String,
     /// The name of the file that was loaded instead, if any.
@@ -70,40 +70,40 @@ struct FileSearch {
     /// What was wrong with the file itself, as opposed to its `.bak` file.
     problem: Option<String>,
     /// The first corruption found, with its file. It prevents startup unless a valid file exists.
-    corruption: Option<(ConfigFile, String)>,
+    corruption: Option<(MetadataFile, String)>,
 }
 
 /// Reads all metadata files of a store. Also returns the list of those that were not valid.
 ///
 /// # Errors
 /// A file is unreadable, or it is corrupt and has no valid backup.
-pub(crate) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(LoadedMetadata, Vec<LostFile>), StartError> {
-    let mut lost = Vec::new();
-    let mut load_table = |file| load_file(disk, &store.config_dir(), file, &mut lost);
+pub(crate) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(LoadedMetadata, Vec<UnusableFile>), StartError> {
+    let mut unusable = Vec::new();
+    let mut load_table = |file| load_file(disk, &store.config_dir(), file, &mut unusable);
     let loaded = LoadedMetadata {
-        topics: load_table(ConfigFile::Topics)?,
-        groups: load_table(ConfigFile::Groups)?,
-        consumer_offsets: load_table(ConfigFile::offsets(store))?,
-        delay_offsets: load_table(ConfigFile::DelayOffsets)?,
-        request_modes: load_table(ConfigFile::RequestModes)?,
-        order_info: load_table(ConfigFile::OrderInfo)?,
+        topics: load_table(MetadataFile::Topics)?,
+        groups: load_table(MetadataFile::Groups)?,
+        consumer_offsets: load_table(MetadataFile::offsets(store))?,
+        delay_offsets: load_table(MetadataFile::DelayOffsets)?,
+        request_modes: load_table(MetadataFile::RequestModes)?,
+        order_info: load_table(MetadataFile::OrderInfo)?,
         ..LoadedMetadata::default()
     };
-    Ok((loaded, lost))
+    Ok((loaded, unusable))
 }
 
 fn load_file(
     disk: &dyn Disk,
     dir: &Path,
-    file: ConfigFile,
-    lost: &mut Vec<LostFile>,
+    file: MetadataFile,
+    unusable: &mut Vec<UnusableFile>,
 ) -> Result<Option<Vec<u8>>, StartError> {
     let configured_file = find_valid_file(disk, dir, file)?;
     // Changing `enableLmq` changes the name of the consumer offsets file, and a stale file from before the change may
     // remain. Read the files of both names and use the newer one.
     let other = match file {
-        ConfigFile::ConsumerOffsets => find_valid_file(disk, dir, ConfigFile::LmqConsumerOffsets)?,
-        ConfigFile::LmqConsumerOffsets => find_valid_file(disk, dir, ConfigFile::ConsumerOffsets)?,
+        MetadataFile::ConsumerOffsets => find_valid_file(disk, dir, MetadataFile::LmqConsumerOffsets)?,
+        MetadataFile::LmqConsumerOffsets => find_valid_file(disk, dir, MetadataFile::ConsumerOffsets)?,
         _ => FileSearch::default(),
     };
     let (problem, valid) = match (configured_file.valid, other.valid) {
@@ -118,7 +118,7 @@ fn load_file(
         return Err(unreadable_error(dir, file, &corruption));
     }
     let (fallback, content) = valid.unzip();
-    lost.extend(problem.map(|reason| LostFile { file, problem: reason, fallback }));
+    unusable.extend(problem.map(|reason| UnusableFile { file, problem: reason, fallback }));
     Ok(content)
 }
 
@@ -128,7 +128,7 @@ fn is_newer(one: &[u8], other: &[u8]) -> bool {
     matches!(tables, (Ok(one), Ok(other)) if one.is_newer_than(&other))
 }
 
-fn find_valid_file(disk: &dyn Disk, dir: &Path, file: ConfigFile) -> Result<FileSearch, StartError> {
+fn find_valid_file(disk: &dyn Disk, dir: &Path, file: MetadataFile) -> Result<FileSearch, StartError> {
     let mut search = FileSearch::default();
     for name in [file.file_name().to_owned(), format!("{}.bak", file.file_name())] {
         let problem = match read_and_validate(disk, &dir.join(&name), file)
@@ -157,7 +157,7 @@ fn find_valid_file(disk: &dyn Disk, dir: &Path, file: ConfigFile) -> Result<File
 const MISSING: &str = "it is missing";
 const EMPTY: &str = "it is empty";
 
-fn read_and_validate(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileContent> {
+fn read_and_validate(disk: &dyn Disk, path: &Path, file: MetadataFile) -> std::io::Result<FileContent> {
     if !disk.exists(path) {
         return Ok(FileContent::MissingOrEmpty(MISSING));
     }
@@ -170,13 +170,13 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io:
         return Ok(FileContent::MissingOrEmpty(EMPTY));
     }
     let validation = match file {
-        ConfigFile::Topics => Topics::validate_json(&content),
-        ConfigFile::Groups => Groups::validate_json(&content),
-        ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => ConsumerOffsets::from_json(&content).map(drop),
-        ConfigFile::DelayOffsets => Delays::validate_file(&content),
-        ConfigFile::RequestModes => RequestModes::load(Some(&content)).map(drop),
+        MetadataFile::Topics => Topics::validate_json(&content),
+        MetadataFile::Groups => Groups::validate_json(&content),
+        MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => ConsumerOffsets::from_json(&content).map(drop),
+        MetadataFile::DelayOffsets => Delays::validate_file(&content),
+        MetadataFile::RequestModes => RequestModes::load(Some(&content)).map(drop),
         // No message is lost without this file, so it never prevents startup.
-        ConfigFile::OrderInfo => Ok(()),
+        MetadataFile::OrderInfo => Ok(()),
     };
     Ok(match validation {
         Ok(()) => FileContent::Valid(content),
@@ -187,48 +187,47 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io:
     })
 }
 
-pub(crate) fn unreadable_error(dir: &Path, file: ConfigFile, error: &dyn std::fmt::Display) -> StartError {
+pub(crate) fn unreadable_error(dir: &Path, file: MetadataFile, error: &dyn std::fmt::Display) -> StartError {
     StartError::MetadataFile { dir: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
 }
 
-/// Rebuilds lost tables from the store as far as possible, and logs a warning for each lost file. `catalogue` holds the
-/// topic and group tables, and `turn` provides the configuration and a read-only view of the store.
+/// Rebuilds lost tables from the store as far as possible, and logs a warning for each lost file.
 pub(crate) fn restore_lost_tables(
-    catalogue: &mut Catalogue,
-    consumption: &mut Consumption,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    context: &BrokerContext,
     now: Millis,
-    lost: &[LostFile],
+    unusable: &[UnusableFile],
 ) {
-    for LostFile { file, problem, fallback } in lost {
-        if fallback.is_none() && problem == MISSING && !should_exist(catalogue, turn, *file) {
+    for UnusableFile { file, problem, fallback } in unusable {
+        if fallback.is_none() && problem == MISSING && !should_exist(metadata, context, *file) {
             continue;
         }
         let is_from_other_offsets_file =
             fallback.as_ref().is_some_and(|fallback| !fallback.starts_with(file.file_name()));
         if is_from_other_offsets_file {
-            consumption.offsets.mark_migrated(now);
+            consumer_state.offsets.bump_version_for_new_file(now);
         }
         let consequence = match file {
-            ConfigFile::RequestModes => {
+            MetadataFile::RequestModes => {
                 "check the request modes of the groups and set them again with mqadmin setConsumeMode".to_owned()
             }
-            ConfigFile::OrderInfo => "ordered messages that were popped may be redelivered early".to_owned(),
-            file if *file != ConfigFile::DelayOffsets && turn.config.dledger.is_some() => {
+            MetadataFile::OrderInfo => "ordered messages that were popped may be redelivered early".to_owned(),
+            file if *file != MetadataFile::DelayOffsets && context.config.dledger.is_some() => {
                 "its changes are in the commit log of the DLedger group".to_owned()
             }
-            ConfigFile::Topics => {
-                format!("restored {} topics from their consume queues", restore_topics(catalogue, turn, now))
+            MetadataFile::Topics => {
+                format!("restored {} topics from their consume queues", restore_topics(metadata, context, now))
             }
-            ConfigFile::Groups => {
-                format!("recreated {} groups with default settings", restore_groups(catalogue, consumption, turn, now))
+            MetadataFile::Groups => {
+                format!("recreated {} groups with default settings", restore_groups(metadata, consumer_state, context, now))
             }
-            ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => {
+            MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => {
                 "groups without a consumer offset start where their clients are configured to start".to_owned()
             }
-            ConfigFile::DelayOffsets => "delayed messages may be delivered again".to_owned(),
+            MetadataFile::DelayOffsets => "delayed messages may be delivered again".to_owned(),
         };
-        let path = turn.config.store.config_dir().join(file.file_name());
+        let path = context.config.store.config_dir().join(file.file_name());
         match fallback {
             Some(fallback) if is_from_other_offsets_file => {
                 tracing::warn!("{}: {problem}; using {fallback}, because enableLmq was changed", path.display());
@@ -243,22 +242,22 @@ pub(crate) fn restore_lost_tables(
 
 /// Returns whether the store's content implies that the file was written before. An offsets file is only created once
 /// there is an offset to save.
-fn should_exist(catalogue: &Catalogue, turn: &Turn, file: ConfigFile) -> bool {
-    let stored_topics = turn.view.topics_with_queues();
+fn should_exist(metadata: &Metadata, context: &BrokerContext, file: MetadataFile) -> bool {
+    let stored_topics = context.view.topics_with_queues();
     match file {
-        ConfigFile::Topics | ConfigFile::Groups => !stored_topics.is_empty(),
-        ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => catalogue.groups.has_user_groups(),
-        ConfigFile::DelayOffsets => stored_topics.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
-        ConfigFile::RequestModes | ConfigFile::OrderInfo => false,
+        MetadataFile::Topics | MetadataFile::Groups => !stored_topics.is_empty(),
+        MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => metadata.groups.has_user_groups(),
+        MetadataFile::DelayOffsets => stored_topics.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
+        MetadataFile::RequestModes | MetadataFile::OrderInfo => false,
     }
 }
 
 /// Creates or extends topics so that each has at least the queues found in the store. Returns how many it changed.
-fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize {
+fn restore_topics(metadata: &mut Metadata, context: &BrokerContext, now: Millis) -> usize {
     let mut restored = 0;
-    for (name, queues) in turn.view.topics_with_queues() {
+    for (name, queues) in context.view.topics_with_queues() {
         let count = queues.iter().map(|queue| queue.0 + 1).max().unwrap_or(0);
-        let existing = catalogue.topics.get(&name).map(|(_, topic)| Arc::clone(topic));
+        let existing = metadata.topics.get(&name).map(|(_, topic)| Arc::clone(topic));
         let has_all_queues = existing.as_ref().is_some_and(|topic| topic.read_queue_nums >= count);
         if has_all_queues || topic_name::is_system(&name) || topic_name::is_lmq(&name) {
             continue;
@@ -273,26 +272,26 @@ fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize 
                 ..TopicConfig::default()
             },
         };
-        catalogue.topics.put(now, topic);
+        metadata.topics.put(now, topic);
         restored += 1;
     }
     restored
 }
 
 /// Recreates the missing groups that have a retry topic, a dead letter topic or consumer offsets. Returns their number.
-fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, turn: &Turn, now: Millis) -> usize {
-    let groups_with_retry_topics = catalogue.topics.iter().filter_map(|(topic, _)| {
+fn restore_groups(metadata: &mut Metadata, consumer_state: &ConsumerState, context: &BrokerContext, now: Millis) -> usize {
+    let groups_with_retry_topics = metadata.topics.iter().filter_map(|(topic, _)| {
         let group = topic.strip_prefix(topic_name::RETRY_PREFIX).or_else(|| topic.strip_prefix(topic_name::DLQ_PREFIX));
         // Skip POP retry topics (`%RETRY%<group>_<topic>`), whose suffix is not a group name. If a group really has
         // that name, it is still found through its offsets or dead letter topic.
-        group.filter(|_| !is_pop_retry_topic(&consumption.offsets, topic)).map(Arc::from)
+        group.filter(|_| !is_pop_retry_topic(&consumer_state.offsets, topic)).map(Arc::from)
     });
-    let with_offsets = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
+    let with_offsets = consumer_state.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
     let names: BTreeSet<Arc<str>> = groups_with_retry_topics.chain(with_offsets).collect();
     let missing =
-        names.iter().filter(|name| catalogue.group_or_lmq_group(turn, name).is_err()).cloned().collect::<Vec<_>>();
+        names.iter().filter(|name| metadata.group_or_lmq_group(context, name).is_err()).cloned().collect::<Vec<_>>();
     let may_create = true;
-    missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, may_create).is_some()).count()
+    missing.iter().filter(|name| metadata.groups.find_or_create(now, name, may_create).is_some()).count()
 }
 
 /// Returns whether `name` is the POP retry topic of a group that has offsets in it or in its original topic. The name
@@ -311,16 +310,16 @@ mod tests {
 
     /// Loads `file` from a directory that holds `files`, given as (name, content). `expected` is
     /// `Ok((loaded content, substring of "<problem>: <fallback file>"))` or `Err(substring of the startup error)`.
-    fn check(file: ConfigFile, files: &[(&str, &str)], expected: Result<(&str, &str), &str>) {
+    fn check(file: MetadataFile, files: &[(&str, &str)], expected: Result<(&str, &str), &str>) {
         let dir = tempfile::tempdir().unwrap();
         for (name, content) in files {
             SystemDisk.replace(&dir.path().join(name), content.as_bytes(), None).unwrap();
         }
-        let mut lost = Vec::new();
-        match load_file(&SystemDisk, dir.path(), file, &mut lost) {
+        let mut unusable = Vec::new();
+        match load_file(&SystemDisk, dir.path(), file, &mut unusable) {
             Ok(content) => {
                 let content = String::from_utf8(content.unwrap_or_default()).unwrap();
-                let message = lost.pop().map(|LostFile { problem, fallback, .. }| format!("{problem}: {fallback:?}"));
+                let message = unusable.pop().map(|UnusableFile { problem, fallback, .. }| format!("{problem}: {fallback:?}"));
                 let message = message.unwrap_or_default();
                 assert!(
                     expected.is_ok_and(|(expected_content, expected_problem)| content == expected_content
@@ -343,10 +342,10 @@ mod tests {
     #[test]
     fn file_without_the_expected_table_is_invalid() {
         let tables = [
-            (ConfigFile::Topics, TOPICS, GROUPS),
-            (ConfigFile::Groups, GROUPS, TOPICS),
-            (ConfigFile::ConsumerOffsets, OFFSETS, DELAYS),
-            (ConfigFile::DelayOffsets, DELAYS, OFFSETS),
+            (MetadataFile::Topics, TOPICS, GROUPS),
+            (MetadataFile::Groups, GROUPS, TOPICS),
+            (MetadataFile::ConsumerOffsets, OFFSETS, DELAYS),
+            (MetadataFile::DelayOffsets, DELAYS, OFFSETS),
         ];
         for (file, own, other_table) in tables {
             let (name, backup) = (file.file_name(), &*format!("{}.bak", file.file_name()));
@@ -356,9 +355,9 @@ mod tests {
             check(file, &[(name, other_table)], Err("it holds something else"));
             check(file, &[(name, "[1]"), (backup, "{\"x\":")], Err("it holds something else"));
         }
-        check(ConfigFile::Topics, &[("topics.json", "{}")], Ok(("", "it is empty: None")));
+        check(MetadataFile::Topics, &[("topics.json", "{}")], Ok(("", "it is empty: None")));
         check(
-            ConfigFile::ConsumerOffsets,
+            MetadataFile::ConsumerOffsets,
             &[("consumerOffset.json", "{}")],
             Err("consumerOffset.json cannot be read (it is empty)"),
         );
@@ -369,12 +368,12 @@ mod tests {
         let mut broker = TestBroker::new();
         let (now, core) = (broker.now.wall, &mut broker.machine.core);
         let offsets = br#"{"offsetTable":{"a@g":{0:1},"%RETRY%g_b@g":{0:1},"c@g":{0:1},"d@g":{0:1},"a@g_c":{0:1}}}"#;
-        core.consumption.offsets = ConsumerOffsets::from_json(offsets).unwrap();
+        core.consumer_state.offsets = ConsumerOffsets::from_json(offsets).unwrap();
         let names = ["g_a", "g+a", "g_b", "g_c", "g_d", "g_e"];
         for name in names.into_iter().map(topic_name::retry_topic).chain([topic_name::dlq_topic("g_d")]) {
             core.metadata.topics.put(now, TopicConfig { topic_name: name, ..TopicConfig::default() });
         }
-        restore_groups(&mut core.metadata, &core.consumption, &core.turn, now);
+        restore_groups(&mut core.metadata, &core.consumer_state, &core.context, now);
         assert!(core.metadata.groups.get("g").is_some());
         // Only three of the names are groups: `g_c` has its own offsets, `g_d` has a dead letter topic, and `g_e` is
         // not a POP retry topic of `g`, which does not consume a topic `e`.
@@ -386,15 +385,15 @@ mod tests {
     fn empty_table_of_a_new_broker_is_valid() {
         // The files as Java 4.9 and 5.5 write them.
         let tables = [
-            (ConfigFile::Topics, r#"{"dataVersion":{"counter":0,"timestamp":1},"topicConfigTable":{}}"#),
+            (MetadataFile::Topics, r#"{"dataVersion":{"counter":0,"timestamp":1},"topicConfigTable":{}}"#),
             (
-                ConfigFile::Groups,
+                MetadataFile::Groups,
                 r#"{"dataVersion":{"counter":0,"timestamp":1},"forbiddenTable":{},"subscriptionGroupTable":{}}"#,
             ),
-            (ConfigFile::ConsumerOffsets, r#"{"offsetTable":{}}"#),
-            (ConfigFile::LmqConsumerOffsets, r#"{"lmqOffsetTable":{},"offsetTable":{}}"#),
+            (MetadataFile::ConsumerOffsets, r#"{"offsetTable":{}}"#),
+            (MetadataFile::LmqConsumerOffsets, r#"{"lmqOffsetTable":{},"offsetTable":{}}"#),
             (
-                ConfigFile::DelayOffsets,
+                MetadataFile::DelayOffsets,
                 r#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":1},"offsetTable":{}}"#,
             ),
         ];
@@ -410,7 +409,7 @@ mod tests {
                 r#"{{"dataVersion":{{"counter":{counter},"timestamp":{timestamp}}},"offsetTable":{{"t@g":{{0:{offset}}}}}}}"#
             )
         };
-        let (plain, lmq) = (ConfigFile::ConsumerOffsets, ConfigFile::LmqConsumerOffsets);
+        let (plain, lmq) = (MetadataFile::ConsumerOffsets, MetadataFile::LmqConsumerOffsets);
         let check_both = |older: &str, newer: &str| {
             for (own, other) in [(plain, lmq), (lmq, plain)] {
                 let (own_name, other_name) = (own.file_name(), other.file_name());

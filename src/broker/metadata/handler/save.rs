@@ -6,7 +6,7 @@
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::table::Table as _;
 use crate::env::Computation;
 use crate::protocol::ids::{Moment, millis};
@@ -14,19 +14,19 @@ use crate::protocol::ids::{Moment, millis};
 impl Core {
     /// Starts the writes that are due.
     pub(crate) fn persist_due_files(&mut self, actions: &mut Vec<Action>) {
-        let now = self.turn.time.steady;
+        let now = self.context.time.steady;
         if self.responses.metadata_writes.retry_at.is_some_and(|at| now < at) {
             return;
         }
         self.responses.metadata_writes.retry_at = None;
         self.persist_tables(actions);
-        let interval_millis = millis(self.turn.config.consumer_offset_flush_interval);
-        let needs_write = self.consumption.offsets.is_dirty()
+        let interval_millis = millis(self.context.config.consumer_offset_flush_interval);
+        let needs_write = self.consumer_state.offsets.is_dirty()
             && is_due(now, self.responses.metadata_writes.offsets_write_started_at, interval_millis);
-        let file = ConfigFile::offsets(&self.turn.config.store);
+        let file = MetadataFile::offsets(&self.context.config.store);
         if self.responses.metadata_writes.try_start_write(file, needs_write) {
             self.responses.metadata_writes.offsets_write_started_at = now;
-            let content = self.consumption.offsets.begin_persist();
+            let content = self.consumer_state.offsets.begin_persist();
             actions.push(Action::Persist { file, content });
         }
         // Before retention deletes a commit log file, the delayed messages that still wait in it are appended again as
@@ -34,47 +34,47 @@ impl Core {
         // saved delay offsets, and from a search of the log that finds only the most recent copies
         // (`scheduled/delay/copies.rs`). The offsets must therefore stay current, so the flush interval is ignored
         // while copying is in progress.
-        let is_copying_messages = self.turn.view.pending_deletion_end().is_some();
-        let interval_millis = if is_copying_messages { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
+        let is_copying_messages = self.context.view.pending_deletion_end().is_some();
+        let interval_millis = if is_copying_messages { 0 } else { millis(self.context.config.delay_offset_flush_interval) };
         let needs_write = self.schedule.delays.is_dirty()
             && is_due(now, self.responses.metadata_writes.delays_write_started_at, interval_millis);
-        if self.responses.metadata_writes.try_start_write(ConfigFile::DelayOffsets, needs_write) {
+        if self.responses.metadata_writes.try_start_write(MetadataFile::DelayOffsets, needs_write) {
             self.responses.metadata_writes.delays_write_started_at = now;
-            let content = Computation::ready(self.schedule.delays.begin_persist(self.turn.time.wall));
-            actions.push(Action::Persist { file: ConfigFile::DelayOffsets, content });
+            let content = Computation::ready(self.schedule.delays.begin_persist(self.context.time.wall));
+            actions.push(Action::Persist { file: MetadataFile::DelayOffsets, content });
         }
     }
 
     fn persist_tables(&mut self, actions: &mut Vec<Action>) {
-        if self.responses.metadata_writes.try_start_write(ConfigFile::Topics, self.metadata.topics.is_dirty()) {
+        if self.responses.metadata_writes.try_start_write(MetadataFile::Topics, self.metadata.topics.is_dirty()) {
             let content = self.metadata.topics.begin_persist();
-            self.metadata.uncommitted.on_write_started(ConfigFile::Topics);
-            actions.push(Action::Persist { file: ConfigFile::Topics, content });
+            self.metadata.uncommitted.on_write_started(MetadataFile::Topics);
+            actions.push(Action::Persist { file: MetadataFile::Topics, content });
         }
-        if self.responses.metadata_writes.try_start_write(ConfigFile::Groups, self.metadata.groups.is_dirty()) {
+        if self.responses.metadata_writes.try_start_write(MetadataFile::Groups, self.metadata.groups.is_dirty()) {
             let content = self.metadata.groups.begin_persist();
-            self.metadata.uncommitted.on_write_started(ConfigFile::Groups);
-            actions.push(Action::Persist { file: ConfigFile::Groups, content });
+            self.metadata.uncommitted.on_write_started(MetadataFile::Groups);
+            actions.push(Action::Persist { file: MetadataFile::Groups, content });
         }
         if self
             .responses
             .metadata_writes
-            .try_start_write(ConfigFile::RequestModes, self.consumption.request_modes.is_dirty())
+            .try_start_write(MetadataFile::RequestModes, self.consumer_state.request_modes.is_dirty())
         {
             actions.push(Action::Persist {
-                file: ConfigFile::RequestModes,
-                content: self.consumption.request_modes.begin_persist(),
+                file: MetadataFile::RequestModes,
+                content: self.consumer_state.request_modes.begin_persist(),
             });
         }
     }
 
     /// Handles the end of a file's write.
-    pub(crate) fn on_persisted(&mut self, file: ConfigFile, result: Result<(), String>, actions: &mut Vec<Action>) {
-        if file == ConfigFile::Topics && result.is_ok() {
+    pub(crate) fn on_persisted(&mut self, file: MetadataFile, result: Result<(), String>, actions: &mut Vec<Action>) {
+        if file == MetadataFile::Topics && result.is_ok() {
             self.metadata.topics.on_saved();
         }
         self.metadata.uncommitted.on_write_finished(file, result.is_ok());
-        self.responses.metadata_writes.on_persisted(self.turn.time.steady, file, result, actions);
+        self.responses.metadata_writes.on_persisted(self.context.time.steady, file, result, actions);
     }
 
     /// Returns whether topic or group changes are waiting to reach the disk. Returns false while a failed write waits
@@ -84,21 +84,21 @@ impl Core {
         let is_dirty = self.metadata.topics.is_dirty() || self.metadata.groups.is_dirty();
         writes.retry_at.is_none()
             && (is_dirty
-                || writes.has_unfinished_write(ConfigFile::Topics)
-                || writes.has_unfinished_write(ConfigFile::Groups))
+                || writes.has_unfinished_write(MetadataFile::Topics)
+                || writes.has_unfinished_write(MetadataFile::Groups))
     }
 
     /// Returns the final content of the metadata files, to be written at shutdown. All earlier writes have finished by
     /// then. The file of request modes is not included; it is written only when it changes.
-    pub(crate) fn files_for_shutdown(&mut self) -> Vec<(ConfigFile, Computation<Vec<u8>>)> {
+    pub(crate) fn files_for_shutdown(&mut self) -> Vec<(MetadataFile, Computation<Vec<u8>>)> {
         let mut files = vec![
-            (ConfigFile::Topics, self.metadata.topics.begin_persist()),
-            (ConfigFile::Groups, self.metadata.groups.begin_persist()),
-            (ConfigFile::offsets(&self.turn.config.store), self.consumption.offsets.begin_persist()),
-            (ConfigFile::DelayOffsets, Computation::ready(self.schedule.delays.begin_persist(self.turn.time.wall))),
+            (MetadataFile::Topics, self.metadata.topics.begin_persist()),
+            (MetadataFile::Groups, self.metadata.groups.begin_persist()),
+            (MetadataFile::offsets(&self.context.config.store), self.consumer_state.offsets.begin_persist()),
+            (MetadataFile::DelayOffsets, Computation::ready(self.schedule.delays.begin_persist(self.context.time.wall))),
         ];
-        let order_info = self.pop.export_order_info(self.turn.time.wall);
-        files.extend(order_info.map(|content| (ConfigFile::OrderInfo, Computation::ready(content))));
+        let order_info = self.pop.export_order_info(self.context.time.wall);
+        files.extend(order_info.map(|content| (MetadataFile::OrderInfo, Computation::ready(content))));
         files
     }
 }

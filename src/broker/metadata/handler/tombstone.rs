@@ -1,12 +1,11 @@
 //! Topic tombstones. Deleting a topic appends a tombstone record to the commit log, which cancels the topic's timers,
-//! delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
+//! delayed messages and open transactions (`store/consume_queue/pending_tombstones.rs`).
 //!
 //! A DLedger leader appends the tombstone together with the change of the topic table
 //! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `append_action` in this file. The response to the
 //! delete request waits until the tombstone is on disk and replicated (`broker/pop/admin_responses.rs`).
 //!
-//! `Catalogue` holds the topic and group tables, and a `GatedResponse` is held back until its change is durable. `Turn`
-//! is the context of the broker's current batch of events: time, configuration, role and a view of the store.
+//! A `GatedResponse` is held back until its change is durable.
 
 use std::sync::Arc;
 
@@ -14,57 +13,57 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::Metadata;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::responses::GatedResponse;
 use crate::protocol::{lmq, topic_name};
 use crate::store::{Append, Appended, NewMessage};
 
 /// Builds the tombstone of a topic or a light message queue. Returns `None` for an invalid name, to which no message
 /// can have been sent.
-pub(crate) fn message(turn: &Turn, topic: &str) -> Option<NewMessage> {
+pub(crate) fn message(context: &BrokerContext, topic: &str) -> Option<NewMessage> {
     if topic_name::check_topic(topic).is_err() && !lmq::is_light_queue(topic) {
         return None;
     }
     let body = Bytes::copy_from_slice(topic.as_bytes());
-    Some(system_message(topic_name::TOPIC_TOMBSTONES, turn.time.wall, turn.store_host(), String::new(), body))
+    Some(system_message(topic_name::TOPIC_TOMBSTONES, context.time.wall, context.store_host(), String::new(), body))
 }
 
 /// Registers a pending tombstone and returns the action that appends it. `request_id` is the delete request, if any, to
 /// respond to after the append.
 pub(crate) fn append_action(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     request_id: Option<RequestId>,
     topic: &str,
 ) -> Option<Action> {
-    let messages = Append { messages: smallvec![message(turn, topic)?] };
+    let messages = Append { messages: smallvec![message(context, topic)?] };
     let topic: Arc<str> = topic.into();
-    catalogue.tombstones.on_append_started(turn, Arc::clone(&topic));
+    metadata.pending_tombstones.on_append_started(context, Arc::clone(&topic));
     Some(Action::Append { messages, then: AfterAppend::Tombstone { to: request_id, topic } })
 }
 
 /// Records the result of appending a tombstone and returns the response to the delete request.
 pub(crate) fn on_appended(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     topic: Arc<str>,
     result: Result<Appended, Error>,
 ) -> GatedResponse {
     // After a failed append, the end of the log takes the place of the tombstone's end.
-    let end = result.as_ref().map_or_else(|_| turn.view.log_range().1, |stored| stored.end);
-    catalogue.tombstones.on_appended(Arc::clone(&topic), end);
+    let end = result.as_ref().map_or_else(|_| context.view.log_range().1, |stored| stored.end);
+    metadata.pending_tombstones.on_appended(Arc::clone(&topic), end);
     if let Err(error) = result {
         let reason = format!(
             "topic {topic} is deleted, but its timers, delayed messages and open transactions are not; delete it \
              again: {error}"
         );
-        tracing::warn!(broker = %turn.identity, reason, "tombstone not stored");
+        tracing::warn!(broker = %context.identity, reason, "tombstone not stored");
         return Error::Failed { reason }.to_response().into();
     }
-    GatedResponse::after_metadata_change(ConfigFile::Topics, ok())
+    GatedResponse::after_metadata_change(MetadataFile::Topics, ok())
 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::Action;
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::handler::tombstone;
 use crate::broker::metadata::snapshot::Page;
 use crate::broker::metadata::topics::TOPICS_MAX;
@@ -40,9 +40,9 @@ use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
 use crate::broker::engine::request::{RequestId, ok, ok_json};
-use crate::broker::metadata::attributes::{alter_topic, parse_changes};
+use crate::broker::metadata::attributes::{apply_topic_attribute_changes, parse_changes};
 use crate::broker::metadata::lookup::TOPICS_FULL;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::requests::body::decode_body;
 
 /// Maximum number of queues per topic. Java accepts any number, but many requests loop over all queues.
@@ -67,8 +67,8 @@ impl Core {
             return Err(Error::InvalidParameter { reason: "The specified topic is blank.".to_owned() });
         }
         check_not_system_topic(&self.metadata, name)?;
-        self.metadata.check_not_being_deleted(&self.turn, name)?;
-        self.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
+        self.metadata.check_not_being_deleted(&self.context, name)?;
+        self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
         lite::handler::admin::delete_lite_topics_of(self, name, actions);
         // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
         // if the requested topic must stay because two groups share it. For example, `%RETRY%a_b` is both the pull
@@ -79,17 +79,17 @@ impl Core {
         remove_topics(self, now, requested_topics, actions);
         remove_retry_topics(self, now, retry_topics, actions);
         if needs_tombstone
-            && let Some(append) = tombstone::append_action(&mut self.metadata, &self.turn, Some(request_id), name)
+            && let Some(append) = tombstone::append_action(&mut self.metadata, &self.context, Some(request_id), name)
         {
             actions.push(append);
             return Ok(Outcome::Deferred);
         }
-        Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()).into())
+        Ok(GatedResponse::after_metadata_change(MetadataFile::Topics, ok()).into())
     }
 
     /// Deletes everything that belongs to a topic except its entry in the topic table.
     pub(in crate::broker) fn purge_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
-        self.consumption.offsets.remove_topic(now, &topic);
+        self.consumer_state.offsets.remove_topic(now, &topic);
         self.clear_topic_state(&topic, None, actions);
         actions.push(Action::DeleteTopic { topic });
     }
@@ -106,8 +106,8 @@ impl Core {
         self.transactions.reset_counts(topic);
         self.pop.on_topic_deleted(topic, record_offset);
         self.lite.forget_topic(topic);
-        for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
-            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.turn, &pull) });
+        for pull in self.consumer_state.pending_pulls.release_all(Some(topic)) {
+            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.context, &pull) });
         }
     }
 }
@@ -118,7 +118,7 @@ pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<
         |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
     let topics_needing_tombstone: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
-    actions.extend(topics_needing_tombstone.iter().filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.turn, None, topic)));
+    actions.extend(topics_needing_tombstone.iter().filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.context, None, topic)));
 }
 
 /// Deletes topics with their queues and offsets.
@@ -127,14 +127,14 @@ fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &
         core.metadata.topics.remove(now, &topic);
         // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
         if core.ha.dledger_member().is_none() {
-            tracing::info!(broker = %core.turn.identity, %topic, "topic deleted");
+            tracing::info!(broker = %core.context.identity, %topic, "topic deleted");
             core.purge_topic(now, topic, actions);
         }
     }
 }
 
 /// UPDATE_AND_CREATE_TOPIC.
-pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn update_topic(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
     let header = CreateTopicRequest::decode(&command.ext)?;
     let filter = header.topic_filter_type;
     let topic_filter_type = TopicFilterType::from_name(filter).ok_or_else(|| Error::InvalidParameter {
@@ -150,33 +150,33 @@ pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Com
         topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
         write_queue_nums: header.write_queue_nums,
     };
-    let topic = validate_topic(catalogue, turn, requested)?;
-    check_topic_capacity(catalogue, [&topic])?;
-    catalogue.topics.put(turn.time.wall, topic);
-    Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()))
+    let topic = validate_topic(metadata, context, requested)?;
+    check_topic_capacity(metadata, [&topic])?;
+    metadata.topics.put(context.time.wall, topic);
+    Ok(GatedResponse::after_metadata_change(MetadataFile::Topics, ok()))
 }
 
 /// UPDATE_AND_CREATE_TOPIC_LIST: applies all topics of the list, or none if one is invalid. (If one topic already
 /// exists with the same settings, Java reports success without applying any.)
-pub(crate) fn update_topics(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn update_topics(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
     let list: TopicConfigList = decode_body(command)?;
     let topics: Result<Vec<_>, Error> =
-        list.topic_config_list.into_iter().map(|topic| validate_topic(catalogue, turn, topic)).collect();
+        list.topic_config_list.into_iter().map(|topic| validate_topic(metadata, context, topic)).collect();
     let topics = topics?;
-    check_topic_capacity(catalogue, &topics)?;
+    check_topic_capacity(metadata, &topics)?;
     for topic in topics {
-        catalogue.topics.put(turn.time.wall, topic);
+        metadata.topics.put(context.time.wall, topic);
     }
-    Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()))
+    Ok(GatedResponse::after_metadata_change(MetadataFile::Topics, ok()))
 }
 
 /// Validates a topic and returns it as it will be stored. In the input, `attributes` lists changes (`+name`, `-name`).
 /// In the result, it holds the final attributes.
-fn validate_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) -> Result<TopicConfig, Error> {
+fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: TopicConfig) -> Result<TopicConfig, Error> {
     let name = topic.topic_name.as_str();
     topic_name::check_topic(name).map_err(|error| Error::TopicIllegal { reason: error.to_string() })?;
-    check_not_system_topic(catalogue, name)?;
-    catalogue.check_not_being_deleted(turn, name)?;
+    check_not_system_topic(metadata, name)?;
+    metadata.check_not_being_deleted(context, name)?;
     for (field, queues) in [("readQueueNums", topic.read_queue_nums), ("writeQueueNums", topic.write_queue_nums)] {
         if !(0..=QUEUES_MAX).contains(&queues) {
             return Err(Error::InvalidParameter {
@@ -188,37 +188,37 @@ fn validate_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) ->
         let reason = format!("perm of topic {name} is {}, expected a sum of 4 read, 2 write, 1 inherit", topic.perm);
         return Err(Error::InvalidParameter { reason });
     }
-    if !turn.config.requests.mixed_topics && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED") {
+    if !context.config.requests.mixed_topics && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED") {
         let reason = "message.type=MIXED is not supported by this broker without enableMixedMessageType".to_owned();
         return Err(Error::InvalidParameter { reason });
     }
-    let current = catalogue.topics.get(name).map(|(_, existing)| &existing.attributes);
-    topic.attributes = alter_topic(current, &topic.attributes)?;
+    let current = metadata.topics.get(name).map(|(_, existing)| &existing.attributes);
+    topic.attributes = apply_topic_attribute_changes(current, &topic.attributes)?;
     Ok(topic)
 }
 
-fn check_not_system_topic(catalogue: &Catalogue, topic: &str) -> Result<(), Error> {
-    if catalogue.is_system_topic(topic) {
+fn check_not_system_topic(metadata: &Metadata, topic: &str) -> Result<(), Error> {
+    if metadata.is_system_topic(topic) {
         return Err(Error::InvalidParameter { reason: format!("The topic[{topic}] is conflict with system topic.") });
     }
     Ok(())
 }
 
 fn check_topic_capacity<'t>(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     topics: impl IntoIterator<Item = &'t TopicConfig>,
 ) -> Result<(), Error> {
-    let new_topic_count = topics.into_iter().filter(|topic| catalogue.topics.get(&topic.topic_name).is_none()).count();
-    if catalogue.topics.len() + new_topic_count > TOPICS_MAX {
+    let new_topic_count = topics.into_iter().filter(|topic| metadata.topics.get(&topic.topic_name).is_none()).count();
+    if metadata.topics.len() + new_topic_count > TOPICS_MAX {
         return Err(TOPICS_FULL);
     }
     Ok(())
 }
 
 /// GET_ALL_TOPIC_CONFIG: returns all topics, or one page if the client uses pagination.
-pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Computation<Command>, Error> {
+pub(crate) fn all_topics(metadata: &Metadata, command: &Command) -> Result<Computation<Command>, Error> {
     let header = AllTopicConfigRequest::decode(&command.ext)?;
-    let topics = catalogue.topics.committed_snapshot();
+    let topics = metadata.topics.committed_snapshot();
     let topic_count = topics.entry_count();
     let page = requested_page(
         command,
@@ -241,39 +241,39 @@ pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Com
 }
 
 /// GET_TOPIC_CONFIG.
-pub(crate) fn topic_config(catalogue: &Catalogue, turn: &Turn, command: &Command) -> Result<Command, Error> {
+pub(crate) fn topic_config(metadata: &Metadata, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
     let header = TopicConfigRequest::decode(&command.ext)?;
-    let (_, config) = catalogue.topic_or_lmq(turn, header.topic)?;
+    let (_, config) = metadata.topic_or_lmq(context, header.topic)?;
     Ok(ok_json(&TopicConfigAndDetail { config: (*config).clone(), mapping_detail: None }))
 }
 
 /// GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
-pub(crate) fn system_topic_list(catalogue: &Catalogue) -> Command {
+pub(crate) fn system_topic_list(metadata: &Metadata) -> Command {
     let fixed = topic_name::system_topics().iter().map(|topic| (*topic).to_owned());
-    let broker_specific = catalogue.topics.system_topic_names().iter().map(ToString::to_string);
+    let broker_specific = metadata.topics.system_topic_names().iter().map(ToString::to_string);
     ok_json(&TopicList { broker_addr: None, topic_list: fixed.chain(broker_specific).collect() })
 }
 
 /// QUERY_TOPIC_CONSUME_BY_WHO: returns the groups that subscribe to the topic or have consumer offsets for it.
 pub(crate) fn groups_of_topic(
     clients: &Clients,
-    consumption: &Consumption,
+    consumer_state: &ConsumerState,
     command: &Command,
 ) -> Result<Command, Error> {
     let topic = TopicRequest::decode(&command.ext)?.topic;
-    let groups = clients.consumers.groups_subscribed_to(topic).chain(consumption.offsets.groups_of(topic));
+    let groups = clients.consumers.groups_subscribed_to(topic).chain(consumer_state.offsets.groups_of(topic));
     Ok(ok_json(&GroupList { group_list: groups.map(ToString::to_string).collect() }))
 }
 
 /// QUERY_TOPICS_BY_CONSUMER: returns the topics for which the group has consumer offsets.
 pub(crate) fn topics_of_group(
-    consumption: &Consumption,
-    turn: &Turn,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Computation<Command>, Error> {
     let group = GroupRequest::decode(&command.ext)?.group.to_owned();
-    let broker_addr = Some(turn.store_host().to_string());
-    Ok(consumption.offsets.compute(move |offsets| {
+    let broker_addr = Some(context.store_host().to_string());
+    Ok(consumer_state.offsets.compute_on_snapshot(move |offsets| {
         ok_json(&TopicList { broker_addr, topic_list: offsets.topics_of(&group).map(ToString::to_string).collect() })
     }))
 }

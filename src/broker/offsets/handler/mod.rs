@@ -1,16 +1,13 @@
 //! Requests that query and update consumer offsets, and that query the min and max offsets of a queue.
-//!
-//! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
-//! handlers share: time, configuration and a view of the store.
 
 mod reset;
 
-use super::{ConsumerOffsets, PAIRS_MAX};
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use super::{ConsumerOffsets, TOPIC_GROUPS_MAX};
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::env::Computation;
 use crate::protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX};
 use crate::protocol::command::Command;
@@ -27,47 +24,47 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 /// client with CONSUME_FROM_LAST_OFFSET goes on to query the max offset, and skips any message that arrives between its
 /// two requests.
 pub(crate) fn query_consumer_offset(
-    catalogue: &Catalogue,
-    consumption: &Consumption,
-    turn: &Turn,
+    metadata: &Metadata,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Command, Error> {
     let header = QueryConsumerOffsetRequest::decode(&command.ext)?;
-    if let Some(offset) = consumption.offsets.get(header.topic, header.consumer_group, header.queue_id) {
+    if let Some(offset) = consumer_state.offsets.get(header.topic, header.consumer_group, header.queue_id) {
         return Ok(offset_response(offset));
     }
     if header.set_zero_if_not_found == Some(false) {
         return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
     }
-    let range = turn.view.queue_range(header.topic, header.queue_id);
-    if range.min.0 == 0 && (range.max.0 > 0 || is_readable_queue(catalogue, header.topic, header.queue_id)) {
+    let range = context.view.queue_range(header.topic, header.queue_id);
+    if range.min.0 == 0 && (range.max.0 > 0 || is_readable_queue(metadata, header.topic, header.queue_id)) {
         return Ok(offset_response(QueueOffset(0)));
     }
     Err(not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
 }
 
 /// Returns whether the queue is one of the topic's read queues, even if it has never held a message.
-fn is_readable_queue(catalogue: &Catalogue, topic: &str, queue: QueueId) -> bool {
-    catalogue.topics.get(topic).is_some_and(|(_, topic)| (0..topic.read_queue_nums).contains(&queue.0))
+fn is_readable_queue(metadata: &Metadata, topic: &str, queue: QueueId) -> bool {
+    metadata.topics.get(topic).is_some_and(|(_, topic)| (0..topic.read_queue_nums).contains(&queue.0))
 }
 
 /// Handles UPDATE_CONSUMER_OFFSET.
 pub(crate) fn update_consumer_offset(
-    catalogue: &mut Catalogue,
-    consumption: &mut Consumption,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<Command, Error> {
     let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    catalogue.get_or_create_group(turn, group)?;
-    catalogue.topic_or_lmq(turn, header.topic)?;
+    metadata.get_or_create_group(context, group)?;
+    metadata.topic_or_lmq(context, header.topic)?;
     let accepted =
-        consumption.offsets.commit(turn.time.wall, header.topic, group, header.queue_id, header.commit_offset);
+        consumer_state.offsets.commit(context.time.wall, header.topic, group, header.queue_id, header.commit_offset);
     if accepted {
         Ok(ok())
     } else {
-        ignored_commit_response(&consumption.offsets, header.topic, group, header.queue_id)
+        ignored_commit_response(&consumer_state.offsets, header.topic, group, header.queue_id)
     }
 }
 
@@ -82,34 +79,34 @@ fn ignored_commit_response(
 ) -> Result<Command, Error> {
     match offsets.get(topic, group, queue) {
         Some(_) => Ok(Command { remark: Some("Offset has been previously reset".to_owned()), ..ok() }),
-        None => Err(Error::TableFull { what: "consumer offsets", limit: PAIRS_MAX }),
+        None => Err(Error::TableFull { what: "consumer offsets", limit: TOPIC_GROUPS_MAX }),
     }
 }
 
 /// Handles GET_MAX_OFFSET: returns the offset that the queue's next message will get.
-pub(crate) fn max_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
+pub(crate) fn max_offset(context: &BrokerContext, command: &Command) -> Result<Command, Error> {
     let header = MaxOffsetRequest::decode(&command.ext)?;
-    Ok(offset_response(turn.view.queue_range(header.topic, header.queue_id).max))
+    Ok(offset_response(context.view.queue_range(header.topic, header.queue_id).max))
 }
 
 /// Handles GET_MIN_OFFSET: returns the offset of the oldest retained message.
-pub(crate) fn min_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
+pub(crate) fn min_offset(context: &BrokerContext, command: &Command) -> Result<Command, Error> {
     let header = QueueRequest::decode(&command.ext)?;
-    Ok(offset_response(turn.view.queue_range(header.topic, header.queue_id).min))
+    Ok(offset_response(context.view.queue_range(header.topic, header.queue_id).min))
 }
 
 /// Handles QUEUE_ENDS: returns the max offsets of all queues, or one page of them if the request sets a page size.
 pub(crate) fn queue_ends(
-    catalogue: &Catalogue,
-    consumption: &Consumption,
-    turn: &Turn,
+    metadata: &Metadata,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Computation<Command> {
     let page_bytes = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok());
-    let (view, after_topic) = (turn.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
+    let (view, after_topic) = (context.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
     // The first argument estimates the amount of work. Light message queues are not in the topic table, so their number
     // is approximated by the number of topic-group pairs that have consumer offsets.
-    Computation::new(catalogue.topics.len() + consumption.offsets.pair_count(), move || {
+    Computation::new(metadata.topics.len() + consumer_state.offsets.topic_group_count(), move || {
         let Some(page_bytes) = page_bytes else { return ok_json(&view.queue_ends()) };
         let (page, next_after_topic) = view.queue_ends_page(&after_topic, page_bytes.min(PAGE_BYTES_MAX));
         let mut response = ok_json(&page);
@@ -139,6 +136,6 @@ mod tests {
         offsets.reset(Millis(1), "t", "reset", QueueId(0), QueueOffset(3));
         let respond = |group: &str| ignored_commit_response(&offsets, "t", group, QueueId(0));
         assert_eq!(respond("reset").unwrap().remark.as_deref(), Some("Offset has been previously reset"));
-        assert!(matches!(respond("new"), Err(Error::TableFull { limit: PAIRS_MAX, .. })));
+        assert!(matches!(respond("new"), Err(Error::TableFull { limit: TOPIC_GROUPS_MAX, .. })));
     }
 }

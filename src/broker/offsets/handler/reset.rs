@@ -5,7 +5,7 @@
 //! group is offline, and ignores `isForce`. A client receives the new offset with its next pull, or at once if it has a
 //! held pull (one suspended by long polling).
 //!
-//! `Core` is the state of the whole broker, and its `turn` holds the time, the configuration and a view of the store.
+//! `Core` is the state of the whole broker.
 //! `Outcome::Deferred` means that a separate action sends the response.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId, ok_json};
 use crate::broker::error::Error;
 use crate::broker::lite;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::offsets::reset_plan::{ResetLookup, ResetTarget};
 use crate::broker::pull::handler::{offset_reset_response, read_again};
@@ -41,12 +41,12 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         let header = ResetOffsetRequest::decode(&command.ext)?;
-        let (topic, config) = self.metadata.topic_or_lmq(&self.turn, header.topic)?;
-        let (group, _) = self.metadata.group_or_lmq_group(&self.turn, header.group)?;
+        let (topic, config) = self.metadata.topic_or_lmq(&self.context, header.topic)?;
+        let (group, _) = self.metadata.group_or_lmq_group(&self.context, header.group)?;
         // A newly elected master may not yet have dispatched all messages of earlier masters to its consume queues. A
         // reset to the end of a queue would then fail to skip those messages, so it is rejected. POP loads its state
         // only after that dispatch, so the queues are complete once `pop.leases()` is `Some`.
-        if self.ha.may_have_incomplete_queues(&self.turn) && self.pop.leases().is_none() {
+        if self.ha.may_have_incomplete_queues(&self.context) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
         let queue = header.queue_id.filter(|queue| queue.0 >= 0);
@@ -69,7 +69,7 @@ impl Core {
         }
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
             (Some(queue), Some(offset)) => {
-                let range = self.turn.view.queue_range(header.topic, queue);
+                let range = self.context.view.queue_range(header.topic, queue);
                 if offset < range.min || offset > range.max + 1 {
                     let (min, max) = (range.min, range.max);
                     let reason = format!("Target offset {offset} not in consume queue range [{min}-{max}]");
@@ -94,12 +94,12 @@ impl Core {
         // The topic may have been deleted during the lookup. An offset that now lies beyond the end of its queue is
         // rejected, because it would skip messages of a new topic with the same name.
         let is_within_queue =
-            |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&lookup.topic, *queue).max;
+            |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.context.view.queue_range(&lookup.topic, *queue).max;
         let validated_offsets = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
-            self.metadata.topic_or_lmq(&self.turn, &lookup.topic)?;
-            self.metadata.group_or_lmq_group(&self.turn, &lookup.group)?;
-            self.consumption.recent_changes.check_not_superseded(lookup)?;
-            match offsets.iter().all(is_within_queue) && !self.turn.is_slave() {
+            self.metadata.topic_or_lmq(&self.context, &lookup.topic)?;
+            self.metadata.group_or_lmq_group(&self.context, &lookup.group)?;
+            self.consumer_state.recent_changes.check_not_superseded(lookup)?;
+            match offsets.iter().all(is_within_queue) && !self.context.is_slave() {
                 true => Ok(offsets),
                 false => {
                     Err(Error::Busy { reason: "the topic or the broker's role has changed, try again".to_owned() })
@@ -124,26 +124,26 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let ResetLookup { request_id, group, topic, .. } = lookup;
-        tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
-        self.consumption.recent_changes.record_reset(lookup);
+        tracing::info!(broker = %self.context.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
+        self.consumer_state.recent_changes.record_reset(lookup);
         let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         RetryTopics::new(self).before_offset_reset(&topic_group, target, offsets);
         let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
-            self.consumption.offsets.reset(now, topic, group, *queue, *offset);
-            table.insert(message_queue(&self.turn, topic, queue.0), offset.0);
+            self.consumer_state.offsets.reset(now, topic, group, *queue, *offset);
+            table.insert(message_queue(&self.context, topic, queue.0), offset.0);
         }
-        for pull in self.consumption.pending_pulls.release_group(topic, group) {
-            match self.consumption.offsets.take_reset(topic, group, pull.queue) {
+        for pull in self.consumer_state.pending_pulls.release_group(topic, group) {
+            match self.consumer_state.offsets.take_reset(topic, group, pull.queue) {
                 Some(offset) => actions.push(Action::Reply {
                     to: pull.request_id,
-                    response: offset_reset_response(&self.turn, &pull, offset),
+                    response: offset_reset_response(&self.context, &pull, offset),
                 }),
                 None => read_again(vec![pull], actions),
             }
         }
         let response = ok_json(&ResetOffsetBody { offset_table: table });
-        let file = ConfigFile::offsets(&self.turn.config.store);
+        let file = MetadataFile::offsets(&self.context.config.store);
         self.respond(*request_id, GatedResponse::after_metadata_change(file, response), actions);
     }
 }

@@ -12,7 +12,7 @@ use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop::admin_responses::{ExpectedResponse, HeldResponse};
 use crate::broker::pop::revive_log_reader::ReviveLog;
 use crate::protocol::codes::response;
@@ -28,9 +28,9 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// [`Error::Busy`] if there may be popped, unacknowledged messages whose redelivery this master cannot cancel
 /// now. That is the case while the master is pre-online, or while Controller mode forbids it to write (it is fenced).
 pub fn register_admin_request(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
-    if !core.ha.performs_master_duties(&core.turn) {
-        if !core.turn.is_slave()
-            && ReviveLog::new(&core.turn).has_unfinished_records(&core.turn.view, &core.consumption.offsets)
+    if !core.ha.performs_master_duties(&core.context) {
+        if !core.context.is_slave()
+            && ReviveLog::new(&core.context).has_unfinished_records(&core.context.view, &core.consumer_state.offsets)
         {
             let reason = "this broker does not serve consumers now, and messages may be in flight; try again";
             return Err(Error::Busy { reason: reason.to_owned() });
@@ -42,11 +42,11 @@ pub fn register_admin_request(core: &mut Core, request_id: RequestId) -> Result<
     // The files that must be saved before the response. A DLedger group records these changes in its log instead.
     let files = match core.ha.dledger_member() {
         Some(_) => Vec::new(),
-        None => vec![ConfigFile::offsets(&core.turn.config.store), ConfigFile::Topics],
+        None => vec![MetadataFile::offsets(&core.context.config.store), MetadataFile::Topics],
     };
     core.pop.admin_responses.expect(request_id, ExpectedResponse { service_id, files });
     // Save the offsets now, so that they are written together with the other tables.
-    core.responses.metadata_writes.make_offsets_due(core.turn.time.steady, &core.turn.config);
+    core.responses.metadata_writes.make_offsets_due(core.context.time.steady, &core.context.config);
     Ok(())
 }
 
@@ -63,7 +63,7 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
             return None;
         }
     }
-    let now = core.turn.time.steady;
+    let now = core.context.time.steady;
     // Make a DLedger leader append the changed consumer offsets to its log at once.
     core.ha.next_offsets_record_at = now;
     core.pop.admin_responses.hold(HeldResponse {
@@ -71,7 +71,7 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
         response,
         service_id,
         held_since: now,
-        offsets_mark: core.consumption.offsets.logging_mark(),
+        offsets_mark: core.consumer_state.offsets.commit_log_change_mark(),
         recheck_at: now,
     });
     None
@@ -81,7 +81,7 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
 /// the broker's actor), after its last append.
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
-        let are_offsets_logged = core.consumption.offsets.is_logged(held.offsets_mark);
+        let are_offsets_logged = core.consumer_state.offsets.is_logged(held.offsets_mark);
         let service = core.pop.service.as_ref().filter(|service| service.id == held.service_id && service.is_loaded);
         // The operation's records are in the log once the service has applied all queued admin changes and the changed
         // consumer offsets are logged.
@@ -89,7 +89,7 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
         let deadline = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
         match service_if_applied.map(|service| service.journal.end) {
             Some(journal_end) => respond_when_durable(core, held, journal_end, actions),
-            None if core.turn.time.steady < deadline => {
+            None if core.context.time.steady < deadline => {
                 core.pop.admin_responses.hold(HeldResponse { recheck_at: deadline, ..held })
             }
             None => {
@@ -103,12 +103,12 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
 /// Sends a held response once its records are durable. The POP records end at `journal_end`. A DLedger member does not
 /// track where its consumer offset records end, so it waits for the whole log.
 fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: PhysicalOffset, actions: &mut Vec<Action>) {
-    let (mut durability, log_end) = (response_durability(core), core.turn.view.log_range().1);
-    let operation_end = journal_end.max(core.metadata.tombstones.latest_end().min(log_end));
+    let (mut durability, log_end) = (response_durability(core), core.context.view.log_range().1);
+    let operation_end = journal_end.max(core.metadata.pending_tombstones.latest_end().min(log_end));
     let required_end = if core.ha.dledger_member().is_some() { log_end } else { operation_end };
     // Flush even with ASYNC_FLUSH. The changed tables are already on disk, and a crash that lost only the log records
     // would bring back the old checkpoints and undo the operation.
-    if !durability.commit && core.turn.view.flushed() < required_end {
+    if !durability.commit && core.context.view.flushed() < required_end {
         durability.flush = true;
         actions.push(Action::FlushLog);
     }

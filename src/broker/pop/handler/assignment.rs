@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::Metadata;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop::request_modes::MODES_MAX;
 use crate::broker::requests::body::decode_body;
 use crate::broker::responses::GatedResponse;
@@ -85,9 +85,9 @@ impl ClientAssignment {
     /// Builds the response for a light message queue, which has no route. As in Java, only this broker's queue is
     /// assigned. Returns `None` if `self.topic` is an ordinary topic.
     #[must_use]
-    pub fn light_queue_response(&self, turn: &Turn) -> Option<Command> {
-        turn.serves_light_queue(&self.topic).then(|| {
-            let broker_name = turn.identity.name.clone();
+    pub fn light_queue_response(&self, context: &BrokerContext) -> Option<Command> {
+        context.serves_lmq(&self.topic).then(|| {
+            let broker_name = context.identity.name.clone();
             let queue = QueueData { broker_name, perm: perm::READ, read_queue_nums: 1, ..QueueData::default() };
             self.to_response(Some(&TopicRouteData { queue_datas: vec![queue], ..TopicRouteData::default() }))
         })
@@ -146,12 +146,12 @@ fn readable_queues(route: &TopicRouteData) -> Vec<(&str, i32)> {
 /// Handles QUERY_ASSIGNMENT.
 pub(crate) fn query_assignment(
     clients: &Clients,
-    consumption: &Consumption,
-    turn: &Turn,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<ClientAssignment, Error> {
-    let (query, options): (QueryAssignmentRequest, _) = (decode_body(command)?, &turn.config.pop);
-    let (mode, share_queue_num) = match consumption.request_modes.get(&query.topic, &query.consumer_group) {
+    let (query, options): (QueryAssignmentRequest, _) = (decode_body(command)?, &context.config.pop);
+    let (mode, share_queue_num) = match consumer_state.request_modes.get(&query.topic, &query.consumer_group) {
         Some(configured) => (configured.mode, configured.pop_share_queue_num),
         // `is_default_mode` means that `defaultMessageRequestMode` is POP. `default_sharing` is the value of
         // `defaultPopShareQueueNum`.
@@ -196,9 +196,9 @@ fn clustering_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queu
 
 /// Handles SET_MESSAGE_REQUEST_MODE.
 pub(crate) fn set_mode(
-    catalogue: &mut Catalogue,
-    consumption: &mut Consumption,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    context: &BrokerContext,
     command: &Command,
 ) -> Result<GatedResponse, Error> {
     let mode: SetMessageRequestMode = decode_body(command)?;
@@ -207,10 +207,10 @@ pub(crate) fn set_mode(
             reason: format!("{} is a retry topic, which is always pulled", mode.topic),
         });
     }
-    catalogue.topic_or_lmq(turn, &mode.topic)?;
-    catalogue.get_or_create_group(turn, &mode.consumer_group)?;
-    match consumption.request_modes.set(mode) {
-        true => Ok(GatedResponse::after_metadata_change(ConfigFile::RequestModes, ok())),
+    metadata.topic_or_lmq(context, &mode.topic)?;
+    metadata.get_or_create_group(context, &mode.consumer_group)?;
+    match consumer_state.request_modes.set(mode) {
+        true => Ok(GatedResponse::after_metadata_change(MetadataFile::RequestModes, ok())),
         false => Err(Error::TableFull { what: "consume modes", limit: MODES_MAX }),
     }
 }
@@ -233,7 +233,7 @@ mod tests {
             let mode =
                 format!(r#"{{"consumerGroup":"g","mode":"POP","popShareQueueNum":{share_queue_num},"topic":"t"}}"#);
             assert_eq!(test_broker.call(request::SET_MESSAGE_REQUEST_MODE, &[], &mode).code, 0);
-            assert!(test_broker.written_files.contains(&ConfigFile::RequestModes));
+            assert!(test_broker.written_files.contains(&MetadataFile::RequestModes));
         }
         let assignment = |member| {
             let query = format!(

@@ -14,7 +14,7 @@ use super::service::RETRY_MILLIS;
 use super::service::not_loaded_error;
 use super::{AppendPurpose, BrokerProgress, Context, DeferredRequest, PopAppendTag, PopScanResult, PopState};
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::consumption::Consumption;
+use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
@@ -33,8 +33,8 @@ const DEFERRED_REQUESTS_MAX: usize = 10_000;
 
 /// Borrows the POP state and, separately, the other parts of the broker that it needs.
 fn split_core<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut PopState, Context<'a>) {
-    let Core { pop, turn, metadata: catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } = core;
-    (pop, Context { turn, catalogue, offsets, filters, stats, effects: actions })
+    let Core { pop, context, metadata, consumer_state: ConsumerState { offsets, filters, .. }, stats, .. } = core;
+    (pop, Context { broker: context, metadata, offsets, filters, stats, effects: actions })
 }
 
 /// Accepts a POP request. Its response is produced by `run_maintenance`, in this turn or a later one.
@@ -45,8 +45,8 @@ pub fn handle_request(
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    if !core.ha.may_start_deliveries(&core.turn) {
-        return Err(Error::PopOnSlave { broker: core.turn.identity.name.clone() });
+    if !core.ha.may_start_deliveries(&core.context) {
+        return Err(Error::PopOnSlave { broker: core.context.identity.name.clone() });
     }
     let (pop, mut cx) = split_core(core, actions);
     match &mut pop.service {
@@ -58,7 +58,7 @@ pub fn handle_request(
         }
         _ if pop.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded_error()),
         _ => {
-            let deadline = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
+            let deadline = cx.broker.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
             pop.deferred_requests.push_back(DeferredRequest {
                 request_id,
                 client: client.clone(),
@@ -80,7 +80,7 @@ pub fn on_scan_result(core: &mut Core, result: PopScanResult, actions: &mut Vec<
 
 /// Applies the effects of this turn's requests and scans, and handles deadlines that have passed.
 pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
-    let (serves_consumers, first_new_action) = (core.ha.performs_master_duties(&core.turn), actions.len());
+    let (serves_consumers, first_new_action) = (core.ha.performs_master_duties(&core.context), actions.len());
     let (pop, mut cx) = split_core(core, actions);
     pop.apply_role(serves_consumers, &mut cx);
     if let Some(service) = &mut pop.service {
@@ -115,10 +115,10 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     let (responses, is_already_durable) =
         (std::mem::take(&mut service.journal.responses), service.journal.end <= broker_progress.respondable_end);
     // The responses are held until the commit log is durable up to `end`, so 0 releases them at once.
-    let end = if is_already_durable { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
+    let end = if is_already_durable { PhysicalOffset(0) } else { core.context.view.log_range().1 };
     respond_after_durable(core, responses, end, actions);
     // POP may have created groups or retry topics, which a DLedger leader must append to its log.
-    append_metadata_changes(&mut core.metadata, &core.ha, &core.turn, core.turn.time.wall, first_new_action, actions);
+    append_metadata_changes(&mut core.metadata, &core.ha, &core.context, core.context.time.wall, first_new_action, actions);
 }
 
 /// Handles the result of an append that the POP service requested.
@@ -135,10 +135,10 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
         (AppendPurpose::Record { responses, .. }, service, result) => {
             let error = result.err().unwrap_or_else(not_loaded_error);
             if service.is_some() {
-                tracing::warn!(broker = %cx.turn.identity, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
+                tracing::warn!(broker = %cx.broker.identity, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
                      log");
-                pop.stop_service(cx.turn, cx.effects);
-                pop.paused_until = Some(cx.turn.time.steady.plus(RETRY_MILLIS));
+                pop.stop_service(cx.broker, cx.effects);
+                pop.paused_until = Some(cx.broker.time.steady.plus(RETRY_MILLIS));
             }
             actions.extend(responses.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
         }
@@ -160,9 +160,9 @@ pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
         // master need not keep any files, because the master copies in-flight messages to the end of the log before
         // their file expires. Any other broker may serve consumers next, so it keeps the whole log while the revive
         // topic has unfinished records.
-        let may_serve = core.ha.performs_master_duties(&core.turn) || core.ha.links.leader_address.is_none();
+        let may_serve = core.ha.performs_master_duties(&core.context) || core.ha.links.leader_address.is_none();
         let has_unfinished_revive_records =
-            || ReviveLog::new(&core.turn).has_unfinished_records(&core.turn.view, &core.consumption.offsets);
+            || ReviveLog::new(&core.context).has_unfinished_records(&core.context.view, &core.consumer_state.offsets);
         return (may_serve && has_unfinished_revive_records()).then_some(PhysicalOffset(0));
     };
     let in_flight = service.leases.checkpoints().values().map(|checkpoint| checkpoint.min_physical_offset());
@@ -205,14 +205,14 @@ fn respond_with_durability(
 /// Returns the durability that POP responses wait for. It is the same as for a send, except that replication is not
 /// awaited while the slaves are offline or far behind, so that consumers can continue.
 fn response_durability(core: &Core) -> Durability {
-    let local_only = Durability { flush: core.turn.waits_for_flush(), ..Durability::default() };
-    let gap_max = core.turn.config.replication.max_gap_not_in_sync;
+    let local_only = Durability { flush: core.context.waits_for_flush(), ..Durability::default() };
+    let gap_max = core.context.config.replication.max_gap_not_in_sync;
     let is_within_gap = |replicated_end: PhysicalOffset| {
-        replicated_end.0 > 0 && core.turn.view.log_range().1 - replicated_end < gap_max
+        replicated_end.0 > 0 && core.context.view.log_range().1 - replicated_end < gap_max
     };
     let wait_store_ok = true;
     core.ha
-        .required_durability(&core.turn, wait_store_ok)
+        .required_durability(&core.context, wait_store_ok)
         .ok()
         .filter(|durability| is_within_gap(core.ha.replicated_offset(durability.replicas)))
         .unwrap_or(local_only)
@@ -220,7 +220,7 @@ fn response_durability(core: &Core) -> Durability {
 
 /// Returns the offset up to which the commit log is as flushed, replicated and committed as `durability` requires.
 fn durable_offset_for(core: &Core, durability: Durability) -> PhysicalOffset {
-    let view = &core.turn.view;
+    let view = &core.context.view;
     let replicated_end = core.ha.replicated_offset(durability.replicas);
     [durability.flush.then(|| view.flushed()), durability.commit.then(|| view.dispatched())]
         .into_iter()
@@ -229,16 +229,16 @@ fn durable_offset_for(core: &Core, durability: Durability) -> PhysicalOffset {
 }
 
 fn broker_progress(core: &Core) -> BrokerProgress {
-    let (view, respondable_end) = (&core.turn.view, durable_offset_for(core, response_durability(core)));
+    let (view, respondable_end) = (&core.context.view, durable_offset_for(core, response_durability(core)));
     BrokerProgress {
-        durable_end: if core.turn.is_slave() {
+        durable_end: if core.context.is_slave() {
             PhysicalOffset(i64::MAX)
         } else {
-            core.ha.safe_end_offset(&core.turn).min(respondable_end)
+            core.ha.durable_end_offset(&core.context).min(respondable_end)
         },
         respondable_end,
         has_waiters: !core.responses.waiters.is_empty(),
-        timers_fired_until: view.timers_delivered_until().min(core.turn.time.wall),
+        timers_fired_until: view.timers_delivered_until().min(core.context.time.wall),
     }
 }
 

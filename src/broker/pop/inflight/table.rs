@@ -135,9 +135,9 @@ impl LeaseTable {
         let current_cursors =
             cursors.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
         let in_flight = |cursor: &Cursor| InFlight {
-            oldest: cursor.leased_offsets().next().unwrap_or(cursor.next),
-            messages: cursor.in_flight_count() as i64,
-            next: cursor.next,
+            oldest_offset: cursor.leased_offsets().next().unwrap_or(cursor.next),
+            message_count: cursor.in_flight_count() as i64,
+            next_offset: cursor.next,
         };
         current_cursors.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()
     }

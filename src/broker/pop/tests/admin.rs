@@ -173,7 +173,7 @@ fn backward_reset_keeps_due_and_delayed_pull_retries() {
 fn cloning_older_offsets_acts_as_a_backward_reset() {
     let broker = &mut broker_with_pending_work("");
     for (queue, offset) in [(0, 1), (1, 1)] {
-        let offsets = &mut broker.machine.core.consumption.offsets;
+        let offsets = &mut broker.machine.core.consumer_state.offsets;
         offsets.commit(broker.now.wall, "t", "behind", QueueId(queue), QueueOffset(offset));
     }
     call_ok(broker, request::CLONE_GROUP_OFFSET, &[("srcGroup", "behind"), ("destGroup", "g"), ("offline", "true")]);

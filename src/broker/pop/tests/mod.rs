@@ -138,7 +138,7 @@ fn change_invisible_time(
 
 /// Returns the consumer offset of group `g` in queue 0.
 fn consumer_offset(broker: &TestBroker) -> Option<i64> {
-    broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
+    broker.machine.core.consumer_state.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
 }
 
 /// Returns the numbers of checkpoints and of acks that the POP metrics report for topic `t`.
@@ -171,10 +171,10 @@ fn restart_paused_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: boo
     let loaded = LoadedMetadata {
         topics: Some(core.metadata.topics.to_json()),
         groups: Some(core.metadata.groups.to_json()),
-        consumer_offsets: keeps_offsets.then(|| core.consumption.offsets.to_json()),
+        consumer_offsets: keeps_offsets.then(|| core.consumer_state.offsets.to_json()),
         ..LoadedMetadata::default()
     };
     let seed = 8;
     broker.machine.core =
-        Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, broker.now, seed).unwrap();
+        Core::new(core.context.config.clone(), core.context.view.clone(), &loaded, broker.now, seed).unwrap();
 }

@@ -113,7 +113,7 @@ fn one_long_invisible_time_does_not_force_a_full_replay_at_startup() {
     ack(test_broker, &popped[1]);
     wait(test_broker, 3 * INVISIBLE_MILLIS);
     assert!(
-        test_broker.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0
+        test_broker.machine.core.consumer_state.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0
             > REPLAY_RECORDS_BASE,
         "the offset at which a replay starts must advance although `slow` is still in flight"
     );

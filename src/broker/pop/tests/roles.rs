@@ -19,7 +19,7 @@ use crate::protocol::ids::{BrokerId, QueueOffset};
 /// without it the slave may act as master. A slave that does not act as master rejects pops with code 14
 /// (SERVICE_NOT_AVAILABLE).
 fn become_slave(broker: &mut TestBroker, members: &[i64]) {
-    broker.machine.core.turn.set_role(Role::Slave, BrokerId(1));
+    broker.machine.core.context.set_role(Role::Slave, BrokerId(1));
     broker.handle_event(Event::MembersUpdated(Members(
         members.iter().map(|id| (BrokerId(*id), format!("broker-{id}"))).collect(),
     )));
@@ -60,9 +60,9 @@ fn master_returns_without_serving(broker: &mut TestBroker) {
     let handover = broker.call(own::STEP_DOWN, &[], "").body.to_bytes();
     assert_eq!(call(broker, request::POP_MESSAGE, &[]).code, 14);
     restart_paused_keeping_offsets_if(broker, true);
-    let Core { pop: pop_state, turn, consumption, .. } = &mut broker.machine.core;
-    pop_state.receive_handover("slave", &handover, turn).unwrap();
-    pop_state.record_slave_offsets("slave", &consumption.offsets);
+    let Core { pop: pop_state, context, consumer_state, .. } = &mut broker.machine.core;
+    pop_state.receive_handover("slave", &handover, context).unwrap();
+    pop_state.record_slave_offsets("slave", &consumer_state.offsets);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn handover_does_not_undo_a_reset_that_the_slave_missed() {
     pop(test_broker, &[])[..2].iter().for_each(|popped| ack(test_broker, popped));
     master_returns_without_serving(test_broker);
     // At the master, the group was reset to offset 0.
-    test_broker.machine.core.consumption.offsets.commit(test_broker.now.wall, "t", "g", QueueId(0), QueueOffset(0));
+    test_broker.machine.core.consumer_state.offsets.commit(test_broker.now.wall, "t", "g", QueueId(0), QueueOffset(0));
     test_broker.advance_millis(1);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a b c");
 }
@@ -148,10 +148,10 @@ fn an_acting_master_sets_the_start_offset_of_a_group_missing_from_its_group_tabl
     become_slave(test_broker, &[1]);
     test_broker.advance_millis(1);
     let queue = GroupQueue { topic_group: TopicGroup { topic: "t".into(), group: "g".into() }, id: QueueId(0) };
-    let Core { pop: pop_state, turn, metadata: catalogue, consumption, stats, .. } = &mut test_broker.machine.core;
-    assert!(catalogue.groups.get("g").is_none());
-    let (offsets, filters) = (&mut consumption.offsets, &mut consumption.filters);
-    let mut cx = Context { turn, catalogue, offsets, filters, stats, effects: &mut Vec::<Action>::new() };
+    let Core { pop: pop_state, context, metadata, consumer_state, stats, .. } = &mut test_broker.machine.core;
+    assert!(metadata.groups.get("g").is_none());
+    let (offsets, filters) = (&mut consumer_state.offsets, &mut consumer_state.filters);
+    let mut cx = Context { broker: context, metadata, offsets, filters, stats, effects: &mut Vec::<Action>::new() };
     pop_state.service.as_mut().unwrap().start_new_group_at(&queue, QueueOffset(1), &mut cx);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "b");
 }

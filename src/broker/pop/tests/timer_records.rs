@@ -46,7 +46,7 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     assert_eq!(bodies_with_retry_marks(&redelivered), "unacked'");
     ack(test_broker, &redelivered[0]);
     wait(test_broker, 3 * INVISIBLE_MILLIS);
-    let revive_offset = test_broker.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0));
+    let revive_offset = test_broker.machine.core.consumer_state.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0));
     assert_eq!(
         revive_offset,
         Some(test_broker.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max + -1),

@@ -211,7 +211,7 @@ fn the_v1_retry_topic_is_drained_after_a_switch_to_v2_only_if_configured() {
         pop(test_broker, &[]);
         wait(test_broker, 2 * INVISIBLE_MILLIS);
         let config_lines = format!("enableRetryTopicV2 = true\nretrieveMessageFromPopRetryTopicV1 = {reads_v1}");
-        let config = &mut test_broker.machine.core.turn.config;
+        let config = &mut test_broker.machine.core.context.config;
         *config = crate::broker::testing::broker_config(&config.store.root, &config_lines);
         restart_keeping_offsets_if(test_broker, true);
         for expected in expected {

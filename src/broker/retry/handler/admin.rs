@@ -23,10 +23,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, has_pull_group};
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::offsets::reset_plan;
 use crate::broker::offsets::reset_plan::{QueueReset, ResetTarget};
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
@@ -50,19 +50,18 @@ fn to_topic_group((group, topic): (&str, &str)) -> TopicGroup {
     TopicGroup { topic: topic.into(), group: group.into() }
 }
 
-/// The parts of a broker's state that one admin operation needs to change retry topics. `catalogue` holds the topic and
-/// group tables, and `turn` is the handlers' shared context: time, configuration and a view of the store.
+/// The parts of a broker's state that one admin operation needs to change retry topics.
 pub(crate) struct RetryTopics<'a> {
-    catalogue: &'a mut Catalogue,
+    metadata: &'a mut Metadata,
     offsets: &'a mut ConsumerOffsets,
     pop: &'a mut PopState,
-    turn: &'a Turn,
+    context: &'a BrokerContext,
 }
 
 impl<'a> RetryTopics<'a> {
     pub fn new(core: &'a mut Core) -> RetryTopics<'a> {
-        let Core { metadata: catalogue, consumption, pop, turn, .. } = core;
-        RetryTopics { catalogue, offsets: &mut consumption.offsets, pop, turn }
+        let Core { metadata, consumer_state, pop, context, .. } = core;
+        RetryTopics { metadata, offsets: &mut consumer_state.offsets, pop, context }
     }
 
     /// Prepares for an operator's reset of a group to `offsets`, which are sorted by queue. Notifies POP, and discards
@@ -77,9 +76,9 @@ impl<'a> RetryTopics<'a> {
             queue,
             from: self.consumer_position(topic_group, queue).unwrap_or(to),
             to,
-            max_offset: self.turn.view.queue_range(&topic_group.topic, queue).max,
+            max_offset: self.context.view.queue_range(&topic_group.topic, queue).max,
         });
-        let skipped = reset_plan::skipped_queues(target, &resets.collect::<Vec<_>>(), self.turn.time.wall);
+        let skipped = reset_plan::skipped_queues(target, &resets.collect::<Vec<_>>(), self.context.time.wall);
         for &(queue, to) in offsets {
             let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
             // A skip cancels every in-flight message of the queue. Any other reset keeps those before the new offset.
@@ -111,7 +110,7 @@ impl<'a> RetryTopics<'a> {
         // retries must be kept. Omit the range only if all current queues are skipped and the group has no offset in a
         // removed queue.
         let read_queue_count =
-            self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
+            self.metadata.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
         let covers_all_queues = queues == (0..read_queue_count)
             && self.offsets.queues_of(topic_group).iter().all(|id| id.0 < read_queue_count);
         let queues = (!covers_all_queues).then_some(queues);
@@ -128,8 +127,8 @@ impl<'a> RetryTopics<'a> {
     /// Prepares for the deletion of a topic. Returns the topics to delete, usually the topic itself and its POP retry
     /// topics. Returns none if the topic is a group's pull retry topic that also holds another group's POP retries.
     pub fn before_topic_deletion(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
-        if has_pull_group(self.catalogue, self.offsets, topic) && self.has_pop_consumers(topic) {
-            tracing::info!(broker = %self.turn.identity, %topic,
+        if has_pull_group(self.metadata, self.offsets, topic) && self.has_pop_consumers(topic) {
+            tracing::info!(broker = %self.context.identity, %topic,
                 "retry topic not deleted, because it also holds the POP retries of another group; its pull retries \
                  are discarded");
             self.update_topic(topic, |config| drop(config.attributes.remove(PULL_GROUP_DELETED)));
@@ -178,7 +177,7 @@ impl<'a> RetryTopics<'a> {
         prefix: &str,
         is_wanted: impl Fn((&str, &str)) -> bool,
     ) -> BTreeSet<TopicGroup> {
-        let names = self.catalogue.topics.names_from(prefix.into()).take_while(|name| name.starts_with(prefix));
+        let names = self.metadata.topics.names_from(prefix.into()).take_while(|name| name.starts_with(prefix));
         let owners = names.flat_map(|name| possible_owners(name));
         owners.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
     }
@@ -201,10 +200,10 @@ impl<'a> RetryTopics<'a> {
     /// Returns whether any consumer other than `topic_group` may have retries in the topic.
     fn is_shared(&self, retry_topic: &Arc<str>, topic_group: &TopicGroup) -> bool {
         let may_pop = |other: TopicGroup| {
-            self.catalogue.topics.get(&other.topic).is_some()
-                && (self.catalogue.groups.get(&other.group).is_some() || self.offsets.contains(&other))
+            self.metadata.topics.get(&other.topic).is_some()
+                && (self.metadata.groups.get(&other.group).is_some() || self.offsets.contains(&other))
         };
-        has_pull_group(self.catalogue, self.offsets, retry_topic)
+        has_pull_group(self.metadata, self.offsets, retry_topic)
             || possible_owners(retry_topic).map(to_topic_group).filter(|other| other != topic_group).any(may_pop)
     }
 
@@ -220,11 +219,11 @@ impl<'a> RetryTopics<'a> {
             [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group));
         let existing = names.iter().filter_map(|name| {
             let exists =
-                self.catalogue.topics.get(name).is_some() || self.turn.view.queue_range(name, QueueId(0)).max.0 > 0;
-            if !exists || self.catalogue.is_being_deleted(self.turn, name) {
+                self.metadata.topics.get(name).is_some() || self.context.view.queue_range(name, QueueId(0)).max.0 > 0;
+            if !exists || self.metadata.is_being_deleted(self.context, name) {
                 return None;
             }
-            self.catalogue.topics.get_or_create(self.turn.time.wall, name, 1, false, 0).map(|(name, _)| name)
+            self.metadata.topics.get_or_create(self.context.time.wall, name, 1, false, 0).map(|(name, _)| name)
         });
         existing.collect()
     }
@@ -235,8 +234,8 @@ impl<'a> RetryTopics<'a> {
         // If the retries from all queues are discarded, also move the group's offsets to the end of the retry topic.
         // The discard alone would hide the retries from consumers, but they would count as lag until the next pop.
         for id in self.offsets.queues_of(&retry_topic_group).into_iter().filter(|_| queues.is_none()) {
-            let end = self.turn.view.queue_range(retry_topic, id).max;
-            self.offsets.commit(self.turn.time.wall, retry_topic, group, id, end);
+            let end = self.context.view.queue_range(retry_topic, id).max;
+            self.offsets.commit(self.context.time.wall, retry_topic, group, id, end);
             self.pop.on_offset_reset(retry_topic, group, id, QueueOffset(0));
         }
         self.discard(retry_topic, RetryOwner::Pop(Arc::clone(group)), queues);
@@ -246,16 +245,16 @@ impl<'a> RetryTopics<'a> {
     /// they originally came from, and `None` selects all. `RetryOwner::Pull` names the original topic, or `None` for
     /// all topics.
     fn discard(&mut self, retry_topic: &str, owner: RetryOwner, queues: Option<Range<i32>>) {
-        let turn = self.turn;
-        let (log_start, end) = turn.view.log_range();
-        let discard = Discard { owner, queues, log_end: end, discarded_at: turn.time.wall };
+        let context = self.context;
+        let (log_start, end) = context.view.log_range();
+        let discard = Discard { owner, queues, log_end: end, discarded_at: context.time.wall };
         // A DLedger group writes each topic change to the commit log, so the topic's settings must fit into one
         // message.
-        let bytes_max = ATTRIBUTE_BYTES_MAX.min(turn.config.store.max_message_bytes / 2);
+        let bytes_max = ATTRIBUTE_BYTES_MAX.min(context.config.store.max_message_bytes / 2);
         self.update_topic(retry_topic, |config| {
             let evicted = discard.add_to(&mut config.attributes, log_start, bytes_max);
             if evicted > 0 {
-                tracing::warn!(broker = %turn.identity, topic = retry_topic, evicted,
+                tracing::warn!(broker = %context.identity, topic = retry_topic, evicted,
                     "too many resets and deletions are recorded for this retry topic; dropped the oldest, so \
                      retries that they discarded may be delivered");
             }
@@ -264,11 +263,11 @@ impl<'a> RetryTopics<'a> {
 
     /// Changes a topic, if it exists.
     fn update_topic(&mut self, name: &str, change: impl FnOnce(&mut TopicConfig)) {
-        let Some((_, current)) = self.catalogue.topics.get(name) else { return };
+        let Some((_, current)) = self.metadata.topics.get(name) else { return };
         let mut config = (**current).clone();
         change(&mut config);
         if config != **current {
-            self.catalogue.topics.put(self.turn.time.wall, config);
+            self.metadata.topics.put(self.context.time.wall, config);
         }
     }
 }

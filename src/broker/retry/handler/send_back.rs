@@ -11,20 +11,19 @@
 //! another broker. It still stores dead letters. An ordered consumer cannot advance past a message until its dead
 //! letter is stored, so the broker could never be drained if it rejected dead letters.
 //!
-//! `turn` is the context that all handlers share (time, configuration and role), `catalogue` holds the topic and group
-//! tables, and `ha` is the broker's replication state.
+//! `ha` is the broker's replication state.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::auth::RecordScope;
-use crate::broker::engine::action::{Action, AfterAppend, AfterEscape, AfterRecord};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::action::{Action, AfterAppend, AfterEscape, AfterRecordRead};
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::pop::inflight::LeaseTable;
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::delay::handler::escape_action;
@@ -104,9 +103,9 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendBackRequest::decode(&command.ext)?;
-        let (group, settings) = self.metadata.get_or_create_group_despite_low_memory(&self.turn, header.group)?;
+        let (group, settings) = self.metadata.get_or_create_group_despite_low_memory(&self.context, header.group)?;
         // The name of a `%LMQ%` group may contain characters that are illegal in the name of its retry topic.
-        if self.turn.serves_lmq_group(&group) && topic_name::check_group(&group).is_err() {
+        if self.context.serves_lmq_group(&group) && topic_name::check_group(&group).is_err() {
             return Err(Error::GroupIllegal { group: group.to_string() });
         }
         // A group without retry queues gets no retries. A negative delay level requests a dead letter, which needs no
@@ -130,26 +129,26 @@ impl Core {
                 &settings,
             ),
         };
-        actions.push(Action::ReadRecord { at: header.offset, then: AfterRecord::SendBack(Box::new(send_back)) });
+        actions.push(Action::ReadRecord { at: header.offset, then: AfterRecordRead::SendBack(Box::new(send_back)) });
         Ok(())
     }
 }
 
 /// Returns the retry topic of a group, creating it if needed. A slave creates no topic; the master that receives the
 /// message does.
-fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> Result<Arc<str>, Error> {
-    if !perm::is_writable(i32::from(turn.config.requests.permission)) {
-        return Err(Error::BrokerNotWritable { broker: turn.config.addresses.client.to_string() });
+fn retry_topic(metadata: &mut Metadata, context: &BrokerContext, send_back: &SendBack) -> Result<Arc<str>, Error> {
+    if !perm::is_writable(i32::from(context.config.requests.permission)) {
+        return Err(Error::BrokerNotWritable { broker: context.config.addresses.client.to_string() });
     }
     let name = topic_name::retry_topic(&send_back.group);
-    if turn.is_slave() {
+    if context.is_slave() {
         return Ok(name.into());
     }
-    catalogue.check_not_being_deleted(turn, &name)?;
+    metadata.check_not_being_deleted(context, &name)?;
     let sys_flag = if send_back.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
-    let (retry_topic, config) = catalogue
+    let (retry_topic, config) = metadata
         .topics
-        .get_or_create(turn.time.wall, &name, send_back.retry_queue_count, false, sys_flag)
+        .get_or_create(context.time.wall, &name, send_back.retry_queue_count, false, sys_flag)
         .ok_or(TOPICS_FULL)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: name });
@@ -159,10 +158,10 @@ fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> 
 
 /// Continues a send-back once its message has been read, and writes the copy to the retry or dead letter topic.
 pub(in crate::broker) fn on_send_back_record(
-    catalogue: &mut Catalogue,
+    metadata: &mut Metadata,
     schedule: &Schedule,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     send_back: &SendBack,
     record: Option<Bytes>,
     actions: &mut Vec<Action>,
@@ -172,7 +171,7 @@ pub(in crate::broker) fn on_send_back_record(
     let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| not_found())?;
     // Drop the retry if the message's topic has since been deleted. Otherwise the retry would appear to belong to a new
     // topic of the same name.
-    let is_deleted = |topic| turn.view.is_deleted_after(topic, message.physical_offset) == Some(true);
+    let is_deleted = |topic| context.view.is_deleted_after(topic, message.physical_offset) == Some(true);
     let retried_topic = message.property(key::RETRY_TOPIC).filter(|_| topic_name::is_retry(message.topic));
     if is_deleted(retried_topic.unwrap_or(message.topic)) {
         actions.push(Action::Reply { to: send_back.request_id, response: crate::broker::engine::request::ok() });
@@ -191,9 +190,9 @@ pub(in crate::broker) fn on_send_back_record(
     let is_dead_letter = message.reconsume_times >= send_back.max_reconsume_times || send_back.delay_level < 0;
     let (mut topic, mut queue, level) = if is_dead_letter {
         properties::remove(&mut properties, key::DELAY_TIME_LEVEL);
-        let topic = dead_letter_topic(catalogue, turn, &send_back.group);
+        let topic = dead_letter_topic(metadata, context, &send_back.group);
         (
-            topic.inspect_err(|error| warn_dead_letter_failed(turn, &original_topic, &send_back.group, error))?,
+            topic.inspect_err(|error| warn_dead_letter_failed(context, &original_topic, &send_back.group, error))?,
             QueueId(0),
             0,
         )
@@ -203,7 +202,7 @@ pub(in crate::broker) fn on_send_back_record(
             properties::set(&mut properties, key::ORIGIN_QUEUE_ID, &message.queue_id.to_string());
         }
         properties::set(&mut properties, key::DELAY_TIME_LEVEL, &level.to_string());
-        (retry_topic(catalogue, turn, send_back)?, send_back.retry_queue, level)
+        (retry_topic(metadata, context, send_back)?, send_back.retry_queue, level)
     };
     apply_delay_level(schedule, level, &mut topic, &mut queue, &mut properties);
     let mut copy = NewMessage {
@@ -213,7 +212,7 @@ pub(in crate::broker) fn on_send_back_record(
         sys_flag: message.sys_flag,
         born_timestamp: message.born_timestamp,
         born_host: message.born_host,
-        store_host: turn.store_host(),
+        store_host: context.store_host(),
         reconsume_times: message.reconsume_times.saturating_add(1),
         prepared_transaction_offset: PhysicalOffset(0),
         properties: properties.into(),
@@ -225,9 +224,9 @@ pub(in crate::broker) fn on_send_back_record(
         copy.properties = record.slice_ref(message.properties);
     }
     let (to, group) = (send_back.request_id, Arc::clone(&send_back.group));
-    if turn.is_slave() {
+    if context.is_slave() {
         actions.push(escape_action(
-            catalogue,
+            metadata,
             copy,
             AfterEscape::SendBack { to, group, topic: original_topic, is_dead_letter },
         ));
@@ -236,16 +235,16 @@ pub(in crate::broker) fn on_send_back_record(
     // In DLedger and Controller mode, wait for replication. After the response, the consumer commits an offset beyond
     // the message. If that offset reached the next master and this copy did not, the message would never be retried.
     // The second argument requests the wait in Controller mode; a DLedger group always waits.
-    let durability = ha.required_durability(turn, ha.controller_replica().is_some())?;
+    let durability = ha.required_durability(context, ha.controller_replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())
 }
 
 /// Logs that a dead letter could not be stored. Clients retry silently, so only the broker can alert the operator.
-pub(in crate::broker) fn warn_dead_letter_failed(turn: &Turn, topic: &str, group: &str, error: &Error) {
+pub(in crate::broker) fn warn_dead_letter_failed(context: &BrokerContext, topic: &str, group: &str, error: &Error) {
     tracing::warn!(
-        broker = %turn.identity, topic, group, %error,
+        broker = %context.identity, topic, group, %error,
         "dead letter not stored; the message stays in its queue, and an ordered consumer waits until a later \
          attempt succeeds"
     );
@@ -253,9 +252,9 @@ pub(in crate::broker) fn warn_dead_letter_failed(turn: &Turn, topic: &str, group
 
 /// Returns the dead letter topic of a group, creating it if needed. A slave creates no topic; the master that receives
 /// the message does.
-fn dead_letter_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
-    if turn.is_slave() {
+fn dead_letter_topic(metadata: &mut Metadata, context: &BrokerContext, group: &str) -> Result<Arc<str>, Error> {
+    if context.is_slave() {
         return Ok(topic_name::dlq_topic(group).into());
     }
-    catalogue.ensure_dead_letter_topic(turn, group)
+    metadata.ensure_dead_letter_topic(context, group)
 }

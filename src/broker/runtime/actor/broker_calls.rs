@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{ActorHost, Inbound};
+use super::{ActorHost, TaskResult};
 use crate::broker::engine::action::{AfterCall, AfterEscape};
 use crate::broker::engine::event::Event;
 use crate::broker::ha::acting_master::escape::EscapeRequest;
@@ -30,7 +30,7 @@ impl ActorHost {
             AfterCall::ControllerMode(call) if call.is_to_controller() => &self.resources.namesrv_and_controller_client,
             _ => &self.resources.client,
         };
-        let (client, inbound_sender) = (client.clone(), self.resources.inbound_sender.clone());
+        let (client, task_result_sender) = (client.clone(), self.resources.task_result_sender.clone());
         let task = async move {
             let timeout = Duration::from_millis(timeout_millis);
             let response = match &address {
@@ -43,7 +43,7 @@ impl ActorHost {
                 None => Err("the broker's request address is not known yet".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.
-            let _send_result = inbound_sender.send(Inbound::Event(Event::CallCompleted { then, response })).await;
+            let _send_result = task_result_sender.send(TaskResult::Event(Event::CallCompleted { then, response })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
@@ -59,7 +59,7 @@ impl ActorHost {
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
         let (result_sender, result_receiver) = oneshot::channel();
         let enqueue_error = self.resources.escapes.try_send(EscapeRequest { message, write_queues, result_sender }).err();
-        let (inbound_sender, limit) = (self.resources.inbound_sender.clone(), self.resources.escapes.max_capacity());
+        let (task_result_sender, limit) = (self.resources.task_result_sender.clone(), self.resources.escapes.max_capacity());
         let task = async move {
             let result = match enqueue_error {
                 Some(enqueue_error) => Err(format!(
@@ -69,7 +69,7 @@ impl ActorHost {
                     .await
                     .unwrap_or_else(|_| Err("the task that forwards messages to other masters has stopped".to_owned())),
             };
-            let _send_result = inbound_sender.send(Inbound::Event(Event::Escaped { then, result })).await;
+            let _send_result = task_result_sender.send(TaskResult::Event(Event::Escaped { then, result })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ActorHost, Inbound};
+use super::{ActorHost, TaskResult};
 use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
@@ -47,7 +47,7 @@ impl ActorHost {
 
     /// Pushes a reply message to the requesting client and reports the client's response to the Core.
     pub(super) fn push_reply(&self, connection_id: ConnectionId, command: Command, reply: Box<PendingReply>) {
-        let (connection, inbound_sender) = (self.connections.get(&connection_id).cloned(), self.resources.inbound_sender.clone());
+        let (connection, task_result_sender) = (self.connections.get(&connection_id).cloned(), self.resources.task_result_sender.clone());
         let task = async move {
             let response = match connection {
                 Some(connection) => {
@@ -56,13 +56,13 @@ impl ActorHost {
                 None => Err("the client has just disconnected".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.
-            let _send_result = inbound_sender.send(Inbound::Event(Event::ReplyPushed { reply, response })).await;
+            let _send_result = task_result_sender.send(TaskResult::Event(Event::ReplyPushed { reply, response })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
 
     /// Sends a request to several clients concurrently and responds with their merged responses.
-    pub(super) fn call_clients(
+    pub(super) fn query_consumer_status(
         &mut self,
         clients: Vec<(Arc<str>, ConnectionId)>,
         command: &Command,

@@ -37,7 +37,7 @@ impl ActorHost {
 
     /// Publishes the replica's status to the container. If this broker was asked to hand over its master role before a
     /// shutdown, also signals when that has finished.
-    pub(super) fn publish_replica_status(&mut self, core: &Core) {
+    pub(super) fn publish_controller_mode_status(&mut self, core: &Core) {
         if let Some(done) =
             self.handover_waiter.take_if(|_| core.ha.controller_replica().is_none_or(Replica::is_ready_to_stop))
         {

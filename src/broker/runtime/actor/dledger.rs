@@ -71,7 +71,7 @@ impl ActorHost {
     /// Publishes the leader's addresses to the replication tasks, waking them only if something changed.
     pub(super) fn refresh_upstream(&self, core: &Core) {
         let FollowedLeader { term, leader, request_address } = self.followed_leader;
-        let Some(config) = &core.turn.config.dledger else { return };
+        let Some(config) = &core.context.config.dledger else { return };
         let ha_address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
         let local_link = leader.and_then(|leader| self.resources.local_links.borrow().get(&leader).cloned());
         let leader = LeaderEndpoint { address: ha_address.clone(), local_link, term };
@@ -106,7 +106,7 @@ impl ActorHost {
 pub(super) fn is_write_completion(event: &Event) -> bool {
     matches!(
         event,
-        Event::Persisted { .. }
+        Event::MetadataFileSaved { .. }
             | Event::ConfigWritten { .. }
             | Event::EpochsSaved { .. }
             | Event::SlavesSaved { .. }

@@ -73,7 +73,7 @@ pub(in crate::broker) fn is_send(code: i32) -> bool {
 impl ActorHost {
     /// Returns the rejection for a send that has waited too long, or `None` for any other request. Also notes the size
     /// of the request for the next write.
-    pub(super) fn fast_failure_response(&mut self, request: &Request, send_wait_limit: Duration) -> Option<Command> {
+    pub(super) fn stalled_send_rejection(&mut self, request: &Request, send_wait_limit: Duration) -> Option<Command> {
         self.write_stalls.note_request_size(request.reply.request_bytes());
         if self.write_stalls.stalls.is_empty() || !is_send(request.command.code) {
             return None;

@@ -12,19 +12,18 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::{Host, LogWrite, PrePersistHook};
 use crate::broker::engine::request::RequestId;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::env::Computation;
 use crate::protocol::command::Command;
 use crate::remoting::{ConnectionId, LazyResponse};
 
 impl Host for ActorHost {
-    fn write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
-        let LogWrite::Messages { appends, busy_after, send_wait } = log_write else {
+    fn run_log_write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+        let LogWrite::Messages { appends, reject_sends_after, max_send_wait } = log_write else {
             return (self.resources.env.tasks.run_disk_io(work), Duration::ZERO);
         };
         let started_at = self.resources.env.clock.monotonic();
-        // New sends are rejected once this write has lasted `busy_after`.
-        self.resources.stage_metrics.on_write_started(started_at + busy_after);
+        self.resources.stage_metrics.on_write_started(started_at + reject_sends_after);
         let tasks = &self.resources.env.tasks;
         let result = match self.low_load.may_block_in_place(started_at) {
             true => tasks.run_disk_io_at_low_load(work),
@@ -32,15 +31,14 @@ impl Host for ActorHost {
         };
         self.resources.stage_metrics.on_write_finished();
         let elapsed = self.resources.env.clock.monotonic().saturating_sub(started_at);
-        // `send_wait` is how long a queued send may wait behind stalled writes before it is rejected.
-        self.write_stalls.record_write(started_at, elapsed, send_wait);
+        self.write_stalls.record_write(started_at, elapsed, max_send_wait);
         self.low_load.record_write(started_at, elapsed);
         self.resources.stage_metrics.append.record_duration(elapsed);
         self.resources.stage_metrics.appends_per_write.record_size(appends);
         (result, elapsed)
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, pre_persist: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, content: Computation<Vec<u8>>, pre_persist: Option<PrePersistHook>) {
         self.save_metadata_file(file, content, pre_persist);
     }
 
@@ -89,18 +87,18 @@ impl Host for ActorHost {
             Action::ReadRecord { at, then } => self.resources.readers.read_record(at, then),
             Action::ReadDelayed { level, from } => self.resources.readers.read_delayed(level, from),
             Action::Scan(scan) => self.scan(scan),
-            Action::FindOffsets { search } => self.resources.readers.find_offsets(search),
+            Action::FindResetOffsets { lookup } => self.resources.readers.find_reset_offsets(lookup),
             Action::NotifyClient { to, command } => self.notify_client(to, command),
             Action::CheckTransaction { producers, recipient_index, command } => {
                 self.check_transaction(producers, recipient_index, command)
             }
             Action::CallClient { to, command, reply_to } => self.call_client(to, command, reply_to),
             Action::PushReply { to, command, reply } => self.push_reply(to, command, reply),
-            Action::CallClients { clients, command, reply_to } => self.call_clients(clients, &command, reply_to),
+            Action::QueryConsumerStatus { clients, command, reply_to } => self.query_consumer_status(clients, &command, reply_to),
             Action::SaveEpochs { content } => self.save_epochs(content),
             Action::SaveSlaves { content } => self.save_slaves(content),
-            Action::RegisterTopics => drop(self.resources.registration.send_replace(core.registration_info())),
-            Action::SetPresence(presence) => drop(self.resources.presence.send_replace(presence)),
+            Action::PublishRegistration => drop(self.resources.registration.send_replace(core.registration_info())),
+            Action::SetOnlineStatus(presence) => drop(self.resources.presence.send_replace(presence)),
             Action::SetUpstream(upstream) => self.set_upstream(upstream),
             Action::FollowMember { term, leader, request_address } => {
                 self.follow_member(core, term, leader, request_address)
@@ -109,7 +107,7 @@ impl Host for ActorHost {
             Action::SaveReplicaFile { file, path, content } => self.save_replica_file(file, path, content),
             Action::SaveRaftState { hard_state } => self.save_raft_state(hard_state),
             Action::SendRaftMessage { to, message } => self.send_raft_message(core, to, message),
-            Action::CallMember { address, command, timeout_millis, then } => {
+            Action::CallPeer { address, command, timeout_millis, then } => {
                 self.call_member_or_controller(Some(address), command, timeout_millis, then);
             }
             Action::CallUpstream { command, then } => self.call_upstream(command, then),
@@ -125,7 +123,7 @@ impl Host for ActorHost {
             | Action::RespondLazily { .. }
             | Action::Persist { .. }
             | Action::DeleteTopic { .. }
-            | Action::Clean(_)
+            | Action::DeleteExpiredFiles(_)
             | Action::BecomeFollower
             | Action::FlushLog
             | Action::Commit { .. }

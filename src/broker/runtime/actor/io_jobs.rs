@@ -1,6 +1,6 @@
 //! Jobs for the I/O pool: store jobs and writes of the broker's files.
 //!
-//! Every job reports back to the actor, either with its result or with `Inbound::JobPanicked`.
+//! Every job reports back to the actor, either with its result or with `TaskResult::JobPanicked`.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -9,20 +9,20 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 
-use super::{ActorHost, Inbound};
+use super::{ActorHost, TaskResult};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::PrePersistHook;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::config::Change;
 use crate::env::mailbox::Sender;
 use crate::env::{Computation, Disk, Job, TaskKind};
 
 impl ActorHost {
     /// Computes the content of a metadata file and then writes it. A large table is serialized on the compute pool.
-    /// That work counts as a job in flight until `Inbound::FileEncoded` arrives.
+    /// That work counts as a job in flight until `TaskResult::FileEncoded` arrives.
     pub(super) fn save_metadata_file(
         &mut self,
-        file: ConfigFile,
+        file: MetadataFile,
         content: Computation<Vec<u8>>,
         pre_persist: Option<PrePersistHook>,
     ) {
@@ -30,13 +30,13 @@ impl ActorHost {
             return self.write_metadata_file(file, content.run(), pre_persist);
         }
         self.jobs_in_flight += 1;
-        let (tasks, inbound_sender) = (&self.resources.env.tasks, self.resources.inbound_sender.clone());
+        let (tasks, task_result_sender) = (&self.resources.env.tasks, self.resources.task_result_sender.clone());
         let pool = tasks.compute_pool().clone();
         let encode = async move {
             let encoded = AssertUnwindSafe(pool.run(content)).catch_unwind().await;
-            let inbound =
-                encoded.map_or(Inbound::JobPanicked, |content| Inbound::FileEncoded { file, content, pre_persist });
-            let _send_result = inbound_sender.send(inbound).await;
+            let task_result =
+                encoded.map_or(TaskResult::JobPanicked, |content| TaskResult::FileEncoded { file, content, pre_persist });
+            let _send_result = task_result_sender.send(task_result).await;
         };
         drop(tasks.spawn(TaskKind::Compute, &self.resources.broker_label, encode));
     }
@@ -53,7 +53,7 @@ impl ActorHost {
     /// first.
     pub(super) fn write_metadata_file(
         &mut self,
-        file: ConfigFile,
+        file: MetadataFile,
         content: Vec<u8>,
         pre_persist: Option<PrePersistHook>,
     ) {
@@ -65,7 +65,7 @@ impl ActorHost {
             }
             disk.replace(&path, &content, Some(&backup)).map_err(|error| error.to_string())
         };
-        self.queue_write(write, move |result| Event::Persisted { file, result });
+        self.queue_write(write, move |result| Event::MetadataFileSaved { file, result });
     }
 
     /// Writes the epoch file, which records which master wrote each part of the commit log.
@@ -99,22 +99,22 @@ impl ActorHost {
         write: impl FnOnce(&dyn Disk) -> Result<(), String> + Send + 'static,
         to_event: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
-        let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
+        let (disk, task_result_sender) = (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
-            let mut guard = CompletionGuard::new(inbound_sender);
+            let mut guard = CompletionGuard::new(task_result_sender);
             let result = write(&*disk);
-            guard.send(Inbound::Event(to_event(result)));
+            guard.send(TaskResult::Event(to_event(result)));
         }));
     }
 
     /// Writes changed settings to the broker's `.conf` file.
     pub(super) fn rewrite_config(&mut self, path: PathBuf, changes: Vec<Change>) {
-        let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
+        let (disk, task_result_sender) = (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
-            let mut guard = CompletionGuard::new(inbound_sender);
+            let mut guard = CompletionGuard::new(task_result_sender);
             let result = rewrite_file(&*disk, &path, &changes);
             let result = result.map_err(|error| format!("{}: {error}", path.display()));
-            guard.send(Inbound::Event(Event::ConfigWritten { result }));
+            guard.send(TaskResult::Event(Event::ConfigWritten { result }));
         }));
     }
 
@@ -134,45 +134,45 @@ impl ActorHost {
     /// combined with the fsyncs of other brokers on the same disk device. The callback's `is_durable` is true if the
     /// shared fsync has already made this job's data durable.
     pub(super) fn wrap_store_job(&self, job: crate::store::Job) -> Job {
-        let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
+        let (disk, task_result_sender) = (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
         if job.log_sync_device().is_none() {
             return Box::new(move || {
-                let mut guard = CompletionGuard::new(inbound_sender);
-                guard.send(Inbound::Job(job.run(&*disk)));
+                let mut guard = CompletionGuard::new(task_result_sender);
+                guard.send(TaskResult::Job(job.run(&*disk)));
             });
         }
         let (clock, stage_metrics) = (Arc::clone(&self.resources.env.clock), Arc::clone(&self.resources.stage_metrics));
         let queued_at = clock.monotonic();
         self.resources.device.queue_sync(Box::new(move |is_durable| {
-            let mut guard = CompletionGuard::new(inbound_sender);
+            let mut guard = CompletionGuard::new(task_result_sender);
             let job_result = if is_durable { job.complete_as_synced() } else { job.run(&*disk) };
             stage_metrics.flush.record_duration(clock.monotonic().saturating_sub(queued_at));
-            guard.send(Inbound::Job(job_result));
+            guard.send(TaskResult::Job(job_result));
         }))
     }
 }
 
-/// Sends a job's result to the actor. If the job panics first, dropping the guard sends `Inbound::JobPanicked` instead.
+/// Sends a job's result to the actor. If the job panics first, dropping the guard sends `TaskResult::JobPanicked`.
 struct CompletionGuard {
-    inbound_sender: Option<Sender<Inbound>>,
+    task_result_sender: Option<Sender<TaskResult>>,
 }
 
 impl CompletionGuard {
-    fn new(inbound_sender: Sender<Inbound>) -> CompletionGuard {
-        CompletionGuard { inbound_sender: Some(inbound_sender) }
+    fn new(task_result_sender: Sender<TaskResult>) -> CompletionGuard {
+        CompletionGuard { task_result_sender: Some(task_result_sender) }
     }
 
-    fn send(&mut self, inbound: Inbound) {
-        if let Some(inbound_sender) = self.inbound_sender.take() {
+    fn send(&mut self, task_result: TaskResult) {
+        if let Some(task_result_sender) = self.task_result_sender.take() {
             // The actor waits for its jobs before it ends, so the receiver still exists.
-            let _send_result = inbound_sender.blocking_send(inbound);
+            let _send_result = task_result_sender.blocking_send(task_result);
         }
     }
 }
 
 impl Drop for CompletionGuard {
     fn drop(&mut self) {
-        self.send(Inbound::JobPanicked);
+        self.send(TaskResult::JobPanicked);
     }
 }
 

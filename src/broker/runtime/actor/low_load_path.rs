@@ -115,8 +115,8 @@ impl ActorHost {
                 self.low_load.events.push_back(Event::PullCompleted(completion));
                 self.respond(slot, response);
             }
-            InlineRead::Empty(inbound) => {
-                if let Some(Input::Event(event)) = self.translate_inbound(inbound) {
+            InlineRead::Empty(task_result) => {
+                if let Some(Input::Event(event)) = self.translate_task_result(task_result) {
                     self.low_load.events.push_back(event);
                 }
             }

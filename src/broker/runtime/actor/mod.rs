@@ -63,7 +63,7 @@ use crate::broker::ha::dledger::RaftStatus;
 use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::ha::replication::catch_up::CatchUpStatus;
 use crate::broker::ha::upstream::MasterAddresses;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::snapshot::TableSnapshot;
 use crate::broker::metrics::collector::SnapshotStart;
 use crate::broker::metrics::handler::topic_group_count;
@@ -89,7 +89,7 @@ const DAY_REFRESH_MILLIS: i64 = 1_000;
 type TableSnapshots = (TableSnapshot<TopicConfig>, TableSnapshot<SubscriptionGroupConfig>);
 
 /// A result sent to the actor by a reader, an I/O job or another task.
-pub(crate) enum Inbound {
+pub(crate) enum TaskResult {
     /// An event for the core.
     Event(Event),
     /// A scan (a store read for POP or lite topics) has finished. `charges` count its bytes against the outbound limits
@@ -104,7 +104,7 @@ pub(crate) enum Inbound {
     /// A store job on the I/O pool has ended.
     Job(JobDone),
     /// The content of a large metadata file is ready to be written. `pre_persist` is a disk write that must precede it.
-    FileEncoded { file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook> },
+    FileEncoded { file: MetadataFile, content: Vec<u8>, pre_persist: Option<PrePersistHook> },
     /// The task that fetches metadata from the master asks for the local topics and groups, to compare them with the
     /// master's.
     SnapshotTables(oneshot::Sender<TableSnapshots>),
@@ -125,7 +125,7 @@ pub(crate) struct ActorResources {
     /// Set when a connection's close notification was dropped because `control` was full.
     pub(crate) has_missed_closes: Arc<AtomicBool>,
     /// Results from readers, I/O jobs and other tasks.
-    pub(super) inbound: Receiver<Inbound>,
+    pub(super) task_results: Receiver<TaskResult>,
     /// Events from the replication links.
     pub(crate) link_events: Receiver<LinkEvent>,
     /// Publishes the state of the commit log to the replication links.
@@ -134,8 +134,8 @@ pub(crate) struct ActorResources {
     pub(crate) epoch_file: PathBuf,
     /// The file that lists a master's slaves.
     pub(super) slaves_file: PathBuf,
-    /// The sending side of `inbound`, which is cloned for each task and job.
-    pub(crate) inbound_sender: Sender<Inbound>,
+    /// The sending side of `task_results`, which is cloned for each task and job.
+    pub(crate) task_result_sender: Sender<TaskResult>,
     /// Publishes the topics to register with the NameServers.
     pub(super) registration: watch::Sender<RegistrationInfo>,
     /// Publishes whether this broker is currently replicating from another.
@@ -167,7 +167,7 @@ pub(crate) struct ActorResources {
     /// Publishes the broker's status in Controller mode.
     pub(super) controller_mode_status: watch::Sender<Option<ReplicaStatus>>,
     /// Publishes how far this replica has caught up.
-    pub(crate) replication_status: watch::Sender<Option<CatchUpStatus>>,
+    pub(crate) catch_up_status: watch::Sender<Option<CatchUpStatus>>,
     pub(super) raft_state_file: PathBuf,
     pub(crate) readers: Readers,
     pub(crate) io_share: PoolShare,
@@ -208,7 +208,7 @@ struct ActorHost {
     /// The log state last published to the replication links.
     published_log_state: LogState,
     /// The catch-up status last published to the container.
-    replication_status: Option<CatchUpStatus>,
+    published_catch_up_status: Option<CatchUpStatus>,
     followed_leader: FollowedLeader,
     /// Notified when this master has handed over its role before a shutdown.
     handover_waiter: Option<oneshot::Sender<()>>,
@@ -225,7 +225,7 @@ struct ActorHost {
 #[derive(Default)]
 struct InputBuffers {
     requests: Vec<MailboxRequest>,
-    results: Vec<Inbound>,
+    results: Vec<TaskResult>,
     link_events: Vec<LinkEvent>,
     raft_events: Vec<crate::raft::Event>,
 }
@@ -233,10 +233,10 @@ struct InputBuffers {
 impl Actor {
     pub(crate) fn new(machine: Machine, resources: ActorResources) -> Actor {
         let published_log_state = resources.log_state.borrow().clone();
-        let replication_status = *resources.replication_status.borrow();
+        let published_catch_up_status = *resources.catch_up_status.borrow();
         let host = ActorHost {
             published_log_state,
-            replication_status,
+            published_catch_up_status,
             time_slice: TimeSlice::default(),
             low_load: LowLoadPath::default(),
             followed_leader: FollowedLeader::default(),
@@ -290,7 +290,7 @@ impl Actor {
                     control => self.handle_control(control),
                 },
                 _ = resources.raft_events.recv_many(raft_events, RAFT_EVENTS_MAX) => {}
-                _ = resources.inbound.recv_many(results, RESULTS_MAX) => {}
+                _ = resources.task_results.recv_many(results, RESULTS_MAX) => {}
                 1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS_MAX) => {}
                 _ = resources.link_events.recv_many(link_events, LINK_EVENTS_MAX) => {}
                 receiver = &mut members_changed => {
@@ -329,7 +329,7 @@ impl Actor {
         let InputBuffers { requests, results, link_events, raft_events } = buffers;
         let resources = &mut self.host.resources;
         fill(requests, TURN_REQUESTS_MAX, || resources.mailbox.try_recv().ok());
-        fill(results, RESULTS_MAX, || resources.inbound.try_recv().ok());
+        fill(results, RESULTS_MAX, || resources.task_results.try_recv().ok());
         fill(link_events, LINK_EVENTS_MAX, || resources.link_events.try_recv().ok());
         fill(raft_events, RAFT_EVENTS_MAX, || resources.raft_events.try_recv().ok());
         let dequeued_at = resources.env.clock.monotonic();
@@ -341,13 +341,13 @@ impl Actor {
             .for_each(|completion| self.inputs.push(Input::Event(Event::PullCompleted(completion))));
         results
             .drain(..)
-            .filter_map(|result| self.host.translate_inbound(result))
+            .filter_map(|result| self.host.translate_task_result(result))
             .for_each(|input| self.inputs.push(input));
         link_events.drain(..).for_each(|message| self.inputs.push(Input::Replication(message)));
         let request_count = requests.len();
         self.host.time_slice.record_requests(request_count);
         self.host.low_load.begin_turn(request_count, self.host.recent_connections.has_many());
-        let max_send_wait = self.machine.core.turn.config.requests.send_wait;
+        let max_send_wait = self.machine.core.context.config.requests.send_wait;
         let mut turn_bytes = 0;
         for mailbox_request in requests.drain(..) {
             if turn_bytes >= TURN_BYTES_MAX && !self.inputs.must_yield() {
@@ -385,13 +385,13 @@ impl Actor {
         let now = self.host.now();
         let day = self.host.cached_local_day(now);
         let env = &self.host.resources.env;
-        self.machine.core.turn.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
+        self.machine.core.context.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
         self.machine.turn(now, day, &mut self.inputs, &mut self.host);
         self.host.submit_jobs();
         self.host.publish_log_state(&self.machine);
-        self.host.publish_replication_status(&mut self.machine.core);
+        self.host.publish_catch_up_status(&mut self.machine.core);
         self.host.publish_raft_status(&self.machine.core);
-        self.host.publish_replica_status(&self.machine.core);
+        self.host.publish_controller_mode_status(&self.machine.core);
         if let Some(done) = self.host.metadata_save_waiter.take_if(|_| !self.machine.core.is_persisting_tables()) {
             let _send_result = done.send(());
         }
@@ -410,10 +410,10 @@ impl Actor {
                 self.machine.core.begin_controller_mode_shutdown(self.host.now());
                 self.host.handover_waiter = Some(done);
             }
-            Control::Snapshot(response) => {
-                let (snapshot, cursor) = self.machine.core.begin_snapshot(self.host.now());
+            Control::BeginMetricsSnapshot(response) => {
+                let (snapshot, cursor) = self.machine.core.begin_metrics_snapshot(self.host.now());
                 let (pair_count, readers) =
-                    (topic_group_count(&self.machine.core.consumption), self.host.resources.readers.clone());
+                    (topic_group_count(&self.machine.core.consumer_state), self.host.resources.readers.clone());
                 let _send_result = response.send(SnapshotStart { snapshot, cursor, pair_count, readers });
             }
             Control::NextMetricsChunk(cursor, response) => drop(response.send(self.machine.core.next_chunk(cursor))),
@@ -465,7 +465,7 @@ impl ActorHost {
         max_send_wait: Duration,
         inputs: &mut Inputs,
     ) {
-        if let Some(rejection) = self.fast_failure_response(&request, max_send_wait) {
+        if let Some(rejection) = self.stalled_send_rejection(&request, max_send_wait) {
             return request.reply.respond(rejection);
         }
         let id = RequestId(self.next_request_id);
@@ -487,52 +487,52 @@ impl ActorHost {
 
     /// Does the actor's bookkeeping for a result and converts it into an input for the machine. Returns `None` if the
     /// result does not concern the machine.
-    fn translate_inbound(&mut self, inbound: Inbound) -> Option<Input> {
-        match inbound {
-            Inbound::Event(event) => {
+    fn translate_task_result(&mut self, task_result: TaskResult) -> Option<Input> {
+        match task_result {
+            TaskResult::Event(event) => {
                 self.jobs_in_flight -= usize::from(is_write_completion(&event));
                 Some(Input::Event(event))
             }
-            Inbound::ScanFinished { event, charges } => {
+            TaskResult::ScanFinished { event, charges } => {
                 self.backpressure.keep_for_turn(charges);
                 Some(Input::Event(event))
             }
-            Inbound::ScanPostponed { event, congested } => {
+            TaskResult::ScanPostponed { event, congested } => {
                 self.notify_when_capacity_frees(congested);
                 Some(Input::Event(event))
             }
-            Inbound::CongestionCleared { connection, permit } => {
+            TaskResult::CongestionCleared { connection, permit } => {
                 self.backpressure.on_congestion_cleared(connection, permit);
                 Some(Input::Event(Event::CongestionCleared(connection)))
             }
             // The pull's connection has closed, so the pull is ended instead of suspended.
-            Inbound::PullEmpty { pull, slot, .. } if !self.connections.contains_key(&pull.connection) => {
+            TaskResult::PullEmpty { pull, slot, .. } if !self.connections.contains_key(&pull.connection) => {
                 slot.respond(ok());
                 None
             }
-            Inbound::PullEmpty { pull, read, mut slot } => {
+            TaskResult::PullEmpty { pull, read, mut slot } => {
                 slot.suspend();
                 self.reply_slots.insert(pull.request_id, slot);
                 Some(Input::Event(Event::PullEmpty { pull, read }))
             }
-            Inbound::Job(done) => {
+            TaskResult::Job(done) => {
                 self.jobs_in_flight -= 1;
                 Some(Input::Job(done))
             }
-            Inbound::FileEncoded { file, content, pre_persist } => {
+            TaskResult::FileEncoded { file, content, pre_persist } => {
                 self.jobs_in_flight -= 1;
                 self.write_metadata_file(file, content, pre_persist);
                 None
             }
-            Inbound::SnapshotTables(response) => {
+            TaskResult::SnapshotTables(response) => {
                 self.snapshot_waiter = Some(response);
                 None
             }
-            Inbound::JobPanicked => {
+            TaskResult::JobPanicked => {
                 self.jobs_in_flight -= 1;
                 Some(Input::JobPanicked)
             }
-            Inbound::AwaitMetadataSaved(done) => {
+            TaskResult::AwaitMetadataSaved(done) => {
                 self.metadata_save_waiter = Some(done);
                 None
             }

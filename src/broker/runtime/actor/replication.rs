@@ -25,11 +25,11 @@ impl ActorHost {
     }
 
     /// Publishes this replica's catch-up status to the container if it has changed.
-    pub(super) fn publish_replication_status(&mut self, core: &mut Core) {
-        let replication_status = core.ha.catch_up_status(&core.turn);
-        if replication_status != self.replication_status {
-            self.replication_status = replication_status;
-            self.resources.replication_status.send_replace(replication_status);
+    pub(super) fn publish_catch_up_status(&mut self, core: &mut Core) {
+        let catch_up_status = core.ha.catch_up_status(&core.context);
+        if catch_up_status != self.published_catch_up_status {
+            self.published_catch_up_status = catch_up_status;
+            self.resources.catch_up_status.send_replace(catch_up_status);
         }
     }
 

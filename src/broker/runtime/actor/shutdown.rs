@@ -1,12 +1,12 @@
 //! Termination of the broker's actor, by graceful shutdown or after a fatal failure.
 //!
-//! Requests arrive in the `mailbox`, and the results of jobs and tasks arrive in the `inbound` channel.
+//! Requests arrive in the `mailbox`, and the results of jobs and tasks arrive in the `task_results` channel.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::dledger::is_write_completion;
-use super::{Actor, Inbound, InputBuffers};
+use super::{Actor, TaskResult, InputBuffers};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::{Host, Input};
@@ -34,7 +34,7 @@ impl Actor {
             {
                 break;
             }
-            if let Some(result) = self.host.resources.inbound.recv().await {
+            if let Some(result) = self.host.resources.task_results.recv().await {
                 buffers.results.push(result);
                 self.process_batch(&mut buffers);
             }
@@ -97,11 +97,11 @@ impl Actor {
         }
         // Running jobs still hold the store's files, so they must finish before the broker restarts.
         while self.host.jobs_in_flight > 0 {
-            match self.host.resources.inbound.recv().await {
-                Some(Inbound::Job(_) | Inbound::JobPanicked | Inbound::FileEncoded { .. }) => {
+            match self.host.resources.task_results.recv().await {
+                Some(TaskResult::Job(_) | TaskResult::JobPanicked | TaskResult::FileEncoded { .. }) => {
                     self.host.jobs_in_flight -= 1
                 }
-                Some(Inbound::Event(event)) if is_write_completion(&event) => self.host.jobs_in_flight -= 1,
+                Some(TaskResult::Event(event)) if is_write_completion(&event) => self.host.jobs_in_flight -= 1,
                 Some(_) => {}
                 None => break,
             }

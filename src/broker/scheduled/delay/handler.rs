@@ -4,8 +4,7 @@
 //! message at the end of the commit log. An *acting slave* (a slave acting as master) cannot write, so it forwards due
 //! messages to another master, which RocketMQ calls an *escape*.
 //!
-//! `turn` is the context that all handlers share (time, configuration, role and a view of the store), `catalogue` holds
-//! the topic table, and `ha` is the broker's replication state.
+//! `ha` is the broker's replication state.
 
 use std::sync::Arc;
 
@@ -20,7 +19,7 @@ use crate::store::{Append, Appended, NewMessage, timers};
 
 use super::levels::Due;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::DelayedEntry;
 use crate::broker::engine::internal_messages::schedule_as_timer;
@@ -28,7 +27,7 @@ use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::RetryFilter;
 use crate::broker::ha::HaState;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::retry::handler::send_back;
 use crate::broker::scheduled::Schedule;
@@ -51,26 +50,26 @@ impl Core {
         let entries = match entries {
             Ok(entries) => entries,
             Err(reason) => {
-                tracing::warn!(broker = %self.turn.identity, level, reason, "cannot read a delay level; the read will be retried");
-                self.schedule.delays.on_read_done(level, from, &[], Some(self.turn.time.plus(RETRY_MILLIS)));
+                tracing::warn!(broker = %self.context.identity, level, reason, "cannot read a delay level; the read will be retried");
+                self.schedule.delays.on_read_done(level, from, &[], Some(self.context.time.plus(RETRY_MILLIS)));
                 return;
             }
         };
         let mut next_offset = entries.first().map_or(from, |entry| entry.offset);
         if next_offset > from {
-            record_missing(&mut self.schedule, &self.ha, &self.turn, level, from);
+            record_missing(&mut self.schedule, &self.ha, &self.context, level, from);
         }
         let mut offsets_in_delivery = Vec::new();
         let mut next_read_at = None;
         for entry in entries {
             // Skip a message that was copied forward, because its timer delivers it.
-            if entry.is_copied_forward == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
+            if entry.is_copied_forward == Some(true) && self.context.config.timers.enabled && !self.context.is_slave() {
                 next_offset = entry.offset + 1;
                 continue;
             }
-            let due = self.schedule.delays.due(self.turn.time, level, entry.offset, entry.due);
+            let due = self.schedule.delays.due(self.context.time, level, entry.offset, entry.due);
             let replacement_timer =
-                entry.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.turn, record, due));
+                entry.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.context, record, due));
             // Stop at a message that is not due yet, unless it can be copied forward or dropped as cancelled now.
             if let (
                 Due::At(due),
@@ -83,15 +82,15 @@ impl Core {
             // It is unknown whether this message already has a copy. The task that read the level did not check,
             // because retention had not yet selected the file for deletion. Read again to avoid a second copy.
             if matches!(replacement_timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
-                next_read_at = Some(self.turn.time);
+                next_read_at = Some(self.context.time);
                 break;
             }
-            if !self.ha.may_start_deliveries(&self.turn) {
+            if !self.ha.may_start_deliveries(&self.context) {
                 break;
             }
-            let to_deliver = entry.record.as_ref().map(|record| due_message(&self.metadata, &self.turn, record));
+            let to_deliver = entry.record.as_ref().map(|record| due_message(&self.metadata, &self.context, record));
             if matches!(to_deliver, Some(Err(UndeliveredReason::TopicDeletionPending))) {
-                next_read_at = Some(self.turn.time.plus(RETRY_MILLIS));
+                next_read_at = Some(self.context.time.plus(RETRY_MILLIS));
                 break;
             }
             next_offset = entry.offset + 1;
@@ -101,19 +100,19 @@ impl Core {
             // A message that retention has deleted or that cannot be parsed is undeliverable, and must not block the
             // level.
             let Some(Ok(message)) = to_deliver else {
-                tracing::warn!(broker = %self.turn.identity, level, offset = %entry.offset, "delayed message is gone");
+                tracing::warn!(broker = %self.context.identity, level, offset = %entry.offset, "delayed message is gone");
                 // Make a DLedger leader hand over leadership when it can, because another member may have an intact
                 // copy.
                 if let Some(member) = self.ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
                     member.mark_message_missing();
                 }
-                record_missing(&mut self.schedule, &self.ha, &self.turn, level, entry.offset);
+                record_missing(&mut self.schedule, &self.ha, &self.context, level, entry.offset);
                 continue;
             };
             offsets_in_delivery.push(entry.offset);
             actions.push(delivery_action(
                 &self.metadata,
-                &self.turn,
+                &self.context,
                 level,
                 entry.offset,
                 replacement_timer.and_then(Result::ok).unwrap_or(message),
@@ -126,16 +125,16 @@ impl Core {
 impl HaState {
     /// Returns whether another broker may have messages that this one lacks: the master of an acting slave, or the
     /// DLedger member that is to take over as leader.
-    pub(crate) fn others_may_have_more_messages(&self, turn: &Turn) -> bool {
-        turn.is_slave() || self.dledger_member().is_some_and(Member::lacks_messages_that_peers_may_have)
+    pub(crate) fn others_may_have_more_messages(&self, context: &BrokerContext) -> bool {
+        context.is_slave() || self.dledger_member().is_some_and(Member::lacks_messages_that_peers_may_have)
     }
 }
 
 /// Returns whether a message is a consumer's retry that has become obsolete: while it waited in a delay level or timer,
 /// the group's offsets were reset, or the group or the original topic was deleted.
-fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<'_>) -> bool {
+fn is_discarded_retry(metadata: &Metadata, target: &str, message: &RecordView<'_>) -> bool {
     topic_name::is_retry(target)
-        && catalogue
+        && metadata
             .topics
             .get(target)
             .is_some_and(|(topic, config)| !RetryFilter::for_pull_group(topic, &config.attributes).accepts(message))
@@ -143,8 +142,8 @@ fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<
 
 /// Records that a message is missing locally, if another broker may still have it. The saved delay offset then does not
 /// pass the message, so that the other broker can deliver it later.
-fn record_missing(schedule: &mut Schedule, ha: &HaState, turn: &Turn, level: usize, offset: QueueOffset) {
-    if ha.others_may_have_more_messages(turn) {
+fn record_missing(schedule: &mut Schedule, ha: &HaState, context: &BrokerContext, level: usize, offset: QueueOffset) {
+    if ha.others_may_have_more_messages(context) {
         schedule.delays.mark_missing(level, offset);
     }
 }
@@ -153,25 +152,25 @@ fn record_missing(schedule: &mut Schedule, ha: &HaState, turn: &Turn, level: usi
 /// timer because appending it to the level's queue again would restart the delay. Returns `None` if the message need
 /// not or cannot be replaced.
 fn to_replacement_timer(
-    catalogue: &Catalogue,
-    turn: &Turn,
+    metadata: &Metadata,
+    context: &BrokerContext,
     record: &Bytes,
     due: Due,
 ) -> Option<Result<NewMessage, UndeliveredReason>> {
     // Retention wants to delete the commit log below the offset `expiring_before`.
     let (now, expiring_before) =
-        (turn.time, turn.view.pending_deletion_end().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
+        (context.time, context.view.pending_deletion_end().filter(|_| context.config.timers.enabled && !context.is_slave())?);
     let time = match due {
         // A due message is simply delivered, unless the disk has no space left for deliveries.
-        Due::Now if turn.view.bytes_available_for_pending_work() > 0 => return None,
+        Due::Now if context.view.bytes_available_for_pending_work() > 0 => return None,
         Due::Now => now.wall,
         Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
     };
     let original =
         RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring_before)?;
-    let mut timer = due_message(catalogue, turn, record);
+    let mut timer = due_message(metadata, context, record);
     if let Ok(message) = &mut timer {
-        schedule_as_timer(turn, message, time);
+        schedule_as_timer(context, message, time);
         // A timer does not otherwise use this field. Store the original's commit log offset in it, so that `copies.rs`
         // can tell which messages have already been copied.
         message.prepared_transaction_offset = timers::encode_backlink(original.physical_offset);
@@ -184,24 +183,24 @@ fn to_replacement_timer(
 
 /// Returns the action that delivers a message: a master appends it, and an acting slave forwards it to another master.
 fn delivery_action(
-    catalogue: &Catalogue,
-    turn: &Turn,
+    metadata: &Metadata,
+    context: &BrokerContext,
     level: usize,
     offset: QueueOffset,
     mut message: NewMessage,
 ) -> Action {
     property_limit::shrink_to_limit(&mut message);
-    if turn.is_slave() {
+    if context.is_slave() {
         let then = AfterEscape::Delayed { level, offset };
-        return escape_action(catalogue, message, then);
+        return escape_action(metadata, message, then);
     }
     let then = AfterAppend::Delayed { level, offset, topic: Arc::clone(&message.topic) };
     Action::Append { messages: Append { messages: smallvec::smallvec![message] }, then }
 }
 
 /// Returns the action that forwards a message to another master for storage, which RocketMQ calls an escape.
-pub(crate) fn escape_action(catalogue: &Catalogue, message: NewMessage, then: AfterEscape) -> Action {
-    let queues = catalogue.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
+pub(crate) fn escape_action(metadata: &Metadata, message: NewMessage, then: AfterEscape) -> Action {
+    let queues = metadata.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
     Action::Escape { message: Box::new(message), write_queue_count: queues, then }
 }
 
@@ -210,39 +209,39 @@ pub(crate) fn on_escaped(
     transactions: &mut Transactions,
     schedule: &mut Schedule,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     then: AfterEscape,
     result: Result<(), String>,
     actions: &mut Vec<Action>,
 ) {
     match (then, result) {
         (AfterEscape::HalfMessage { generation, offset }, result) => {
-            transactions.on_escaped(turn, (generation, offset), result);
+            transactions.on_escaped(context, (generation, offset), result);
         }
         (AfterEscape::Timer(message), result) => {
             if let Err(error) = &result {
-                tracing::warn!(broker = %turn.identity, topic = %message.topic, error, "cannot deliver a timer message through another master; it will be retried, and later timers \
+                tracing::warn!(broker = %context.identity, topic = %message.topic, error, "cannot deliver a timer message through another master; it will be retried, and later timers \
                      wait for it");
             }
-            schedule.timers.on_escaped(turn.time.steady, *message, result.is_ok());
+            schedule.timers.on_escaped(context.time.steady, *message, result.is_ok());
         }
         (AfterEscape::Delayed { level, offset }, Ok(())) => {
             // The broker that stores the message counts its bytes.
-            stats.record_delivery(turn.time.steady, &schedule.topic, &schedule.group, 1, 0);
-            schedule.delays.on_escaped(turn.time, level, offset);
+            stats.record_delivery(context.time.steady, &schedule.topic, &schedule.group, 1, 0);
+            schedule.delays.on_escaped(context.time, level, offset);
         }
         (AfterEscape::Delayed { level, offset }, Err(error)) => {
-            tracing::warn!(broker = %turn.identity, level, %offset, error, "cannot deliver a delayed message through another master; it will be retried");
-            schedule.delays.on_delivery_failed(turn.time, level, offset);
+            tracing::warn!(broker = %context.identity, level, %offset, error, "cannot deliver a delayed message through another master; it will be retried");
+            schedule.delays.on_delivery_failed(context.time, level, offset);
         }
         (AfterEscape::SendBack { to, group, topic, is_dead_letter }, Ok(())) => {
-            stats.record_send_back(turn.time.steady, &topic, &group, is_dead_letter);
+            stats.record_send_back(context.time.steady, &topic, &group, is_dead_letter);
             actions.push(Action::Reply { to, response: ok() });
         }
         (AfterEscape::SendBack { to, group, topic, is_dead_letter }, Err(reason)) => {
-            let error = Error::NoMasterAvailable { broker: turn.config.addresses.client.to_string(), reason };
+            let error = Error::NoMasterAvailable { broker: context.config.addresses.client.to_string(), reason };
             if is_dead_letter {
-                send_back::warn_dead_letter_failed(turn, &topic, &group, &error);
+                send_back::warn_dead_letter_failed(context, &topic, &group, &error);
             }
             actions.push(Action::Reply { to, response: error.to_response() });
         }
@@ -252,10 +251,10 @@ pub(crate) fn on_escaped(
 /// Counts a delivery as Java does: as consumed from the schedule topic by a system group, and as put into its real
 /// topic, including retry topics (`ScheduleMessageService.PutResultProcess.onSuccess`).
 pub(crate) fn count_delivery(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     schedule: &Schedule,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     topic: &Arc<str>,
     appended: &Appended,
 ) {
@@ -264,10 +263,10 @@ pub(crate) fn count_delivery(
         return;
     }
     // Use the interned topic name, so that the stats do not keep a separate string alive for every message.
-    let topic = catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
-    stats.record_append(turn.time.steady, &topic, Some(MessageKind::Delay), appended);
+    let topic = metadata.topics.get(topic).map_or(topic, |(name, _)| name).clone();
+    stats.record_append(context.time.steady, &topic, Some(MessageKind::Delay), appended);
     let (messages, bytes) = (appended.physical_offsets.len() as u64, appended.bytes());
-    stats.record_delivery(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
+    stats.record_delivery(context.time.steady, &schedule.topic, &schedule.group, messages, bytes);
 }
 
 /// The reason why a delayed or timer message is not delivered.
@@ -283,27 +282,27 @@ pub(crate) enum UndeliveredReason {
 
 /// Builds the message to deliver from a stored record. As in Java, all properties are kept, including DELAY, REAL_TOPIC
 /// and REAL_QID.
-pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Result<NewMessage, UndeliveredReason> {
+pub(crate) fn due_message(metadata: &Metadata, context: &BrokerContext, record: &Bytes) -> Result<NewMessage, UndeliveredReason> {
     let message = RecordView::parse(record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
     let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
     let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(UndeliveredReason::Unreadable)?;
-    let destination = catalogue.destination_queue(turn, topic, queue, message.physical_offset);
+    let destination = metadata.destination_queue(context, topic, queue, message.physical_offset);
     let queue =
         destination.map_err(|_| UndeliveredReason::TopicDeletionPending)?.ok_or(UndeliveredReason::Cancelled)?;
-    if is_discarded_retry(catalogue, topic, &message) {
+    if is_discarded_retry(metadata, topic, &message) {
         return Err(UndeliveredReason::Cancelled);
     }
     // The revive topic's name contains the cluster name, and a store written by Java may come from a cluster with
     // another name. A POP checkpoint or ack is therefore redirected to this cluster's revive topic.
     let is_revive_topic = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
     Ok(NewMessage {
-        topic: if is_revive_topic { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
+        topic: if is_revive_topic { topic_name::revive_topic(&context.identity.cluster).into() } else { topic.into() },
         queue,
         flag: message.flag,
         sys_flag: message.sys_flag,
         born_timestamp: message.born_timestamp,
         born_host: message.born_host,
-        store_host: turn.store_host(),
+        store_host: context.store_host(),
         reconsume_times: message.reconsume_times,
         prepared_transaction_offset: PhysicalOffset(0),
         properties: record.slice_ref(message.properties),
@@ -335,7 +334,7 @@ mod tests {
         let first = broker.machine.store.view().queue_entry(SCHEDULE, QueueId(0), QueueOffset(0), ReadMode::Blocking);
         // A record's body starts at byte 88.
         let body = first.unwrap().unwrap().physical_offset + 88;
-        let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+        let file = broker.machine.core.context.config.store.commit_log.join("00000000000000000000");
         File::options().write(true).open(file).unwrap().write_all_at(b"0", body.0.unsigned_abs()).unwrap();
         if is_dledger_leader {
             (broker.machine.core.ha.log, _) = elected_leader(broker.now.steady.plus(1_000), 3);

@@ -9,7 +9,7 @@
 //! all its messages have escaped.
 
 use super::recent_recalls::RecentRecalls;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::store::NewMessage;
 use crate::store::timers::{DeliveryMode, ExternalProgress, TimerProgress};
@@ -53,16 +53,15 @@ pub struct TimerDelivery {
 
 impl TimerDelivery {
     /// Switches to the delivery mode `mode`. Returns `mode` if the next batch may start now, and otherwise `None`.
-    /// `turn` is the handlers' shared context, which provides the view of the store.
-    pub fn set_mode_and_check_ready(&mut self, turn: &Turn, mode: Option<DeliveryMode>) -> Option<DeliveryMode> {
-        let end = turn.view.log_range().1;
+    pub fn set_mode_and_check_ready(&mut self, context: &BrokerContext, mode: Option<DeliveryMode>) -> Option<DeliveryMode> {
+        let end = context.view.log_range().1;
         if mode != self.mode {
             (self.mode, self.awaited_dispatch_offset, self.progress_after_escape, self.unsent_messages) = (mode, end, None, Vec::new());
             self.recalls = RecentRecalls::default();
         }
         let is_idle =
             self.paused_until.is_none() && self.progress_after_escape.is_none() && self.escapes_in_flight == 0;
-        mode.filter(|_| is_idle && turn.view.dispatched() >= self.awaited_dispatch_offset.min(end))
+        mode.filter(|_| is_idle && context.view.dispatched() >= self.awaited_dispatch_offset.min(end))
     }
 
     /// Records that the appended part of a batch ends at commit log offset `end`.
@@ -136,9 +135,9 @@ impl TimerDelivery {
     }
 
     /// Returns whether a slave should query its master's progress now, and schedules the next query.
-    pub fn take_due_master_query(&mut self, turn: &Turn, is_following: bool) -> bool {
-        let now = turn.time.steady;
-        let should_query = is_following && turn.view.has_timers();
+    pub fn take_due_master_query(&mut self, context: &BrokerContext, is_following: bool) -> bool {
+        let now = context.time.steady;
+        let should_query = is_following && context.view.has_timers();
         let is_query_due = should_query && self.next_master_query.is_none_or(|at| at <= now);
         self.next_master_query = if is_query_due {
             Some(now.plus(MASTER_QUERY_INTERVAL_MILLIS))

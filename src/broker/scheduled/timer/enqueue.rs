@@ -1,6 +1,6 @@
 //! Conversion of a sent message into a timer (Java: `HookUtils.transformTimerMessage`).
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::internal_messages::schedule_as_timer;
 use crate::broker::error::Error;
 use crate::protocol::ids::Millis;
@@ -17,8 +17,8 @@ use crate::store::NewMessage;
 ///
 /// # Errors
 /// Fails if timers are disabled, the time is not a number or is too far ahead, or the slot is congested.
-pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
-    let (options, now) = (&turn.config.timers, turn.time.wall);
+pub fn transform_timer_message(context: &BrokerContext, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
+    let (options, now) = (&context.config.timers, context.time.wall);
     let timer_properties = timer::Properties::parse(&message.properties);
     // A message with a delay level has already been moved to the schedule topic. It stays there because, as in Java, a
     // delay level takes precedence over a delivery time.
@@ -42,9 +42,9 @@ pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<
         return Err(illegal(&format!("its delay of {delay}ms is above the max delay {max}ms (timerMaxDelaySec)")));
     }
     let slot = timer::slot_of(time, options.precision_millis);
-    if !is_recall && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested_slots.binary_search(&slot).is_ok()) {
+    if !is_recall && context.view.timer_metrics().is_some_and(|wheel| wheel.congested_slots.binary_search(&slot).is_ok()) {
         let timers_per_slot_max = options.slot_max;
         return Err(Error::TimerCongested { max: timers_per_slot_max });
     }
-    Ok(Some(schedule_as_timer(turn, message, time)))
+    Ok(Some(schedule_as_timer(context, message, time)))
 }

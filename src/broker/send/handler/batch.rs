@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::scheduled::Schedule;
@@ -38,7 +38,7 @@ pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
 /// a batch response cannot carry a transaction id.
 pub(crate) fn prepare_for_store(
     schedule: &Schedule,
-    turn: &Turn,
+    context: &BrokerContext,
     header: &SendRequest<'_>,
     topic_config: &TopicConfig,
     message: &mut NewMessage,
@@ -47,25 +47,25 @@ pub(crate) fn prepare_for_store(
         return Ok(());
     }
     let client_properties = String::from_utf8_lossy(&message.properties);
-    let mut properties = resend::without_stale_properties(turn, header, &client_properties)
+    let mut properties = resend::without_stale_properties(context, header, &client_properties)
         .unwrap_or_else(|| client_properties.into_owned());
     let directives = Directives::parse(&properties);
     if crate::broker::transactions::handler::begins_transaction(header, &directives)? {
         return Err(Error::MessageIllegal { reason: "a batch cannot contain a transactional message".to_owned() });
     }
     let delay_level = directives.delay_level;
-    crate::broker::lite::attributes::set_dispatch_queue(turn, topic_config, &mut properties)?;
-    light_queues::check_dispatch_list(turn, header.topic, &properties)?;
+    crate::broker::lite::attributes::set_dispatch_queue(context, topic_config, &mut properties)?;
+    light_queues::check_dispatch_list(context, header.topic, &properties)?;
     handler::apply_delay_level(schedule, delay_level, &mut message.topic, &mut message.queue, &mut properties);
     message.properties = properties.into();
-    enqueue::transform_timer_message(turn, message).map(drop)
+    enqueue::transform_timer_message(context, message).map(drop)
 }
 
 /// Records each message of a batch in the stats of the topic that stores it. `sent_to` is the topic that the producer
 /// named. A delayed message is stored in a system topic, and is counted for `sent_to` only when it is delivered.
 pub(crate) fn record_stats(
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     sent_to: &str,
     stored_topics: &[Arc<str>],
     appended: &Appended,
@@ -74,6 +74,6 @@ pub(crate) fn record_stats(
     let record_ends = appended.physical_offsets.iter().skip(1).chain([&appended.end]);
     for (topic, (start, end)) in stored_topics.iter().zip(appended.physical_offsets.iter().zip(record_ends)) {
         let kind = if **topic == *sent_to { MessageKind::Normal } else { MessageKind::Delay };
-        stats.record_put(turn.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
+        stats.record_put(context.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
     }
 }

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::MessageKind;
 use crate::broker::requests::check_requirements;
 use crate::broker::responses::waiters::Durability;
@@ -120,19 +120,19 @@ impl FastPathSend {
     }
 
     /// Returns the topic if it exists and accepts this send. `None` leaves the decision to the general path.
-    fn writable_topic<'c>(&self, catalogue: &'c Catalogue, turn: &Turn) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
-        let (name, config) = catalogue.topics.get(&self.topic)?;
-        let is_writable = perm::is_writable(config.perm & i32::from(turn.config.requests.permission))
+    fn writable_topic<'c>(&self, metadata: &'c Metadata, context: &BrokerContext) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
+        let (name, config) = metadata.topics.get(&self.topic)?;
+        let is_writable = perm::is_writable(config.perm & i32::from(context.config.requests.permission))
             && self.response_draft.queue.0 < config.write_queue_nums
-            && !catalogue.is_being_deleted(turn, name);
+            && !metadata.is_being_deleted(context, name);
         is_writable.then_some((name, config))
     }
 
     /// Adds the broker's properties to a single (non-batch) message, and a unique key if it has none.
-    fn add_broker_properties_and_unique_key(&mut self, topic: &str, turn: &Turn, unique_ids: &mut UniqueIds) {
-        self.messages.add_properties(turn.broker_properties());
+    fn add_broker_properties_and_unique_key(&mut self, topic: &str, context: &BrokerContext, unique_ids: &mut UniqueIds) {
+        self.messages.add_properties(context.added_properties());
         if self.response_draft.unique_key.is_none() {
-            let unique_key = unique_ids.next(turn.time.wall);
+            let unique_key = unique_ids.next(context.time.wall);
             self.messages.add_unique_key(topic, &unique_key);
             self.response_draft.unique_key = Some(unique_key.as_str().into());
         }
@@ -195,13 +195,13 @@ impl Core {
         command: &mut Command,
     ) -> Option<AcceptedSend> {
         self.set_time(now);
-        check_requirements(&self.metadata, &self.ha, &self.responses, &self.turn, command.code, Requirement::Write)
+        check_requirements(&self.metadata, &self.ha, &self.responses, &self.context, command.code, Requirement::Write)
             .ok()?;
-        let durability = self.ha.required_durability(&self.turn, send.waits_for_store).ok()?;
-        let (topic, config) = send.writable_topic(&self.metadata, &self.turn)?;
+        let durability = self.ha.required_durability(&self.context, send.waits_for_store).ok()?;
+        let (topic, config) = send.writable_topic(&self.metadata, &self.context)?;
         send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);
         if !send.is_batch {
-            send.add_broker_properties_and_unique_key(topic, &self.turn, &mut self.unique_ids);
+            send.add_broker_properties_and_unique_key(topic, &self.context, &mut self.unique_ids);
         }
         // The response header reuses the memory of the request header.
         send.response_draft.recycled_fields = std::mem::take(&mut command.ext);
@@ -216,18 +216,18 @@ impl Core {
         result: Result<Appended, AppendError>,
         actions: &mut Vec<Action>,
     ) {
-        let appended = match self.ha.check_still_leader(&self.turn, result) {
+        let appended = match self.ha.check_still_leader(&self.context, result) {
             Ok(appended) => appended,
             Err(error) => return actions.push(handler::count_and_report_store_failure(&mut self.stats, request_id, &error)),
         };
-        self.stats.record_append(self.turn.time.steady, &topic, Some(send.kind), &appended);
+        self.stats.record_append(self.context.time.steady, &topic, Some(send.kind), &appended);
         if durability.is_immediate() {
             self.stats.record_put_latency(elapsed);
         }
         let end = appended.end;
         // Frees the request's memory, since the messages are stored.
         send.messages.release();
-        send.append_fields = AppendResponseFields::new(&self.turn, appended);
+        send.append_fields = AppendResponseFields::new(&self.context, appended);
         self.respond_to_send(request_id, send, &topic, (durability, end), actions);
     }
 }

@@ -7,8 +7,7 @@
 //! The rules follow Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`. Sends that need no special
 //! handling take the fast path in `fast_path.rs`.
 //!
-//! `Directives` are the message properties that affect how the broker handles a message. `catalogue` holds the topic
-//! and group tables, and `turn` is the context that all handlers share: time, configuration and role.
+//! `Directives` are the message properties that affect how the broker handles a message.
 
 mod batch;
 pub mod fast_path;
@@ -22,11 +21,11 @@ use smallvec::{SmallVec, smallvec};
 use super::result::{AppendResponseFields, SendResponseDraft};
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::topics::NewTopic;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
@@ -80,7 +79,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.turn, now, &header, client)?;
+        let (topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.context, now, &header, client)?;
         let (messages, mut pending) = if header.batch {
             self.prepare_batch(&header, request_id, client, command, topic, &config)?
         } else {
@@ -106,7 +105,7 @@ impl Core {
         // Properties that only a broker sets show that the client is resending a message that was stored before.
         let was_stored_before = directives.has_broker_properties;
         let cleaned_properties = was_stored_before
-            .then(|| super::resend::without_stale_properties(&self.turn, header, client_properties))
+            .then(|| super::resend::without_stale_properties(&self.context, header, client_properties))
             .flatten();
         let (client_properties, directives) = cleaned_properties
             .as_deref()
@@ -115,14 +114,14 @@ impl Core {
         // The response reports this queue, even if the message is stored in a dead letter or internal topic.
         let mut reported_queue =
             if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
-        let mut properties = copy_with_room_for_broker_properties(&self.turn, client_properties);
-        crate::broker::lite::attributes::set_dispatch_queue(&self.turn, config, &mut properties)?;
-        light_queues::check_dispatch_list(&self.turn, header.topic, &properties)?;
+        let mut properties = copy_with_room_for_broker_properties(&self.context, client_properties);
+        crate::broker::lite::attributes::set_dispatch_queue(&self.context, config, &mut properties)?;
+        light_queues::check_dispatch_list(&self.context, header.topic, &properties)?;
         let dead_letter_queue = redirect_to_dead_letter_queue(
             &mut self.metadata,
             &self.clients,
             &mut self.stats,
-            &self.turn,
+            &self.context,
             header,
             command,
             &mut properties,
@@ -130,14 +129,14 @@ impl Core {
         let (delay_level, is_timer) =
             if dead_letter_queue.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
         let (mut topic, mut queue) = dead_letter_queue.unwrap_or((topic, reported_queue));
-        let unique_key = complete_properties(&mut self.unique_ids, &self.turn, now, &directives, &mut properties);
+        let unique_key = complete_properties(&mut self.unique_ids, &self.context, now, &directives, &mut properties);
         let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
         if client_properties.contains(key::PRIORITY)
             && let Some(priority_queue_id) = queue_for_priority(kind, &topic, config, &mut properties)
         {
             (reported_queue, queue, kind) = (priority_queue_id, priority_queue_id, MessageKind::Priority);
         }
-        let durability = self.ha.required_durability(&self.turn, directives.waits_for_store)?;
+        let durability = self.ha.required_durability(&self.context, directives.waits_for_store)?;
         apply_delay_level(&self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
@@ -146,13 +145,13 @@ impl Core {
             sys_flag: stored_sys_flag(header.sys_flag, config),
             born_timestamp: header.born_timestamp,
             born_host: client.remote,
-            store_host: self.turn.store_host(),
+            store_host: self.context.store_host(),
             reconsume_times: header.reconsume_times.unwrap_or(0),
             prepared_transaction_offset: PhysicalOffset(0),
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        let timer_slot = if is_timer { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
+        let timer_slot = if is_timer { enqueue::transform_timer_message(&self.context, &mut message)? } else { None };
         // A message that a consumer sends back, or that an acting master forwards, was already accepted by a broker
         // once. It must not be rejected for the size of its properties now, so remove dispensable properties until the
         // rest fit.
@@ -160,10 +159,10 @@ impl Core {
             property_limit::shrink_to_limit(&mut message);
         }
         let recall_handle = timer_slot.and_then(|slot| {
-            crate::broker::scheduled::timer::handler::recall::encode_handle(&self.turn, header.topic, slot, &unique_key)
+            crate::broker::scheduled::timer::handler::recall::encode_handle(&self.context, header.topic, slot, &unique_key)
         });
         let half =
-            is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
+            is_half.then(|| self.transactions.prepare(&self.context, header.producer_group, &mut message)).transpose()?;
         let topic = Arc::clone(&message.topic);
         let response_draft =
             SendResponseDraft { recall_handle, ..SendResponseDraft::new(reported_queue, Some(unique_key)) };
@@ -206,13 +205,13 @@ impl Core {
                 sys_flag,
                 born_timestamp: header.born_timestamp,
                 born_host: client.remote,
-                store_host: self.turn.store_host(),
+                store_host: self.context.store_host(),
                 reconsume_times: header.reconsume_times.unwrap_or(0),
                 prepared_transaction_offset: PhysicalOffset(0),
                 properties: body.slice_ref(element.properties),
                 body: body.slice_ref(element.body),
             };
-            batch::prepare_for_store(&self.schedule, &self.turn, header, config, &mut message)?;
+            batch::prepare_for_store(&self.schedule, &self.context, header, config, &mut message)?;
             messages.push(message);
         }
         if messages.is_empty() {
@@ -223,7 +222,7 @@ impl Core {
             let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
             return Err(Error::MessageIllegal { reason: reason.to_owned() });
         }
-        let durability = self.ha.required_durability(&self.turn, batch_directives.waits_for_store)?;
+        let durability = self.ha.required_durability(&self.context, batch_directives.waits_for_store)?;
         let batch_topics = match messages.iter().all(|message| message.topic == topic) {
             true => Vec::new(),
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
@@ -257,7 +256,7 @@ impl Core {
             Err(error) => {
                 if let Some(group) = pending.topic.strip_prefix(topic_name::DLQ_PREFIX) {
                     crate::broker::retry::handler::send_back::warn_dead_letter_failed(
-                        &self.turn,
+                        &self.context,
                         &pending.topic,
                         group,
                         &error,
@@ -267,23 +266,23 @@ impl Core {
             }
         };
         if let Some(half) = pending.half.take() {
-            self.transactions.on_prepared(&self.turn, half, &appended);
+            self.transactions.on_prepared(&self.context, half, &appended);
         }
         // As in Java, messages stored directly in a retry or dead letter topic are not counted in
         // `rocketmq_messages_in_total`.
         let is_retry_or_dlq = topic_name::is_retry(&pending.topic) || topic_name::is_dlq(&pending.topic);
         if pending.batch_topics.is_empty() {
             self.stats.record_append(
-                self.turn.time.steady,
+                self.context.time.steady,
                 &pending.topic,
                 Some(pending.kind).filter(|_| !is_retry_or_dlq),
                 &appended,
             );
         } else {
-            batch::record_stats(&mut self.stats, &self.turn, &pending.topic, &pending.batch_topics, &appended);
+            batch::record_stats(&mut self.stats, &self.context, &pending.topic, &pending.batch_topics, &appended);
         }
         let (durability, end) = (pending.durability, appended.end);
-        let response = pending.response_draft.into_response(&AppendResponseFields::new(&self.turn, appended));
+        let response = pending.response_draft.into_response(&AppendResponseFields::new(&self.context, appended));
         if durability.is_immediate() {
             self.stats.record_put_latency(elapsed);
         }
@@ -306,8 +305,8 @@ impl Core {
 /// sends immediately. Java enforces a topic's write bit only through the route, so it stores messages for a read-only
 /// topic if the client has a stale route or uses none.
 pub(super) fn check_send_and_resolve_topic(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     now: Millis,
     header: &SendRequest<'_>,
     client: &Client,
@@ -316,17 +315,17 @@ pub(super) fn check_send_and_resolve_topic(
     // consumers send their dead letters to their retry topic and are blocked until that succeeds.
     let is_order_topic = || {
         !topic_name::is_retry(header.topic)
-            && catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order)
+            && metadata.topics.get(header.topic).is_some_and(|(_, config)| config.order)
     };
-    if !perm::is_writable(i32::from(turn.config.requests.permission)) && is_order_topic() {
-        return Err(Error::BrokerNotWritable { broker: turn.config.addresses.client.to_string() });
+    if !perm::is_writable(i32::from(context.config.requests.permission)) && is_order_topic() {
+        return Err(Error::BrokerNotWritable { broker: context.config.addresses.client.to_string() });
     }
     topic_name::check_topic(header.topic).map_err(|reason| Error::TopicIllegal { reason: reason.to_string() })?;
     if topic_name::is_forbidden_to_send(header.topic) {
         return Err(Error::TopicReserved { topic: header.topic.to_owned() });
     }
-    catalogue.check_not_being_deleted(turn, header.topic)?;
-    let (topic, config) = find_or_create_topic(catalogue, turn, now, header)?;
+    metadata.check_not_being_deleted(context, header.topic)?;
+    let (topic, config) = find_or_create_topic(metadata, context, now, header)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: topic.to_string() });
     }
@@ -340,17 +339,17 @@ pub(super) fn check_send_and_resolve_topic(
 }
 
 fn find_or_create_topic(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     now: Millis,
     header: &SendRequest<'_>,
 ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
-    if let Some((name, config)) = catalogue.topics.get(header.topic) {
+    if let Some((name, config)) = metadata.topics.get(header.topic) {
         return Ok((Arc::clone(name), Arc::clone(config)));
     }
-    if turn.serves_light_queue(header.topic) {
-        light_queues::check_capacity(turn, std::iter::once(header.topic))?;
-        return catalogue.topic_or_lmq(turn, header.topic);
+    if context.serves_lmq(header.topic) {
+        light_queues::check_capacity(context, std::iter::once(header.topic))?;
+        return metadata.topic_or_lmq(context, header.topic);
     }
     let is_retry = topic_name::is_retry(header.topic);
     let sys_flag = match (header.unit_mode, is_retry) {
@@ -361,28 +360,28 @@ fn find_or_create_topic(
     let new_topic = NewTopic {
         topic: header.topic,
         default_topic: header.default_topic,
-        queues: header.default_topic_queue_nums,
+        queue_count: header.default_topic_queue_nums,
         sys_flag,
     };
     // No topic is created while memory is low. Retry and dead letter topics are exempt, because their messages were
     // accepted earlier.
     if !is_retry && !topic_name::is_dlq(header.topic) {
-        turn.check_memory(|| catalogue.topics.template_for(&new_topic, turn.config.topics.auto_create).is_some())?;
+        context.check_memory_for_new_entry(|| metadata.topics.template_for(&new_topic, context.config.topics.auto_create).is_some())?;
     }
-    if let Some(name) = catalogue.topics.create_from_default(now, &new_topic, turn.config.topics.auto_create) {
-        tracing::info!(broker = %turn.identity, topic = %name, "topic created by a send");
+    if let Some(name) = metadata.topics.create_from_default(now, &new_topic, context.config.topics.auto_create) {
+        tracing::info!(broker = %context.identity, topic = %name, "topic created by a send");
     } else if is_retry {
         let (queue_count, is_ordered) = (1, false);
-        catalogue.topics.get_or_create(now, header.topic, queue_count, is_ordered, sys_flag);
+        metadata.topics.get_or_create(now, header.topic, queue_count, is_ordered, sys_flag);
     }
-    let (name, config) = catalogue.topic(header.topic)?;
+    let (name, config) = metadata.topic(header.topic)?;
     Ok((Arc::clone(name), Arc::clone(config)))
 }
 
 /// Copies the client's properties into a string with exactly enough room for the properties that the broker adds to
 /// every message. Spare capacity would cost an extra allocation when the string is converted to `Bytes`.
-fn copy_with_room_for_broker_properties(turn: &Turn, client_properties: &str) -> String {
-    let added_bytes = turn.broker_properties().len();
+fn copy_with_room_for_broker_properties(context: &BrokerContext, client_properties: &str) -> String {
+    let added_bytes = context.added_properties().len();
     let separator_bytes = usize::from(!client_properties.is_empty() && !client_properties.ends_with('\u{2}'));
     let mut properties = String::with_capacity(client_properties.len() + separator_bytes + added_bytes);
     properties.push_str(client_properties);
@@ -393,7 +392,7 @@ fn copy_with_room_for_broker_properties(turn: &Turn, client_properties: &str) ->
 /// unique key, generating one if necessary.
 fn complete_properties(
     unique_ids: &mut UniqueIds,
-    turn: &Turn,
+    context: &BrokerContext,
     now: Millis,
     directives: &Directives<'_>,
     properties: &mut String,
@@ -404,7 +403,7 @@ fn complete_properties(
     if !properties.is_empty() && !properties.ends_with('\u{2}') {
         properties.push('\u{2}');
     }
-    properties.push_str(turn.broker_properties());
+    properties.push_str(context.added_properties());
     match directives.unique_key {
         Some(unique_key) => unique_key.into(),
         None => {
@@ -418,27 +417,27 @@ fn complete_properties(
 /// Returns the dead letter topic and queue if a message sent to a retry topic must go there instead. That is the case
 /// if it has exceeded its retry limit or its group consumes in order (Java: `SendMessageProcessor.handleRetryAndDLQ`).
 fn redirect_to_dead_letter_queue(
-    catalogue: &mut Catalogue,
+    metadata: &mut Metadata,
     clients: &Clients,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     header: &SendRequest<'_>,
     command: &Command,
     properties: &mut String,
 ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
     let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
-    let (group, settings) = catalogue.get_or_create_group_despite_low_memory(turn, group)?;
+    let (group, settings) = metadata.get_or_create_group_despite_low_memory(context, group)?;
     let reconsume_times_max =
         crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
     let reconsume_times = header.reconsume_times.unwrap_or(0);
     // Only ordered consumers lock queues.
-    if reconsume_times <= reconsume_times_max && !clients.locks.has_active_lock(turn.time.steady, &group) {
+    if reconsume_times <= reconsume_times_max && !clients.locks.has_active_lock(context.time.steady, &group) {
         return Ok(None);
     }
     properties::set(properties, key::DELAY_TIME_LEVEL, "-1");
     let original_topic: Arc<str> = properties::get(properties, key::RETRY_TOPIC).unwrap_or(header.topic).into();
     stats.record_dead_letter(&original_topic, &group);
-    Ok(Some((catalogue.ensure_dead_letter_topic(turn, &group)?, QueueId(0))))
+    Ok(Some((metadata.ensure_dead_letter_topic(context, &group)?, QueueId(0))))
 }
 
 /// Redirects a message with a delay level to the schedule topic (Java: `HookUtils.transformDelayLevelMessage`).

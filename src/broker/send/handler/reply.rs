@@ -18,7 +18,7 @@ use smallvec::smallvec;
 
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
@@ -64,11 +64,11 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (mut topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.turn, now, &header, client)?;
+        let (mut topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.context, now, &header, client)?;
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
         if directives.prepares_transaction {
-            return Err(Error::TransactionRejected { broker: self.turn.config.addresses.client.to_string() });
+            return Err(Error::TransactionRejected { broker: self.context.config.addresses.client.to_string() });
         }
         let reported_queue =
             if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
@@ -81,15 +81,15 @@ impl Core {
             sys_flag: stored_sys_flag(header.sys_flag, &config),
             born_timestamp: header.born_timestamp,
             born_host: client.remote,
-            store_host: self.turn.store_host(),
+            store_host: self.context.store_host(),
             reconsume_times: header.reconsume_times.unwrap_or(0),
             prepared_transaction_offset: PhysicalOffset(0),
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        enqueue::transform_timer_message(&self.turn, &mut message)?;
+        enqueue::transform_timer_message(&self.context, &mut message)?;
         let kind = message_kind(&directives, directives.delay_level);
-        let push = build_push_request(&self.turn, &header, client, message.body.clone());
+        let push = build_push_request(&self.context, &header, client, message.body.clone());
         let reply = Box::new(PendingReply {
             request_id,
             queue: reported_queue,
@@ -99,7 +99,7 @@ impl Core {
         });
         match requester_connection(&self.clients, client_properties) {
             Ok(requester) => actions.push(Action::PushReply { to: requester, command: push, reply }),
-            Err(error) => store_reply(&self.ha, &mut self.stats, &self.turn, reply, Err(error), actions),
+            Err(error) => store_reply(&self.ha, &mut self.stats, &self.context, reply, Err(error), actions),
         }
         Ok(())
     }
@@ -115,10 +115,10 @@ impl Core {
         let appended = match result {
             Ok(appended) => appended,
             Err(error) => {
-                return on_reply_store_failed(&mut self.stats, &self.turn, reply, push_result, &error, actions);
+                return on_reply_store_failed(&mut self.stats, &self.context, reply, push_result, &error, actions);
             }
         };
-        self.stats.record_append(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
+        self.stats.record_append(self.context.time.steady, &reply.message.topic, Some(reply.kind), &appended);
         // Report a failed push without waiting for the flush. If that wait timed out, the push error would be replaced
         // by FLUSH_DISK_TIMEOUT, which clients treat as success.
         let must_wait = push_result.is_ok() && !durability.is_immediate();
@@ -127,7 +127,7 @@ impl Core {
         if !must_wait {
             self.stats.record_put_latency(elapsed);
         }
-        let response = response_to_replier(&self.turn, push_result, reply.queue, Some(&appended));
+        let response = response_to_replier(&self.context, push_result, reply.queue, Some(&appended));
         self.respond(reply.request_id, GatedResponse { response, gate }, actions);
     }
 }
@@ -136,13 +136,13 @@ impl Core {
 pub(in crate::broker) fn on_reply_pushed(
     ha: &HaState,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     reply: Box<PendingReply>,
     response: Result<Command, String>,
     actions: &mut Vec<Action>,
 ) {
     let result = to_push_result(&reply.message.properties, response);
-    store_reply(ha, stats, turn, reply, result, actions);
+    store_reply(ha, stats, context, reply, result, actions);
 }
 
 /// Stores a reply after its push has succeeded or failed. If replies are not stored, or this one cannot be, responds to
@@ -150,40 +150,40 @@ pub(in crate::broker) fn on_reply_pushed(
 fn store_reply(
     ha: &HaState,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     reply: Box<PendingReply>,
     push_result: Result<(), Error>,
     actions: &mut Vec<Action>,
 ) {
     if let Err(error) = &push_result {
-        let (broker, client) = (&turn.identity, reply.message.born_host);
+        let (broker, client) = (&context.identity, reply.message.born_host);
         tracing::info!(%broker, %client, %error, "failed to push a reply message to the requester");
     }
-    if !turn.config.requests.store_replies {
-        let response = response_to_replier(turn, push_result, reply.queue, None);
+    if !context.config.requests.store_replies {
+        let response = response_to_replier(context, push_result, reply.queue, None);
         return actions.push(Action::Reply { to: reply.request_id, response });
     }
-    match ha.required_durability(turn, reply.waits_for_store) {
+    match ha.required_durability(context, reply.waits_for_store) {
         Ok(durability) => {
             let messages = Append { messages: smallvec![reply.message.clone()] };
             actions
                 .push(Action::Append { messages, then: AfterAppend::ReplyMessage { reply, push_result, durability } });
         }
-        Err(error) => on_reply_store_failed(stats, turn, &reply, push_result, &error, actions),
+        Err(error) => on_reply_store_failed(stats, context, &reply, push_result, &error, actions),
     }
 }
 
 fn on_reply_store_failed(
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     reply: &PendingReply,
     push_result: Result<(), Error>,
     error: &Error,
     actions: &mut Vec<Action>,
 ) {
     stats.put_failed += 1;
-    tracing::warn!(broker = %turn.identity, topic = %reply.message.topic, %error, "failed to store a reply message; the push to the requester is unaffected");
-    let response = response_to_replier(turn, push_result, reply.queue, None);
+    tracing::warn!(broker = %context.identity, topic = %reply.message.topic, %error, "failed to store a reply message; the push to the requester is unaffected");
+    let response = response_to_replier(context, push_result, reply.queue, None);
     actions.push(Action::Reply { to: reply.request_id, response });
 }
 
@@ -206,10 +206,10 @@ fn requester_connection(clients: &Clients, properties: &str) -> Result<Connectio
 }
 
 /// Builds the request that pushes the reply to the requester.
-fn build_push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
+fn build_push_request(context: &BrokerContext, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
     let mut properties = header.properties.unwrap_or_default().to_owned();
-    properties::set(&mut properties, key::PUSH_REPLY_TIME, &turn.time.wall.0.to_string());
-    let (born_host, store_host) = (client.remote.to_string(), turn.store_host().to_string());
+    properties::set(&mut properties, key::PUSH_REPLY_TIME, &context.time.wall.0.to_string());
+    let (born_host, store_host) = (client.remote.to_string(), context.store_host().to_string());
     let mut command = Command { code: request::PUSH_REPLY_MESSAGE_TO_CLIENT, body: body.into(), ..Command::default() };
     PushReplyRequest {
         producer_group: header.producer_group,
@@ -225,7 +225,7 @@ fn build_push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, bo
         unit_mode: header.unit_mode,
         born_host: &born_host,
         store_host: &store_host,
-        store_timestamp: turn.time.wall,
+        store_timestamp: context.time.wall,
     }
     .encode(&mut command.ext);
     command
@@ -245,14 +245,14 @@ fn to_push_result(properties: &[u8], response: Result<Command, String>) -> Resul
 
 /// Builds the response to the replier: the result of the push and, if the reply was stored, its position.
 fn response_to_replier(
-    turn: &Turn,
+    context: &BrokerContext,
     push_result: Result<(), Error>,
     queue: QueueId,
     stored: Option<&Appended>,
 ) -> Command {
     let mut response = push_result.map_or_else(|error| error.to_response(), |()| ok());
     let physical_offset = stored.and_then(|appended| appended.physical_offsets.first());
-    let id = physical_offset.map(|offset| message_id::encode(turn.store_host(), *offset));
+    let id = physical_offset.map(|offset| message_id::encode(context.store_host(), *offset));
     SendResponse {
         // Clients cannot decode a response without a message id, so use "0" as Java does.
         msg_id: id.as_deref().unwrap_or("0"),
@@ -261,7 +261,7 @@ fn response_to_replier(
         ..SendResponse::default()
     }
     .encode(&mut response.ext);
-    response.ext.set_text(key::MSG_REGION, &turn.config.requests.region_id);
-    response.ext.set_text(key::TRACE_SWITCH, if turn.config.requests.trace_on { "true" } else { "false" });
+    response.ext.set_text(key::MSG_REGION, &context.config.requests.region_id);
+    response.ext.set_text(key::TRACE_SWITCH, if context.config.requests.trace_on { "true" } else { "false" });
     response
 }

@@ -9,7 +9,7 @@ use crate::protocol::properties::{self, key};
 
 /// Sets the memory that the process uses, out of a limit of 1 GiB. More than 512 MiB counts as a shortage.
 fn set_used_mib(broker: &mut TestBroker, used: u64) {
-    broker.machine.core.turn.memory_shortage = MemoryShortage::detect(used << 20, 1 << 30);
+    broker.machine.core.context.memory_shortage = MemoryShortage::detect(used << 20, 1 << 30);
 }
 
 #[track_caller]

@@ -32,15 +32,15 @@ fn send(broker: &mut TestBroker, topic: &str, changes: &[(&str, &str)], body: &s
 }
 
 fn max_offset(broker: &TestBroker, topic: &str, queue: i32) -> i64 {
-    broker.machine.core.turn.view.queue_range(topic, QueueId(queue)).max.0
+    broker.machine.core.context.view.queue_range(topic, QueueId(queue)).max.0
 }
 
 /// Returns the property `name` of the last message in a queue.
 fn last_message_property(broker: &TestBroker, topic: &str, queue: i32, name: &str) -> Option<String> {
     let last = QueueOffset(max_offset(broker, topic, queue) - 1);
     let unit =
-        broker.machine.core.turn.view.queue_entry(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
-    let record = broker.machine.core.turn.view.record_at(unit.physical_offset, ReadMode::Blocking).unwrap().unwrap();
+        broker.machine.core.context.view.queue_entry(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
+    let record = broker.machine.core.context.view.record_at(unit.physical_offset, ReadMode::Blocking).unwrap().unwrap();
     let message = RecordView::parse(&record, BodyCrc::Check).unwrap();
     message.property(name).map(str::to_owned)
 }
@@ -201,12 +201,12 @@ fn a_delayed_message_is_counted_in_the_stats_of_its_real_topic_on_delivery() {
     let scheduled_bytes = put_totals(&mut broker, "SCHEDULE_TOPIC_XXXX")[1];
     assert_eq!(
         scheduled_bytes,
-        broker.machine.core.turn.view.usage().log_bytes.unsigned_abs(),
+        broker.machine.core.context.view.usage().log_bytes.unsigned_abs(),
         "TOPIC_PUT_SIZE counts the whole record, not only the body"
     );
     assert_eq!((put_totals(&mut broker, "t"), stat_total(&mut broker, "BROKER_PUT_NUMS", "c")), ([0, 0], 1));
     broker.advance_millis(5_000);
-    let delivered_bytes = broker.machine.core.turn.view.usage().log_bytes.unsigned_abs() - scheduled_bytes;
+    let delivered_bytes = broker.machine.core.context.view.usage().log_bytes.unsigned_abs() - scheduled_bytes;
     assert_eq!(
         (put_totals(&mut broker, "t"), stat_total(&mut broker, "BROKER_PUT_NUMS", "c")),
         ([1, delivered_bytes], 2)

@@ -33,7 +33,7 @@ fn take_pushed_reply(broker: &mut TestBroker) -> (ConnectionId, Command, Box<Pen
 }
 
 fn stored_count(broker: &TestBroker) -> i64 {
-    broker.machine.core.turn.view.queue_range(TOPIC, QueueId(0)).max.0
+    broker.machine.core.context.view.queue_range(TOPIC, QueueId(0)).max.0
 }
 
 #[test]

@@ -85,7 +85,7 @@ pub(crate) fn end(broker: &mut TestBroker, half: &HalfReceipt, decision: &str) -
 
 /// Asks the broker to resume the checks of the half message at commit log offset `at`, and returns the response code.
 pub(crate) fn resume_checks(broker: &mut TestBroker, at: PhysicalOffset) -> i32 {
-    let id = message_id::encode(broker.machine.core.turn.store_host(), at);
+    let id = message_id::encode(broker.machine.core.context.store_host(), at);
     broker.call(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn ids(halves: &[HalfReceipt]) -> String {
 
 /// Returns the transaction checkpoint: the queue offset of the half message at which a replay would begin.
 fn checkpoint_offset(broker: &TestBroker) -> Option<i64> {
-    broker.machine.core.consumption.offsets.get(HALF_TOPIC, CHECKPOINT_GROUP, QueueId(0)).map(|offset| offset.0)
+    broker.machine.core.consumer_state.offsets.get(HALF_TOPIC, CHECKPOINT_GROUP, QueueId(0)).map(|offset| offset.0)
 }
 
 /// Appends `added_messages` to the commit log and replaces the broker's `Core` with a new one, as a restart does. The
@@ -129,7 +129,7 @@ fn restart(broker: &mut TestBroker, added_messages: Vec<NewMessage>, replay_offs
             .remove(0)
             .unwrap();
     }
-    let config = Arc::clone(&broker.machine.core.turn.config);
+    let config = Arc::clone(&broker.machine.core.context.config);
     broker.machine.core =
         Core::new(config, broker.machine.store.view(), &LoadedMetadata::default(), broker.now, 8).unwrap();
     broker.commit_offset(HALF_TOPIC, CHECKPOINT_GROUP, replay_offset);
@@ -310,7 +310,7 @@ fn open_transaction_survives_the_deletion_of_its_commit_log_file() {
     while broker.machine.store.written().0 < 1_100_000 {
         broker.produce("t", 1, &"x".repeat(2_000), "");
     }
-    let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+    let file = broker.machine.core.context.config.store.commit_log.join("00000000000000000000");
     std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     for _ in 0..90 {
         broker.call(request::DELETE_EXPIRED_COMMITLOG, &[], "");

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::action::{Action, AfterCall, ConfigFile, RequestId};
+use mqcontainer::broker::engine::action::{Action, AfterCall, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
@@ -102,19 +102,19 @@ struct TurnEffects {
 }
 
 impl Host for TurnEffects {
-    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn run_log_write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         (work(), Duration::ZERO)
     }
 
     fn execute(&mut self, _: &Core, action: Action) {
         self.actions.push(match action {
-            Action::FindOffsets { search } => Action::Scan(offset_search(*search)),
+            Action::FindResetOffsets { lookup } => Action::Scan(offset_search(*lookup)),
             Action::ComputeResponse { to, response } => Action::Reply { to, response: response.run() },
             action => action,
         });
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
         self.before_persist.extend(before);
         self.actions.push(Action::Persist { file, content });
     }
@@ -201,7 +201,7 @@ impl World {
                     self, response,
                 )
             }
-            Action::CallMember { address, command, timeout_millis, then } => {
+            Action::CallPeer { address, command, timeout_millis, then } => {
                 self.call_member(broker, (&address, command, timeout_millis.cast_signed()), then);
             }
             Action::FollowMaster { term, master } => self.follow(broker, master.address.map(|address| (term, address))),
@@ -218,7 +218,7 @@ impl World {
             }
             Action::Persist { file, content } => {
                 let path = config.store.config_dir().join(file.file_name());
-                self.write_file(broker, path, Some(content.run()), move |result| Event::Persisted { file, result });
+                self.write_file(broker, path, Some(content.run()), move |result| Event::MetadataFileSaved { file, result });
             }
             Action::CheckTransaction { command, .. } => self.on_transaction_check(&command),
             Action::Scan(scan) => {

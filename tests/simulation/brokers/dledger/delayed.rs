@@ -132,7 +132,7 @@ impl World {
         let entries = entries.map_err(|error| error.to_string());
         let found = entries.as_ref().map_or(0, Vec::len);
         self.trace(|| format!("n{member} reads {found} entries of level {level} from offset {from}"));
-        self.push_input(member, Input::Event(Event::DelayedRead { level, from, entries }));
+        self.push_input(member, Input::Event(Event::DelayQueueRead { level, from, entries }));
     }
 
     /// Tracks the delayed messages that a leader stored or delivered while it handled one batch of inputs.

@@ -154,13 +154,13 @@ impl RunningBroker {
         if bug == Some(Bug::VoteDespiteLogLoss) {
             vote_despite_log_loss(&mut core, &store, now, seed);
         }
-        let log = core.ha.log_state(&core.turn, &store, 0);
+        let log = core.ha.log_state(&core.context, &store, 0);
         let options = mqcontainer::broker::link_options(config);
         let id = core.registration_info().identity.id;
         Ok(RunningBroker {
             incarnation,
             config: Arc::clone(config),
-            replication_status: core.ha.catch_up_status(&core.turn),
+            replication_status: core.ha.catch_up_status(&core.context),
             machine: Machine::new(store, core),
             inputs: Inputs::default(),
             requests_waiting: 0,

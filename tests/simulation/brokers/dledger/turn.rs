@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::action::{Action, AfterCall, ConfigFile, RequestId};
+use mqcontainer::broker::engine::action::{Action, AfterCall, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, LogWrite, PrePersistHook};
@@ -107,7 +107,7 @@ pub struct TurnEffects {
 }
 
 impl Host for TurnEffects {
-    fn write<T>(&mut self, write_kind: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn run_log_write<T>(&mut self, write_kind: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         let from = self.view.log_range().1;
         let result = work();
         if matches!(write_kind, LogWrite::Messages { .. }) {
@@ -142,20 +142,20 @@ impl Host for TurnEffects {
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
-            Action::FindOffsets { search } => self.scans.push(crate::brokers::turn_effects::offset_search(*search)),
+            Action::FindResetOffsets { lookup } => self.scans.push(crate::brokers::turn_effects::offset_search(*lookup)),
             Action::CallUpstream { command, then } => self.calls.push(Call { to: self.source, command, then }),
             _ => {}
         }
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
+    fn persist(&mut self, file: MetadataFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
         let content = content.run();
         let write = replace_file(self.config.store.config_dir().join(file.file_name()), content, KEEP_BACKUP);
         let write = Box::new(move |disk: &dyn Disk| {
             before.map_or(Ok(()), |before| before(disk)).map_err(|error| error.to_string())?;
             write(disk)
         });
-        let then = Box::new(move |result| Event::Persisted { file, result });
+        let then = Box::new(move |result| Event::MetadataFileSaved { file, result });
         self.files.push(FileWrite { write, hard_state: None, then });
     }
 
@@ -256,7 +256,7 @@ impl RunningBroker {
         });
         self.was_leader_before_turn = was_leader;
         (self.target, self.source) = (effects.target, effects.source);
-        self.replication_status = self.machine.core.ha.catch_up_status(&self.machine.core.turn);
+        self.replication_status = self.machine.core.ha.catch_up_status(&self.machine.core.context);
         self.log = self.machine.log_state();
         if let Some(bug) = self.bug {
             self.inject_after_turn(bug, now, &mut effects);

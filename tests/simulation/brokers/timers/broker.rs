@@ -125,7 +125,7 @@ impl Broker {
         for (level, from) in effects.delayed_reads {
             let entries =
                 read_delayed_entries(&self.view(), level, from, ReadMode::Blocking).map_err(|error| error.to_string());
-            self.inputs.push(Input::Event(Event::DelayedRead { level, from, entries }));
+            self.inputs.push(Input::Event(Event::DelayQueueRead { level, from, entries }));
         }
         for FileWrite { kind, content, before } in effects.files {
             if let FileKind::Epochs = kind {
@@ -140,7 +140,7 @@ impl Broker {
             }
             let result = self.disk.replace(&self.config.store.config_dir().join(file.file_name()), &content, None);
             self.inputs
-                .push(Input::Event(Event::Persisted { file, result: result.map_err(|error| error.to_string()) }));
+                .push(Input::Event(Event::MetadataFileSaved { file, result: result.map_err(|error| error.to_string()) }));
         }
     }
 

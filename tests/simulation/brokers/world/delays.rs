@@ -87,7 +87,7 @@ impl World {
             return Ok(());
         }
         let entries = entries.map_err(|error| error.to_string());
-        self.deliver_input(member, incarnation, Input::Event(Event::DelayedRead { level, from, entries }))
+        self.deliver_input(member, incarnation, Input::Event(Event::DelayQueueRead { level, from, entries }))
     }
 
     /// Scans a log range that the member has just appended. A delayed message that appears there under its real topic

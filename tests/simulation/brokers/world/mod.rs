@@ -644,7 +644,7 @@ impl World {
         let replace = || disk.replace(&path, &write.content, Some(&path.with_added_extension("bak")));
         let result = before.and_then(|()| replace().map_err(|error| error.to_string()));
         let event = match write.kind {
-            FileKind::Table(file) => Event::Persisted { file, result },
+            FileKind::Table(file) => Event::MetadataFileSaved { file, result },
             FileKind::Epochs => Event::EpochsSaved { result },
             FileKind::Slaves => Event::SlavesSaved { result },
         };

@@ -5,14 +5,13 @@
 //! clients. A master "leads" once it has started its own epoch and may write the commit log. A master "resyncs" if an
 //! operator has created the file `give-way`, which makes it discard its log and replicate that of a slave.
 //!
-//! `Core` is the state of the whole broker. A `Turn` is the context of the current batch of events: time, configuration
-//! and a view of the store.
+//! `Core` is the state of the whole broker.
 
 pub(crate) mod step_down;
 
 use crate::broker::engine::action::{Action, AfterCall};
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
@@ -72,7 +71,7 @@ impl Core {
         });
         let result = response.and_then(|response| self.apply_pre_online_response(now, query, &response, actions));
         if let Some(pre_online) = &mut self.ha.group.pre_online {
-            pre_online.on_response(self.turn.time.steady, result);
+            pre_online.on_response(self.context.time.steady, result);
         }
     }
 
@@ -87,8 +86,8 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
         match query {
-            PreOnlineQuery::LogEpochs => return self.ha.fetch_if_longer_log(&self.turn, response, actions),
-            PreOnlineQuery::ExchangeHaInfo if self.turn.is_slave() => {
+            PreOnlineQuery::LogEpochs => return self.ha.fetch_if_longer_log(&self.context, response, actions),
+            PreOnlineQuery::ExchangeHaInfo if self.context.is_slave() => {
                 let info = ExchangeHaInfo::decode(&response.ext).map_err(|error| error.to_string())?;
                 follow_master(&info, actions);
             }
@@ -97,19 +96,19 @@ impl Core {
                 let table: TopicConfigAndMapping =
                     json::from_java(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.topics.restore_from_slave(table.data_version, table.topic_config_table);
-                tracing::info!(broker = %self.turn.identity, changed, "merged the topics of a slave");
+                tracing::info!(broker = %self.context.identity, changed, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
                 let table = json::from_java(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.groups.restore_from_slave(table);
-                tracing::info!(broker = %self.turn.identity, changed, "merged the consumer groups of a slave");
+                tracing::info!(broker = %self.context.identity, changed, "merged the consumer groups of a slave");
             }
             PreOnlineQuery::StepDown => {
-                self.pop.receive_handover(&self.ha.group.queried_address, &response.body.to_bytes(), &self.turn)?;
+                self.pop.receive_handover(&self.ha.group.queried_address, &response.body.to_bytes(), &self.context)?;
             }
             PreOnlineQuery::DelayOffsets => {
                 self.schedule.delays.merge_offsets(&response.body.to_bytes()).map_err(|error| error.to_string())?;
-                resume_delays(&mut self.schedule, &self.ha, &self.turn);
+                resume_delays(&mut self.schedule, &self.ha, &self.context);
             }
             PreOnlineQuery::Timers => on_checkpoint_response(&mut self.schedule, response),
             PreOnlineQuery::ConsumerOffsets => {
@@ -118,13 +117,13 @@ impl Core {
                 let topics = &self.metadata.topics;
                 let version = *offsets.version();
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
-                let topic_exists = |topic: &str| topics.get(topic).is_some() || self.turn.serves_light_queue(topic);
-                let changed = self.consumption.offsets.merge_from_slave(now, offsets, topic_exists);
-                tracing::info!(broker = %self.turn.identity, changed, ?version, "merged the consumer offsets of a slave");
+                let topic_exists = |topic: &str| topics.get(topic).is_some() || self.context.serves_lmq(topic);
+                let changed = self.consumer_state.offsets.merge_from_slave(now, offsets, topic_exists);
+                tracing::info!(broker = %self.context.identity, changed, ?version, "merged the consumer offsets of a slave");
                 // A slave can receive consumer offsets before the messages that they refer to, so the merged offsets
                 // may lie beyond the ends of this master's queues.
                 if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
-                    clamp_offsets_after_power_loss(&mut self.consumption, &mut self.ha, &self.turn);
+                    clamp_offsets_after_power_loss(&mut self.consumer_state, &mut self.ha, &self.context);
                 }
             }
         }
@@ -147,9 +146,9 @@ impl HaState {
     }
 
     /// Starts a new epoch at `end`, now that the store has been promoted and accepts messages.
-    pub fn on_started_leading(&mut self, turn: &Turn, end: PhysicalOffset) {
+    pub fn on_started_leading(&mut self, context: &BrokerContext, end: PhysicalOffset) {
         if self.controller_replica().is_some() {
-            return self.open_epoch(turn, end);
+            return self.open_epoch(context, end);
         }
         if self.log.raft_member.is_some() {
             return self.log.on_promoted(end);
@@ -169,14 +168,14 @@ impl HaState {
     }
 
     /// Returns whether followers may replicate this broker's log.
-    pub(in crate::broker) fn accepts_followers(&self, turn: &Turn) -> bool {
+    pub(in crate::broker) fn accepts_followers(&self, context: &BrokerContext) -> bool {
         if let Some(replica) = self.controller_replica() {
             return replica.is_leading();
         }
         if let Some(member) = &self.log.raft_member {
             return member.accepts_followers();
         }
-        turn.is_slave() || self.group.pre_online.as_ref().is_none_or(PreOnline::is_leading)
+        context.is_slave() || self.group.pre_online.as_ref().is_none_or(PreOnline::is_leading)
     }
 
     /// Records the handshake of a slave on the HA port of a pre-online master. `end` is the offset from which the
@@ -188,13 +187,13 @@ impl HaState {
     /// the slave's extra messages.
     pub(in crate::broker) fn on_slave_handshake(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         slave: BrokerId,
         address: Option<String>,
         end: PhysicalOffset,
     ) {
-        let has_longer_log = end > turn.view.log_range().1;
-        if !turn.is_slave()
+        let has_longer_log = end > context.view.log_range().1;
+        if !context.is_slave()
             && let Some(pre_online) = &mut self.group.pre_online
             && (address.is_some() || !has_longer_log)
         {
@@ -211,7 +210,7 @@ impl HaState {
         if reported_reason != self.links.divergence_reason.as_ref() {
             let online_status = self.online_status();
             self.group.reported_status = Some(online_status.clone());
-            actions.push(Action::SetPresence(online_status));
+            actions.push(Action::SetOnlineStatus(online_status));
         }
     }
 
@@ -222,7 +221,7 @@ impl HaState {
         group.next_step_at.into_iter().chain(group.stepped_down.map(|stepped_down| stepped_down.until)).min()
     }
 
-    fn build_pre_online_request(&self, turn: &Turn, query: PreOnlineQuery) -> Command {
+    fn build_pre_online_request(&self, context: &BrokerContext, query: PreOnlineQuery) -> Command {
         let code = match query {
             PreOnlineQuery::LogEpochs => request::GET_BROKER_EPOCH_CACHE,
             PreOnlineQuery::ExchangeHaInfo => request::EXCHANGE_BROKER_HA_INFO,
@@ -234,8 +233,8 @@ impl HaState {
             PreOnlineQuery::ConsumerOffsets => request::GET_ALL_CONSUMER_OFFSET,
         };
         let mut command = Command { code, ..Command::default() };
-        if query == PreOnlineQuery::ExchangeHaInfo && !turn.is_slave() {
-            self.encode_ha_info(turn, &mut command);
+        if query == PreOnlineQuery::ExchangeHaInfo && !context.is_slave() {
+            self.encode_ha_info(context, &mut command);
         }
         if query.fetches_table() {
             oversized::accept_compression(&mut command);
@@ -257,7 +256,7 @@ impl HaState {
     /// starts replicating from the member and returns the offset to catch up to.
     fn fetch_if_longer_log(
         &self,
-        turn: &Turn,
+        context: &BrokerContext,
         response: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
@@ -271,7 +270,7 @@ impl HaState {
         let to_epoch = |entry: &EpochEntry| Epoch { number: entry.epoch, start: PhysicalOffset(entry.start_offset) };
         let member_epochs = Epochs::new(cache.epoch_list.iter().map(to_epoch));
         let (local_epochs, end, member_end) =
-            (self.log.epoch_log.epochs(), turn.view.log_range().1, PhysicalOffset(cache.max_offset));
+            (self.log.epoch_log.epochs(), context.view.log_range().1, PhysicalOffset(cache.max_offset));
         if requires_nonempty_peer_log && member_end.0 == 0 {
             return Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned());
         }
@@ -284,11 +283,11 @@ impl HaState {
             false => local_epochs.consistent_point(end, &member_epochs, member_end),
         };
         if common_end != Some(end) || member_end <= end {
-            tracing::warn!(broker = %turn.identity, member = cache.broker_id, %end, %member_end,
+            tracing::warn!(broker = %context.identity, member = cache.broker_id, %end, %member_end,
                 "the commit log of a slave has diverged from this master's; the slave's log will be truncated");
             return Ok(None);
         }
-        tracing::warn!(broker = %turn.identity, member = cache.broker_id, %end, %member_end,
+        tracing::warn!(broker = %context.identity, member = cache.broker_id, %end, %member_end,
             "a slave has a longer commit log than this master; fetching the missing part");
         let address = Some(self.group.queried_address.clone());
         let upstream = MasterAddresses { address, ha_address: Some(ha_address.to_owned()), local_link: None };
@@ -301,7 +300,7 @@ impl HaState {
     /// reads, consumer offset queries (`Position`) and changes that could be lost, such as offset commits (`Online`). A
     /// master also rejects its slaves' metadata fetches (`Source`). This check lets through changes of topics and
     /// groups (`Tables`), offset resets (`Rewind`) and queries of min and max offsets (`Ends`).
-    pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, requirement: Requirement) -> Result<(), Error> {
+    pub(in crate::broker) fn check_pre_online(&self, context: &BrokerContext, requirement: Requirement) -> Result<(), Error> {
         let OnlineStatus::PreOnline { waits_for } = self.online_status() else { return Ok(()) };
         let is_refused = match requirement {
             Requirement::Write
@@ -310,7 +309,7 @@ impl HaState {
             | Requirement::Read
             | Requirement::Position
             | Requirement::Online => true,
-            Requirement::Source => !turn.is_slave(),
+            Requirement::Source => !context.is_slave(),
             Requirement::Nothing | Requirement::Tables | Requirement::Rewind | Requirement::Ends => false,
         };
         if is_refused { Err(Error::PreOnline { waits_for }) } else { Ok(()) }
@@ -320,41 +319,41 @@ impl HaState {
 /// Returns whether the log may be truncated to match another broker's. Only a slave truncates: a master only fetches
 /// what it lacks. A resyncing master does not truncate either, because its store was emptied at startup.
 #[must_use]
-pub fn may_truncate(turn: &Turn) -> bool {
-    turn.is_slave()
+pub fn may_truncate(context: &BrokerContext) -> bool {
+    context.is_slave()
 }
 
 /// Runs the next step of the pre-online phase. Once the broker is online, only reports changes of divergence.
 pub(in crate::broker) fn advance_pre_online(
     schedule: &mut Schedule,
     ha: &mut HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     actions: &mut Vec<Action>,
 ) {
     let Some(pre_online) = &mut ha.group.pre_online else { return ha.report_divergence(actions) };
     if pre_online.is_about_to_lead() && ha.group.has_own_epoch && ha.log.epoch_log.is_saved() {
         pre_online.on_started_leading();
     }
-    let end = turn.view.log_range().1;
-    pre_online.has_timers = turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
+    let end = context.view.log_range().1;
+    pre_online.has_timers = context.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
     // A diverged slave counts as connected: it has compared its log with the master's, and serves the messages that it
     // has.
     let is_connected = ha.links.leader_address.is_some() || ha.links.divergence_reason.is_some();
-    let is_slave = turn.identity.id != BrokerId::MASTER;
+    let is_slave = context.identity.id != BrokerId::MASTER;
     let progress = &ha.log.progress;
     let has_link = |member: BrokerId, address: &str| match is_slave {
         true => is_connected,
         false => progress.sessions().any(|(_, session)| replica_matches_member(session.replica, member, address)),
     };
-    let online_status = match pre_online.step(turn.time.steady, ha.group.members.as_ref(), end, has_link) {
+    let online_status = match pre_online.step(context.time.steady, ha.group.members.as_ref(), end, has_link) {
         Step::Query { member, address, query } => {
             ha.group.next_step_at = None;
             ha.group.queried_address.clone_from(&address);
             let waits_for = format!("a response from broker {member} at {address}");
-            let (command, then) = (ha.build_pre_online_request(turn, query), AfterCall::PreOnline { request: query });
+            let (command, then) = (ha.build_pre_online_request(context, query), AfterCall::PreOnline { request: query });
             let timeout_millis =
                 if query.fetches_table() { oversized::TABLE_TIMEOUT_MILLIS } else { RESPONSE_TIMEOUT_MILLIS };
-            actions.push(Action::CallMember { address, command, timeout_millis, then });
+            actions.push(Action::CallPeer { address, command, timeout_millis, then });
             OnlineStatus::PreOnline { waits_for }
         }
         Step::Wait { until, waits_for } => {
@@ -369,31 +368,31 @@ pub(in crate::broker) fn advance_pre_online(
         Step::Online => {
             ha.group.pre_online = None;
             ha.group.next_step_at = None;
-            tracing::info!(broker = %turn.identity, "the pre-online phase is complete; the broker is online");
-            if !turn.is_slave() {
-                resume_delays(schedule, ha, turn);
+            tracing::info!(broker = %context.identity, "the pre-online phase is complete; the broker is online");
+            if !context.is_slave() {
+                resume_delays(schedule, ha, context);
             }
-            update_acting_master(schedule, ha, turn);
+            update_acting_master(schedule, ha, context);
             OnlineStatus::Online
         }
     };
     ha.record_resync_source();
-    actions.extend(ha.group.update_online_status(online_status).map(Action::SetPresence));
+    actions.extend(ha.group.update_online_status(online_status).map(Action::SetOnlineStatus));
 }
 
 /// Limits consumer offsets to the max offsets of their queues after a master's power failure. Offsets are saved
 /// separately from the commit log, so they may point past its recovered end. Returns whether any offset was lowered.
 pub(in crate::broker) fn clamp_offsets_after_power_loss(
-    consumption: &mut Consumption,
+    consumer_state: &mut ConsumerState,
     ha: &mut HaState,
-    turn: &Turn,
+    context: &BrokerContext,
 ) -> bool {
     if let Some(pre_online) = &mut ha.group.pre_online {
         pre_online.has_lost_power = true;
     }
-    let view = &turn.view;
+    let view = &context.view;
     let max_offset = |topic: &str, queue| view.next_queue_offset(topic, queue).max(view.queue_range(topic, queue).max);
-    consumption.offsets.clamp_to_max_offsets(|topic, queue| Some(max_offset(topic, queue)))
+    consumer_state.offsets.clamp_to_max_offsets(|topic, queue| Some(max_offset(topic, queue)))
 }
 
 /// Starts replicating from the master described by `info`. Does nothing if `info` has no HA address.
@@ -406,9 +405,9 @@ pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut 
 
 impl HaState {
     /// Returns the addresses of the other members, as reported by the NameServers.
-    pub(crate) fn other_member_addresses(&self, turn: &Turn) -> Vec<String> {
+    pub(crate) fn other_member_addresses(&self, context: &BrokerContext) -> Vec<String> {
         let others = self.group.members.iter().flat_map(|Members(members)| members);
-        others.filter(|(id, _)| **id != turn.identity.id).map(|(_, address)| address.clone()).collect()
+        others.filter(|(id, _)| **id != context.identity.id).map(|(_, address)| address.clone()).collect()
     }
 
     /// Returns whether this broker is pre-online, online or diverged.
@@ -430,14 +429,14 @@ impl HaState {
     /// Returns whether this broker performs a master's duties, such as delivering due delayed messages and handling
     /// open transactions. A master or acting master does, unless it is pre-online or fenced (not allowed to write in
     /// Controller mode).
-    pub(crate) fn performs_master_duties(&self, turn: &Turn) -> bool {
-        !self.group.is_pre_online() && (!turn.is_slave() || self.group.is_acting()) && !self.is_fenced(turn)
+    pub(crate) fn performs_master_duties(&self, context: &BrokerContext) -> bool {
+        !self.group.is_pre_online() && (!context.is_slave() || self.group.is_acting()) && !self.is_fenced(context)
     }
 
     /// Returns whether the master is believed to be up, so that a consumer that finds no messages on this slave can
     /// pull from the master instead.
-    pub(crate) fn is_master_available(&self, turn: &Turn) -> bool {
-        let is_acting_master_enabled = turn.config.group.acting_master;
+    pub(crate) fn is_master_available(&self, context: &BrokerContext) -> bool {
+        let is_acting_master_enabled = context.config.group.acting_master;
         match is_acting_master_enabled {
             true => self.group.has_master(),
             false => self.links.leader_address.is_some(),
@@ -446,49 +445,49 @@ impl HaState {
 
     /// Returns the number of live members, including this broker, or `totalReplicas` if no NameServer has reported them
     /// yet.
-    pub(crate) fn alive_member_count(&self, turn: &Turn) -> usize {
-        self.group.alive_member_count(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
+    pub(crate) fn alive_member_count(&self, context: &BrokerContext) -> usize {
+        self.group.alive_member_count(context.identity.id).unwrap_or(context.config.replication.total as usize)
     }
 }
 
 /// Handles the list of live members that the NameServers reported.
 pub(crate) fn on_live_members_reported(
-    consumption: &mut Consumption,
+    consumer_state: &mut ConsumerState,
     schedule: &mut Schedule,
     ha: &mut HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     members: Members,
     actions: &mut Vec<Action>,
 ) {
-    ha.update_awaited_replicas(turn, &members, actions);
-    if !turn.config.group.acting_master {
+    ha.update_awaited_replicas(context, &members, actions);
+    if !context.config.group.acting_master {
         return;
     }
     let had_master = ha.group.has_master();
     ha.group.members = Some(members);
-    update_acting_master(schedule, ha, turn);
-    if turn.is_slave() && !had_master && ha.group.has_master() {
+    update_acting_master(schedule, ha, context);
+    if context.is_slave() && !had_master && ha.group.has_master() {
         ha.group.stepped_down = None;
-        on_master_online(consumption, actions);
+        on_master_online(consumer_state, actions);
     }
 }
 
 /// Makes this slave the acting master, or ends that role, depending on which members are alive.
-fn update_acting_master(schedule: &mut Schedule, ha: &mut HaState, turn: &Turn) {
-    let own_id = turn.identity.id;
+fn update_acting_master(schedule: &mut Schedule, ha: &mut HaState, context: &BrokerContext) {
+    let own_id = context.identity.id;
     let has_smaller_id = |Members(members): &Members| members.keys().any(|id| *id < own_id);
-    let should_act = turn.config.group.acting_master
-        && turn.is_slave()
+    let should_act = context.config.group.acting_master
+        && context.is_slave()
         && !ha.group.is_pre_online()
         && ha.group.members.as_ref().is_some_and(|members| !has_smaller_id(members));
     if should_act == ha.group.acting {
         return;
     }
     ha.group.acting = should_act;
-    let broker = &turn.identity;
+    let broker = &context.identity;
     if should_act {
         tracing::warn!(%broker, "the master is no longer registered with the NameServers; this slave is now the acting master");
-        resume_delays(schedule, ha, turn);
+        resume_delays(schedule, ha, context);
     } else {
         tracing::info!(%broker, "no longer the acting master, because a broker with a smaller id is online");
     }
@@ -496,9 +495,9 @@ fn update_acting_master(schedule: &mut Schedule, ha: &mut HaState, turn: &Turn) 
 
 /// Resumes the delivery of delayed messages. The delay offsets may come from another broker with longer queues, so they
 /// are checked against the local queue ranges.
-pub(crate) fn resume_delays(schedule: &mut Schedule, ha: &HaState, turn: &Turn) {
-    let (view, others_may_have_more_messages) = (&turn.view, ha.others_may_have_more_messages(turn));
-    schedule.delays.resume(turn.time, others_may_have_more_messages, |queue| {
+pub(crate) fn resume_delays(schedule: &mut Schedule, ha: &HaState, context: &BrokerContext) {
+    let (view, others_may_have_more_messages) = (&context.view, ha.others_may_have_more_messages(context));
+    schedule.delays.resume(context.time, others_may_have_more_messages, |queue| {
         let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);
         (range.min, range.max)
     });

@@ -9,7 +9,7 @@
 //! 4. The master registers with the NameServers, and the slave stops being the acting master.
 
 use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
@@ -29,11 +29,11 @@ impl Core {
     /// start acting before its master has registered. The request has no effect in DLedger or Controller mode, where
     /// roles come from elections.
     pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
-        let is_acting_master_enabled = self.turn.config.group.acting_master;
-        if !self.turn.is_slave() || !is_acting_master_enabled || self.turn.config.uses_elections() {
+        let is_acting_master_enabled = self.context.config.group.acting_master;
+        if !self.context.is_slave() || !is_acting_master_enabled || self.context.config.uses_elections() {
             return Ok(ok());
         }
-        let (now, stepped_down) = (self.turn.time.steady, &mut self.ha.group.stepped_down);
+        let (now, stepped_down) = (self.context.time.steady, &mut self.ha.group.stepped_down);
         let first_request_at = stepped_down.map_or(now, |earlier| earlier.since);
         *stepped_down = Some(SteppedDown { since: first_request_at, until: now.plus(STEP_DOWN_TIMEOUT_MILLIS) });
         self.pause_while_stepped_down(actions);
@@ -41,17 +41,17 @@ impl Core {
         if self.ha.group.is_acting() && !is_settled && now.since(first_request_at) < DRAIN_TIMEOUT_MILLIS {
             return Err(Error::Busy { reason: "this slave is still forwarding messages to other masters".to_owned() });
         }
-        Ok(Command { body: self.pop.hand_over(&self.turn).into(), ..ok() })
+        Ok(Command { body: self.pop.hand_over(&self.context).into(), ..ok() })
     }
 
     /// Keeps timers, transaction checks and POP long polls from starting new work until the step-down expires.
     pub(in crate::broker) fn pause_while_stepped_down(&mut self, actions: &mut Vec<Action>) {
-        let now = self.turn.time.steady;
+        let now = self.context.time.steady;
         self.ha.group.stepped_down.take_if(|stepped_down| stepped_down.until <= now);
-        if self.ha.group.stepped_down.is_some() && self.ha.performs_master_duties(&self.turn) {
+        if self.ha.group.stepped_down.is_some() && self.ha.performs_master_duties(&self.context) {
             self.schedule.timers.pause(now);
-            self.transactions.cancel_round(&self.turn);
-            self.pop.cancel_polls(&self.turn, actions);
+            self.transactions.cancel_round(&self.context);
+            self.pop.cancel_polls(&self.context, actions);
         }
     }
 }
@@ -59,7 +59,7 @@ impl Core {
 impl HaState {
     /// Returns whether this broker may start to deliver further due messages: it is the master or acting master that is
     /// responsible for them, and it has not stepped down.
-    pub(in crate::broker) fn may_start_deliveries(&self, turn: &Turn) -> bool {
-        self.performs_master_duties(turn) && self.group.stepped_down.is_none()
+    pub(in crate::broker) fn may_start_deliveries(&self, context: &BrokerContext) -> bool {
+        self.performs_master_duties(context) && self.group.stepped_down.is_none()
     }
 }

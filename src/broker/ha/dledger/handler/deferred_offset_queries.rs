@@ -10,8 +10,8 @@
 //! still receive it.
 
 use crate::broker::engine::action::Action;
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
@@ -31,9 +31,9 @@ fn reject_reset(lookup: &ResetLookup) -> Action {
 impl Core {
     /// Looks up the target offsets of a reset, as soon as all messages acknowledged so far are in their queues.
     pub(in crate::broker) fn look_up_reset_offsets(&mut self, lookup: ResetLookup, actions: &mut Vec<Action>) {
-        match self.ha.acknowledged_end(&self.turn).filter(|end| self.turn.view.dispatched() < *end) {
+        match self.ha.acknowledged_end(&self.context).filter(|end| self.context.view.dispatched() < *end) {
             Some(_) if self.deferred_queries.is_reset_queue_full() => actions.push(reject_reset(&lookup)),
-            Some(end) => self.deferred_queries.defer_reset(lookup, end, self.turn.time.steady),
+            Some(end) => self.deferred_queries.defer_reset(lookup, end, self.context.time.steady),
             None => actions.push(self.reset_lookup_action(lookup)),
         }
     }
@@ -41,13 +41,13 @@ impl Core {
     fn reset_lookup_action(&self, lookup: ResetLookup) -> Action {
         match lite::handler::admin::consumes_lite_topics(&self.metadata, &lookup.group, &lookup.topic) {
             true => lite::handler::admin::reset_scan(lookup),
-            false => Action::FindOffsets { search: Box::new(lookup) },
+            false => Action::FindResetOffsets { lookup: Box::new(lookup) },
         }
     }
 
     fn process_deferred_resets(&mut self, actions: &mut Vec<Action>) {
-        while let Some((lookup, is_dispatched)) = self.deferred_queries.pop_due_reset(&self.turn) {
-            actions.push(if is_dispatched && !self.turn.is_slave() {
+        while let Some((lookup, is_dispatched)) = self.deferred_queries.pop_due_reset(&self.context) {
+            actions.push(if is_dispatched && !self.context.is_slave() {
                 self.reset_lookup_action(lookup)
             } else {
                 reject_reset(&lookup)
@@ -61,12 +61,12 @@ impl Core {
         if !self.deferred_queries.has_queries() {
             return;
         }
-        if self.ha.knows_max_offsets(&self.turn) {
+        if self.ha.knows_max_offsets(&self.context) {
             for DeferredQuery { request_id: to, client, command, .. } in self.deferred_queries.take_queries() {
                 self.handle_request(now, to, &client, command, actions);
             }
         }
-        while let Some(DeferredQuery { request_id: to, .. }) = self.deferred_queries.pop_expired_query(self.turn.time.steady)
+        while let Some(DeferredQuery { request_id: to, .. }) = self.deferred_queries.pop_expired_query(self.context.time.steady)
         {
             actions.push(Action::Reply { to, response: unknown_commit_offset_error().to_response() });
         }
@@ -77,9 +77,9 @@ impl HaState {
     /// Returns the offset up to which an elected master may have acknowledged sends. In DLedger mode, that is the
     /// committed offset. In Controller mode, it is the end of the log, because a send need not wait for the whole
     /// SyncStateSet. Returns `None` in the other modes.
-    fn acknowledged_end(&self, turn: &Turn) -> Option<PhysicalOffset> {
+    fn acknowledged_end(&self, context: &BrokerContext) -> Option<PhysicalOffset> {
         match self.controller_replica() {
-            Some(_) => Some(turn.view.log_range().1),
+            Some(_) => Some(context.view.log_range().1),
             None => self.log.raft_member.as_ref().map(|member| member.raft().committed()),
         }
     }
@@ -87,28 +87,28 @@ impl HaState {
     /// Returns whether queries for max offsets may be answered. A DLedger member needs a current leader and must have
     /// dispatched the first record of the current term, and with it everything committed earlier. A master in
     /// Controller mode must have dispatched all earlier epochs. Any other broker may always answer.
-    fn knows_max_offsets(&self, turn: &Turn) -> bool {
+    fn knows_max_offsets(&self, context: &BrokerContext) -> bool {
         if let Some(replica) = self.controller_replica() {
-            return !replica.is_leading() || replica.has_dispatched_earlier_epochs(turn.view.dispatched());
+            return !replica.is_leading() || replica.has_dispatched_earlier_epochs(context.view.dispatched());
         }
         let Some(member) = &self.log.raft_member else { return true };
         let (term, leader) = (member.raft_status().term, member.raft_status().leader);
         let has_current_leader = if leader == Some(member.me()) { member.has_leader_lease() } else { leader.is_some() };
         let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == term.0);
-        has_current_leader && epoch.is_some_and(|epoch| turn.view.dispatched() > epoch.start)
+        has_current_leader && epoch.is_some_and(|epoch| context.view.dispatched() > epoch.start)
     }
 }
 
 /// Returns whether the request must wait, because it depends on a queue's max offset and this broker's max offsets may
 /// still be too low. That can happen only in DLedger or Controller mode.
 pub(crate) fn must_defer_query(
-    consumption: &Consumption,
+    consumer_state: &ConsumerState,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     requirement: Requirement,
     command: &Command,
 ) -> bool {
-    if !turn.config.uses_elections() {
+    if !context.config.uses_elections() {
         return false;
     }
     let needs_max_offset = match requirement {
@@ -116,21 +116,21 @@ pub(crate) fn must_defer_query(
         Requirement::Ends => true,
         // A consumer offset request. It needs the max offset only if the group has no committed offset.
         Requirement::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
-            consumption.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()
+            consumer_state.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()
         }),
         _ => false,
     };
-    needs_max_offset && !ha.knows_max_offsets(turn)
+    needs_max_offset && !ha.knows_max_offsets(context)
 }
 
 /// Returns when [`Core::process_deferred_queries`] must next run. `Moment(0)` means immediately.
 pub(in crate::broker) fn deferred_queries_deadline(
     ha: &HaState,
     deferred_queries: &DeferredQueries,
-    turn: &Turn,
+    context: &BrokerContext,
 ) -> Option<Moment> {
     let query_deadline = deferred_queries
         .next_query_deadline()
-        .map(|deadline| if ha.knows_max_offsets(turn) { Moment(0) } else { deadline });
-    query_deadline.into_iter().chain(deferred_queries.next_reset_deadline(turn)).min()
+        .map(|deadline| if ha.knows_max_offsets(context) { Moment(0) } else { deadline });
+    query_deadline.into_iter().chain(deferred_queries.next_reset_deadline(context)).min()
 }

@@ -31,8 +31,8 @@
 //! - A member that does not lead has no pending changes.
 //! - The files contain only committed changes.
 //!
-//! `Core` is the state of the whole broker, `Catalogue` holds its topic and group tables, and `turn` holds the
-//! configuration and a view of the store. The store dispatches a record (adds it to its consume queue) once it is
+//! `Core` is the state of the whole broker.
+//! The store dispatches a record (adds it to its consume queue) once it is
 //! committed. This module does not interpret requests.
 
 use std::collections::BTreeSet;
@@ -42,8 +42,8 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
@@ -52,9 +52,9 @@ use crate::broker::ha::dledger::handler::offsets::{
     advance_offsets_position, apply_if_offsets_record, init_offsets_position,
 };
 use crate::broker::ha::dledger::metadata_record::{MetadataChange, RECORD_BYTES_MAX};
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::handler::tombstone;
-use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::metadata::uncommitted::PendingChange;
 use crate::broker::responses::waiters::Durability;
@@ -122,7 +122,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         for (start, bytes) in records {
-            if apply_if_offsets_record(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
+            if apply_if_offsets_record(&mut self.consumer_state, &self.ha, &self.context, *start, bytes) {
                 continue;
             }
             let is_pending =
@@ -130,20 +130,20 @@ impl Core {
             if is_pending {
                 self.metadata.uncommitted.pending.pop_front();
             }
-            let Some((end, change)) = parse_change(&self.turn, *start, bytes) else { continue };
+            let Some((end, change)) = parse_change(&self.context, *start, bytes) else { continue };
             let deleted_topic = change.deleted_topic().cloned();
             commit_change(&mut self.metadata, now, (*start, end), change, is_pending);
             if let Some(topic) = deleted_topic {
-                tracing::info!(broker = %self.turn.identity, %topic, "topic deleted");
+                tracing::info!(broker = %self.context.identity, %topic, "topic deleted");
                 // Remove the topic's consumer offsets, unless `adopt_undispatched_changes` has already done so.
-                if !self.metadata.uncommitted.adopted_deletions.remove(start) {
-                    self.consumption.offsets.on_topic_deleted(now, *start, &topic);
+                if !self.metadata.uncommitted.deletions_applied_early.remove(start) {
+                    self.consumer_state.offsets.on_topic_deleted(now, *start, &topic);
                 }
                 self.clear_topic_state(&topic, Some(*start), actions);
             }
         }
-        advance_offsets_position(&mut self.consumption, &self.turn);
-        finish_dispatched_deletions(&mut self.metadata, &self.turn);
+        advance_offsets_position(&mut self.consumer_state, &self.context);
+        finish_dispatched_deletions(&mut self.metadata, &self.context);
     }
 
     /// Turns the undispatched changes in the log into pending changes, as if this member had written them. Called when
@@ -154,12 +154,12 @@ impl Core {
         records: &[(PhysicalOffset, Bytes)],
         end: PhysicalOffset,
     ) {
-        let dispatched = self.turn.view.dispatched();
+        let dispatched = self.context.view.dispatched();
         for (start, bytes) in records {
-            if apply_if_offsets_record(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
+            if apply_if_offsets_record(&mut self.consumer_state, &self.ha, &self.context, *start, bytes) {
                 continue;
             }
-            let Some((_, change)) = parse_change(&self.turn, *start, bytes) else { continue };
+            let Some((_, change)) = parse_change(&self.context, *start, bytes) else { continue };
             if let Some(topic) = change.deleted_topic() {
                 // The old leader may have recreated the topic after this deletion and stored messages for it. Until
                 // they are dispatched, the topic's next queue offsets still come from the queues that are about to be
@@ -167,8 +167,8 @@ impl Core {
                 self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), end);
                 // Later consumer offset records may belong to a recreated topic, so the deleted topic's consumer
                 // offsets are removed now, before those records are applied.
-                self.consumption.offsets.on_topic_deleted(now, *start, topic);
-                self.metadata.uncommitted.adopted_deletions.insert(*start);
+                self.consumer_state.offsets.on_topic_deleted(now, *start, topic);
+                self.metadata.uncommitted.deletions_applied_early.insert(*start);
             }
             if *start < dispatched {
                 // The record was dispatched while the undispatched records were being scanned.
@@ -201,14 +201,14 @@ impl Core {
     /// tables that no leader ever had.
     #[must_use]
     pub fn has_tables_for_nonzero_start(&self) -> bool {
-        let has_leader_copy_on_disk = |file: ConfigFile, is_dirty: bool| {
+        let has_leader_copy_on_disk = |file: MetadataFile, is_dirty: bool| {
             self.metadata.uncommitted.copied_from_leader.contains(&file)
                 && !is_dirty
                 && !self.responses.metadata_writes.has_unfinished_write(file)
         };
         self.ha.log.raft_member.is_none()
-            || has_leader_copy_on_disk(ConfigFile::Topics, self.metadata.topics.is_dirty())
-                && has_leader_copy_on_disk(ConfigFile::Groups, self.metadata.groups.is_dirty())
+            || has_leader_copy_on_disk(MetadataFile::Topics, self.metadata.topics.is_dirty())
+                && has_leader_copy_on_disk(MetadataFile::Groups, self.metadata.groups.is_dirty())
     }
 }
 
@@ -224,9 +224,9 @@ impl HaState {
 /// Appends a record for each metadata change that the current event made. The appends are inserted into `actions` at
 /// `insert_at`, so that they precede the event's other actions.
 pub(in crate::broker) fn append_metadata_changes(
-    catalogue: &mut Catalogue,
+    metadata: &mut Metadata,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     now: Millis,
     insert_at: usize,
     actions: &mut Vec<Action>,
@@ -235,8 +235,8 @@ pub(in crate::broker) fn append_metadata_changes(
     if !is_dledger_member {
         return;
     }
-    let (topics, groups) = (catalogue.topics.take_unwritten(), catalogue.groups.take_unwritten());
-    let responses = std::mem::take(&mut catalogue.uncommitted.responses);
+    let (topics, groups) = (metadata.topics.take_unwritten(), metadata.groups.take_unwritten());
+    let responses = std::mem::take(&mut metadata.uncommitted.responses);
     if topics.is_empty() && groups.is_empty() {
         return actions.extend(responses.into_iter().map(|(to, response)| Action::Reply { to, response }));
     }
@@ -253,35 +253,35 @@ pub(in crate::broker) fn append_metadata_changes(
             (change, body)
         })
         .collect();
-    let limit = RECORD_BYTES_MAX.min(turn.config.store.max_message_bytes);
+    let limit = RECORD_BYTES_MAX.min(context.config.store.max_message_bytes);
     if let Some((_, body)) = changes.iter().find(|(_, body)| body.len() > limit) {
         // Undoing is safe: only an admin request can produce such a large record, so there is no send in `actions` that
         // relies on a topic created by these changes.
-        (0..topic_count).for_each(|_| catalogue.topics.undo(now));
-        (topic_count..changes.len()).for_each(|_| catalogue.groups.undo(now));
+        (0..topic_count).for_each(|_| metadata.topics.undo(now));
+        (topic_count..changes.len()).for_each(|_| metadata.groups.undo(now));
         let reason =
             format!("the settings take {} bytes, more than the limit of {limit} bytes for one record", body.len());
         let error = Error::InvalidParameter { reason };
         return actions
             .extend(responses.iter().map(|(to, _)| Action::Reply { to: *to, response: error.to_response() }));
     }
-    let (host, last_index) = (turn.store_host(), changes.len() - 1);
+    let (host, last_index) = (context.store_host(), changes.len() - 1);
     let mut responses = Some(responses);
     let mut records = Vec::with_capacity(changes.len());
     for (index, (change, body)) in changes.into_iter().enumerate() {
-        let sequence = catalogue.uncommitted.next_sequence;
-        catalogue.uncommitted.next_sequence += 1;
+        let sequence = metadata.uncommitted.next_sequence;
+        metadata.uncommitted.next_sequence += 1;
         let deleted_topic = change.deleted_topic().cloned();
         if let Some(topic) = &deleted_topic {
             // `on_metadata_change_appended` replaces the placeholder `i64::MAX` with the end of the appended records.
-            catalogue.uncommitted.being_deleted.insert(Arc::clone(topic), PhysicalOffset(i64::MAX));
-            if catalogue.uncommitted.inherited_log_end.is_some() {
-                catalogue.uncommitted.deleted_inherited_topics.insert(Arc::clone(topic));
+            metadata.uncommitted.being_deleted.insert(Arc::clone(topic), PhysicalOffset(i64::MAX));
+            if metadata.uncommitted.pre_conversion_log_end.is_some() {
+                metadata.uncommitted.deleted_pre_conversion_topics.insert(Arc::clone(topic));
             }
         }
         let mut messages = Append { messages: smallvec![change.to_message(now, host, body)] };
-        messages.messages.extend(deleted_topic.as_ref().and_then(|topic| tombstone::message(turn, topic)));
-        catalogue.uncommitted.pending.push_back(PendingChange {
+        messages.messages.extend(deleted_topic.as_ref().and_then(|topic| tombstone::message(context, topic)));
+        metadata.uncommitted.pending.push_back(PendingChange {
             sequence,
             is_topic: index < topic_count,
             deleted_topic,
@@ -295,52 +295,52 @@ pub(in crate::broker) fn append_metadata_changes(
 }
 
 /// Undoes pending changes, newest first, until only `remaining_count` remain.
-fn undo_changes(catalogue: &mut Catalogue, now: Millis, remaining_count: usize) {
-    while catalogue.uncommitted.pending.len() > remaining_count {
-        let Some(pending) = catalogue.uncommitted.pending.pop_back() else { return };
+fn undo_changes(metadata: &mut Metadata, now: Millis, remaining_count: usize) {
+    while metadata.uncommitted.pending.len() > remaining_count {
+        let Some(pending) = metadata.uncommitted.pending.pop_back() else { return };
         if let Some(topic) = pending.deleted_topic {
-            catalogue.uncommitted.being_deleted.remove(&topic);
+            metadata.uncommitted.being_deleted.remove(&topic);
         }
         match pending.is_topic {
-            true => catalogue.topics.undo(now),
-            false => catalogue.groups.undo(now),
+            true => metadata.topics.undo(now),
+            false => metadata.groups.undo(now),
         }
     }
 }
 
 /// Undoes all pending changes when this member steps down. Those that get committed are applied again when their
 /// records are dispatched.
-pub(super) fn discard_pending_changes(catalogue: &mut Catalogue, now: Millis) {
-    undo_changes(catalogue, now, 0);
-    catalogue.uncommitted.being_deleted.clear();
-    catalogue.uncommitted.adopted_deletions.clear();
-    (catalogue.uncommitted.inherited_log_end, catalogue.uncommitted.deleted_inherited_topics) = (None, BTreeSet::new());
+pub(super) fn discard_pending_changes(metadata: &mut Metadata, now: Millis) {
+    undo_changes(metadata, now, 0);
+    metadata.uncommitted.being_deleted.clear();
+    metadata.uncommitted.deletions_applied_early.clear();
+    (metadata.uncommitted.pre_conversion_log_end, metadata.uncommitted.deleted_pre_conversion_topics) = (None, BTreeSet::new());
 }
 
 /// Applies a committed change, whose record spans `start..end`, unless the table already contains it. `is_pending` is
 /// whether this member has applied it as a pending change.
 fn commit_change(
-    catalogue: &mut Catalogue,
+    metadata: &mut Metadata,
     now: Millis,
     (start, end): (PhysicalOffset, PhysicalOffset),
     change: MetadataChange,
     is_pending: bool,
 ) {
     match change {
-        MetadataChange::Topic { name, config } if is_pending || start >= catalogue.topics.committed_position() => {
-            catalogue.topics.commit(now, end, &name, config.map(Arc::new), is_pending);
-            catalogue.uncommitted.unsaved_topics.record(start);
+        MetadataChange::Topic { name, config } if is_pending || start >= metadata.topics.committed_position() => {
+            metadata.topics.commit(now, end, &name, config.map(Arc::new), is_pending);
+            metadata.uncommitted.unsaved_topics.record(start);
         }
-        MetadataChange::Group { name, entry } if is_pending || start >= catalogue.groups.committed_position() => {
-            catalogue.groups.commit(now, end, &name, entry, is_pending);
-            catalogue.uncommitted.unsaved_groups.record(start);
+        MetadataChange::Group { name, entry } if is_pending || start >= metadata.groups.committed_position() => {
+            metadata.groups.commit(now, end, &name, entry, is_pending);
+            metadata.uncommitted.unsaved_groups.record(start);
         }
         _ => {}
     }
 }
 
 /// Returns the end offset of the record at `start` and the change that it holds.
-fn parse_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, MetadataChange)> {
+fn parse_change(context: &BrokerContext, start: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, MetadataChange)> {
     let record = RecordView::parse(bytes, BodyCrc::Trust).ok()?;
     let end = start + i64::try_from(record.bytes.len()).unwrap_or(0);
     match MetadataChange::from_body(record.body) {
@@ -348,7 +348,7 @@ fn parse_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(Ph
         Err(error) => {
             // The record was written by a later release, or is a client's message from before the store was used in
             // DLedger mode.
-            tracing::error!(broker = %turn.identity, %start, %error, "cannot parse a topic or group change in the commit log; skipping it");
+            tracing::error!(broker = %context.identity, %start, %error, "cannot parse a topic or group change in the commit log; skipping it");
             None
         }
     }
@@ -357,55 +357,55 @@ fn parse_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(Ph
 /// Lets topics accept messages again once their deletion has been dispatched. Once the log inherited from master-slave
 /// mode has been dispatched, the leader also stops recreating missing topics from their messages (see
 /// `recreate_topic`).
-pub(in crate::broker) fn finish_dispatched_deletions(catalogue: &mut Catalogue, turn: &Turn) {
-    let dispatched = turn.view.dispatched();
-    catalogue.uncommitted.being_deleted.retain(|_, until| dispatched < *until);
-    catalogue.uncommitted.inherited_log_end =
-        catalogue.uncommitted.inherited_log_end.filter(|until| dispatched < *until);
-    if catalogue.uncommitted.inherited_log_end.is_none() {
-        catalogue.uncommitted.deleted_inherited_topics.clear();
+pub(in crate::broker) fn finish_dispatched_deletions(metadata: &mut Metadata, context: &BrokerContext) {
+    let dispatched = context.view.dispatched();
+    metadata.uncommitted.being_deleted.retain(|_, until| dispatched < *until);
+    metadata.uncommitted.pre_conversion_log_end =
+        metadata.uncommitted.pre_conversion_log_end.filter(|until| dispatched < *until);
+    if metadata.uncommitted.pre_conversion_log_end.is_none() {
+        metadata.uncommitted.deleted_pre_conversion_topics.clear();
     }
 }
 
 /// Recreates missing topics from their consume queues. A store that was just converted from master-slave mode may
 /// contain messages of topics whose configuration this member, as a slave, never fetched from its master.
-pub(super) fn recreate_topics_from_queues(catalogue: &mut Catalogue, turn: &Turn, now: Millis) {
+pub(super) fn recreate_topics_from_queues(metadata: &mut Metadata, context: &BrokerContext, now: Millis) {
     let is_converted_store =
-        catalogue.topics.committed_position() == PhysicalOffset(0) && catalogue.topics.is_fully_committed();
-    catalogue.uncommitted.inherited_log_end = is_converted_store.then(|| turn.view.log_range().1);
+        metadata.topics.committed_position() == PhysicalOffset(0) && metadata.topics.is_fully_committed();
+    metadata.uncommitted.pre_conversion_log_end = is_converted_store.then(|| context.view.log_range().1);
     if !is_converted_store {
         return;
     }
-    for (topic, queues) in turn.view.topics_with_queues() {
-        recreate_topic(catalogue, turn, now, &topic, queues.into_iter().max().unwrap_or_default());
+    for (topic, queues) in context.view.topics_with_queues() {
+        recreate_topic(metadata, context, now, &topic, queues.into_iter().max().unwrap_or_default());
     }
 }
 
 /// Recreates one missing topic of a converted store, with enough queues to include `highest_queue`. Also used for
 /// messages that are dispatched after this member has become leader.
 pub(in crate::broker) fn recreate_topic(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
+    metadata: &mut Metadata,
+    context: &BrokerContext,
     now: Millis,
     topic: &str,
     highest_queue: QueueId,
 ) {
-    let is_known = catalogue.topics.get(topic).is_some() || topic_name::is_system(topic) || topic_name::is_lmq(topic);
-    if catalogue.uncommitted.inherited_log_end.is_none()
+    let is_known = metadata.topics.get(topic).is_some() || topic_name::is_system(topic) || topic_name::is_lmq(topic);
+    if metadata.uncommitted.pre_conversion_log_end.is_none()
         || is_known
-        || catalogue.uncommitted.deleted_inherited_topics.contains(topic)
+        || metadata.uncommitted.deleted_pre_conversion_topics.contains(topic)
     {
         return;
     }
-    let queues = (highest_queue.0 + 1).max(i32::try_from(turn.config.topics.default_queues).unwrap_or(i32::MAX));
-    if catalogue.topics.get_or_create(now, topic, queues, false, 0).is_some() {
-        tracing::warn!(broker = %turn.identity, topic, queues, "recreated a missing topic from its messages");
+    let queues = (highest_queue.0 + 1).max(i32::try_from(context.config.topics.default_queues).unwrap_or(i32::MAX));
+    if metadata.topics.get_or_create(now, topic, queues, false, 0).is_some() {
+        tracing::warn!(broker = %context.identity, topic, queues, "recreated a missing topic from its messages");
     }
 }
 
 /// Returns whether messages that are still being dispatched may belong to topics that are missing from the table.
-pub(in crate::broker) fn is_recreating_topics(catalogue: &Catalogue) -> bool {
-    catalogue.uncommitted.inherited_log_end.is_some()
+pub(in crate::broker) fn is_recreating_topics(metadata: &Metadata) -> bool {
+    metadata.uncommitted.pre_conversion_log_end.is_some()
 }
 
 /// Restores the tables and consumer offsets at startup, by applying the log records that are newer than their files.
@@ -414,38 +414,38 @@ pub(in crate::broker) fn is_recreating_topics(catalogue: &Catalogue) -> bool {
 /// # Errors
 /// Fails if the log cannot be read.
 pub(in crate::broker) fn replay_metadata(
-    catalogue: &mut Catalogue,
-    consumption: &mut Consumption,
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     now: Millis,
 ) -> Result<(), ReadError> {
-    let end = turn.view.log_range().1;
-    catalogue.topics.enable_undo_log(end);
-    catalogue.groups.enable_undo_log(end);
-    let offsets_position = init_offsets_position(consumption, end);
-    let tables_position = catalogue.topics.committed_position().min(catalogue.groups.committed_position());
-    let mut records = record_offsets_from(turn, topic_name::DLEDGER_TABLES, tables_position)?;
-    records.extend(record_offsets_from(turn, topic_name::DLEDGER_OFFSETS, offsets_position)?);
+    let end = context.view.log_range().1;
+    metadata.topics.enable_undo_log(end);
+    metadata.groups.enable_undo_log(end);
+    let offsets_position = init_offsets_position(consumer_state, end);
+    let tables_position = metadata.topics.committed_position().min(metadata.groups.committed_position());
+    let mut records = record_offsets_from(context, topic_name::DLEDGER_TABLES, tables_position)?;
+    records.extend(record_offsets_from(context, topic_name::DLEDGER_OFFSETS, offsets_position)?);
     records.sort();
     for start in records {
-        let Some(record) = turn.view.record_at(start, ReadMode::Blocking)? else { continue };
-        if apply_if_offsets_record(consumption, ha, turn, start, &record) {
+        let Some(record) = context.view.record_at(start, ReadMode::Blocking)? else { continue };
+        if apply_if_offsets_record(consumer_state, ha, context, start, &record) {
             continue;
         }
-        let Some((end, change)) = parse_change(turn, start, &record) else { continue };
+        let Some((end, change)) = parse_change(context, start, &record) else { continue };
         if let Some(topic) = change.deleted_topic() {
-            consumption.offsets.on_topic_deleted(now, start, topic);
+            consumer_state.offsets.on_topic_deleted(now, start, topic);
         }
-        commit_change(catalogue, now, (start, end), change, false);
+        commit_change(metadata, now, (start, end), change, false);
     }
     Ok(())
 }
 
 /// Returns the commit log offsets of the records of an internal topic that start at or after `position`.
-fn record_offsets_from(turn: &Turn, topic: &str, position: PhysicalOffset) -> Result<Vec<PhysicalOffset>, ReadError> {
-    let entry_at = |queue_offset| turn.view.queue_entry(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
-    let range = turn.view.queue_range(topic, QueueId(0));
+fn record_offsets_from(context: &BrokerContext, topic: &str, position: PhysicalOffset) -> Result<Vec<PhysicalOffset>, ReadError> {
+    let entry_at = |queue_offset| context.view.queue_entry(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
+    let range = context.view.queue_range(topic, QueueId(0));
     let (mut low, mut high) = (range.min.0, range.max.0);
     while low < high {
         let middle = low + (high - low) / 2;

@@ -4,8 +4,7 @@
 //! An elected member is first promoted: its store switches from replicating to accepting appends. It then appends a
 //! marker, the first record of its term. The leader's lease is the period in which no other member can be leader.
 //!
-//! `Core` is the state of the whole broker, and `Turn` is the context of the current batch of events. Controller mode
-//! reuses the role changes in this file.
+//! `Core` is the state of the whole broker. Controller mode reuses the role changes in this file.
 
 pub(crate) mod deferred_offset_queries;
 pub(crate) mod metadata;
@@ -16,7 +15,7 @@ use smallvec::smallvec;
 
 use super::{MARKER_TOPIC, Member, UNCOMMITTED_MESSAGES_MAX, RaftStatus};
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::{Turn, initial_role};
+use crate::broker::engine::context::{BrokerContext, initial_role};
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
@@ -24,7 +23,7 @@ use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::handler::resume_delays;
 use crate::broker::ha::dledger::handler::metadata::{discard_pending_changes, recreate_topics_from_queues};
 use crate::broker::ha::dledger::handler::offsets::{append_changed_offsets, offsets_deadline};
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::responses::PendingResponses;
 use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::config::{Dledger, Role};
@@ -45,7 +44,7 @@ pub(in crate::broker) fn dledger_member_id(replica: Replica) -> Option<MemberId>
 impl Core {
     /// Sets the current time for the calls that follow, and returns the wall clock time.
     pub(in crate::broker) fn set_time(&mut self, now: Now) -> Millis {
-        self.turn.time = now;
+        self.context.time = now;
         self.ha.log.set_time(now.steady);
         if let Some(replica) = &mut self.ha.controller_replica {
             replica.set_time(now.steady);
@@ -58,12 +57,12 @@ impl Core {
     pub fn dledger_deadline(&self) -> Option<Moment> {
         let member = self.ha.log.raft_member.as_ref()?;
         let shutdown_deadline = self.ha.pending_shutdown.map_or(Moment(i64::MAX), |shutdown| shutdown.deadline);
-        Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.ha)).min(shutdown_deadline))
+        Some(member.next_deadline().min(offsets_deadline(&self.consumer_state, &self.ha)).min(shutdown_deadline))
     }
 
     /// Passes an event to the Raft member and applies the resulting effects.
     pub(in crate::broker) fn handle_raft_event(&mut self, now: Millis, event: Event, actions: &mut Vec<Action>) {
-        let (log_extent, mut effects) = (log_extent(&self.turn), Vec::new());
+        let (log_extent, mut effects) = (log_extent(&self.context), Vec::new());
         self.ha.log.handle_event(log_extent, event, &mut effects);
         self.apply_quorum_effects(now, effects, actions);
     }
@@ -76,11 +75,11 @@ impl Core {
             return;
         }
         let mut effects = Vec::new();
-        self.ha.log.tick(log_extent(&self.turn), &mut effects);
+        self.ha.log.tick(log_extent(&self.context), &mut effects);
         self.apply_quorum_effects(now, std::mem::take(&mut effects), actions);
-        append_changed_offsets(&mut self.consumption, &mut self.ha, &self.turn, now, actions);
-        if let Some(config) = &self.turn.config.dledger {
-            self.ha.log.reconcile(log_extent(&self.turn), config, &mut effects);
+        append_changed_offsets(&mut self.consumer_state, &mut self.ha, &self.context, now, actions);
+        if let Some(config) = &self.context.config.dledger {
+            self.ha.log.reconcile(log_extent(&self.context), config, &mut effects);
         }
         self.apply_quorum_effects(now, effects, actions);
     }
@@ -93,19 +92,19 @@ impl Core {
                 Effect::Commit { end } => self.on_committed(end, actions),
                 Effect::StepDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), false, actions),
                 Effect::Elected { term } => {
-                    tracing::info!(broker = %self.turn.identity, %term, "elected as leader");
+                    tracing::info!(broker = %self.context.identity, %term, "elected as leader");
                     actions.push(Action::FollowMember { term, leader: None, request_address: None });
                 }
                 Effect::Follow { term, leader } => {
                     let leader_name = leader.map(|leader| leader.to_string());
-                    tracing::info!(broker = %self.turn.identity, %term, leader = leader_name.as_deref(), "now a follower");
+                    tracing::info!(broker = %self.context.identity, %term, leader = leader_name.as_deref(), "now a follower");
                     self.ha.links.leader_address = None;
                     actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
-                Effect::AppendMarker { term, text } => actions.push(append_marker_action(&self.turn, term, text)),
+                Effect::AppendMarker { term, text } => actions.push(append_marker_action(&self.context, term, text)),
                 Effect::BecameLeader { term } => self.become_master(now, term, actions),
                 Effect::MembershipChanged { membership } => {
-                    tracing::info!(broker = %self.turn.identity, ?membership, "the members of the group have changed");
+                    tracing::info!(broker = %self.context.identity, ?membership, "the members of the group have changed");
                 }
                 Effect::Fail { reason } => actions.push(Action::Fail { reason }),
             }
@@ -124,27 +123,27 @@ impl Core {
     ) {
         actions.push(Action::BecomeFollower);
         discard_pending_changes(&mut self.metadata, now);
-        self.fail_durability_waiters(&self.ha.not_leader_error(&self.turn), actions);
+        self.fail_durability_waiters(&self.ha.not_leader_error(&self.context), actions);
         if !has_led {
             return;
         }
         match self.ha.links.shutdown_deadline {
             Some(_) => {
-                tracing::info!(broker = %self.turn.identity, %term, "stepped down as leader because the broker is shutting down")
+                tracing::info!(broker = %self.context.identity, %term, "stepped down as leader because the broker is shutting down")
             }
             None if is_handover => {
-                tracing::info!(broker = %self.turn.identity, %term, "stepped down as leader to hand over to another replica")
+                tracing::info!(broker = %self.context.identity, %term, "stepped down as leader to hand over to another replica")
             }
-            None => tracing::warn!(broker = %self.turn.identity, %term, "stepped down as leader"),
+            None => tracing::warn!(broker = %self.context.identity, %term, "stepped down as leader"),
         }
         self.release_watches_and_pulls(actions);
-        self.consumption.offsets.set_change_logging(false);
-        self.pop.stop_service(&self.turn, actions);
+        self.consumer_state.offsets.set_change_logging(false);
+        self.pop.stop_service(&self.context, actions);
         self.clients.locks.clear();
         self.schedule.delays.rewind_to_durable();
-        let (role, id) = initial_role(&self.turn.config);
-        self.turn.set_role(role, self.ha.controller_replica().and_then(|replica| replica.id()).unwrap_or(id));
-        actions.push(Action::RegisterTopics);
+        let (role, id) = initial_role(&self.context.config);
+        self.context.set_role(role, self.ha.controller_replica().and_then(|replica| replica.id()).unwrap_or(id));
+        actions.push(Action::PublishRegistration);
     }
 
     /// Handles the result of appending the first record of a term.
@@ -156,22 +155,22 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let result = result.map(|appended| appended.end).map_err(|error| error.to_string());
-        let (log_extent, mut effects) = (log_extent(&self.turn), Vec::new());
+        let (log_extent, mut effects) = (log_extent(&self.context), Vec::new());
         self.ha.log.on_marker_appended(log_extent, term, result, &mut effects);
         self.apply_quorum_effects(now, effects, actions);
     }
 
     /// Makes this broker the master, with the metadata that the group has agreed on.
     pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
-        self.turn.set_role(Role::SyncMaster, BrokerId::MASTER);
-        tracing::info!(broker = %self.turn.identity, %term, "now the leader of its group");
+        self.context.set_role(Role::SyncMaster, BrokerId::MASTER);
+        tracing::info!(broker = %self.context.identity, %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
-            recreate_topics_from_queues(&mut self.metadata, &self.turn, now);
-            self.consumption.offsets.set_change_logging(true);
+            recreate_topics_from_queues(&mut self.metadata, &self.context, now);
+            self.consumer_state.offsets.set_change_logging(true);
         }
         self.schedule.delays.rewind_to_durable();
-        resume_delays(&mut self.schedule, &self.ha, &self.turn);
-        actions.push(Action::RegisterTopics);
+        resume_delays(&mut self.schedule, &self.ha, &self.context);
+        actions.push(Action::PublishRegistration);
     }
 
     /// Notifies Raft that a follower has opened a new replication link. The follower may have lost data since its last
@@ -220,7 +219,7 @@ impl Core {
         link_term: Option<Term>,
         actions: &mut Vec<Action>,
     ) {
-        let end = self.turn.view.log_range().1;
+        let end = self.context.view.log_range().1;
         let (Some(member), Some(term)) = (&self.ha.log.raft_member, link_term) else { return };
         let event = Event::Matched { member: member.me(), term, end };
         self.handle_raft_event(now, event, actions);
@@ -246,7 +245,7 @@ impl Core {
         let (Some(member), Some(config)) = (&self.ha.log.raft_member, config) else { return Ok(()) };
         let forbidden_error = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
         let Some(change) = member.next_voter_change(config).map_err(forbidden_error)? else { return Ok(()) };
-        tracing::info!(broker = %self.turn.identity, ?change, "changing the members of the group at an operator's request");
+        tracing::info!(broker = %self.context.identity, ?change, "changing the members of the group at an operator's request");
         self.handle_raft_event(now, Event::ChangeMembership { change }, actions);
         Ok(())
     }
@@ -288,26 +287,26 @@ impl HaState {
     /// must not acknowledge the message.
     pub(in crate::broker) fn check_still_leader(
         &self,
-        turn: &Turn,
+        context: &BrokerContext,
         result: Result<Appended, AppendError>,
     ) -> Result<Appended, Error> {
         match &self.log.raft_member {
-            Some(member) if !member.is_leader() => Err(self.not_leader_error(turn)),
+            Some(member) if !member.is_leader() => Err(self.not_leader_error(context)),
             None if self.controller_replica().is_some_and(|replica| !replica.is_leading()) => {
-                Err(self.not_leader_error(turn))
+                Err(self.not_leader_error(context))
             }
             _ => result.map_err(Error::Append),
         }
     }
 
     /// Returns the error for a request that needs the leader. It names the current leader, if known.
-    pub(in crate::broker) fn not_leader_error(&self, turn: &Turn) -> Error {
+    pub(in crate::broker) fn not_leader_error(&self, context: &BrokerContext) -> Error {
         if let Some(replica) = self.controller_replica() {
-            return Error::NotMaster { broker: turn.identity.name.clone(), status: replica.status().to_string() };
+            return Error::NotMaster { broker: context.identity.name.clone(), status: replica.status().to_string() };
         }
         let raft_status = self.raft_status();
         Error::NotLeader {
-            broker: turn.identity.name.clone(),
+            broker: context.identity.name.clone(),
             member: self.log.raft_member.as_ref().map(|member| member.me().to_string()).unwrap_or_default(),
             term: raft_status.map_or(0, |raft_status| raft_status.term.0),
             leader: raft_status
@@ -318,38 +317,38 @@ impl HaState {
 }
 
 /// Returns the action that appends the first record of a term.
-pub(in crate::broker) fn append_marker_action(turn: &Turn, term: Term, text: String) -> Action {
-    let message = system_message(MARKER_TOPIC, turn.time.wall, turn.store_host(), String::new(), text.into());
+pub(in crate::broker) fn append_marker_action(context: &BrokerContext, term: Term, text: String) -> Action {
+    let message = system_message(MARKER_TOPIC, context.time.wall, context.store_host(), String::new(), text.into());
     Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::TermMarker { term } }
 }
 
 /// Returns what Raft needs to know about the local log: its end, its durable offset, and whether there is disk space.
-fn log_extent(turn: &Turn) -> LogExtent {
-    let end = turn.view.log_range().1;
-    LogExtent { end, durable: turn.durable_offset(), has_disk_space: turn.view.has_disk_space() }
+fn log_extent(context: &BrokerContext) -> LogExtent {
+    let end = context.view.log_range().1;
+    LogExtent { end, durable: context.durable_offset(), has_disk_space: context.view.has_disk_space() }
 }
 
 /// Rejects a request that needs the leader, unless this broker is certain to be the only leader. Such requests are
 /// sends, sent-back messages (`GiveBack`), topic and group changes (`Tables`), and queue locks and POP (`Lock`). Also
 /// applies backpressure if too many appends are uncommitted.
 pub(in crate::broker) fn check_leadership(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     ha: &HaState,
     responses: &PendingResponses,
-    turn: &Turn,
+    context: &BrokerContext,
     requirement: Requirement,
 ) -> Result<(), Error> {
     if !matches!(requirement, Requirement::Write | Requirement::GiveBack | Requirement::Tables | Requirement::Lock) {
         return Ok(());
     }
-    if ha.is_fenced(turn) {
-        return Err(ha.not_leader_error(turn));
+    if ha.is_fenced(context) {
+        return Err(ha.not_leader_error(context));
     }
     let Some(member) = &ha.log.raft_member else { return Ok(()) };
     if !(member.has_leader_lease()) {
-        return Err(ha.not_leader_error(turn));
+        return Err(ha.not_leader_error(context));
     }
-    let has_too_many_uncommitted = responses.waiters.len() >= UNCOMMITTED_MESSAGES_MAX || catalogue.uncommitted.is_full();
+    let has_too_many_uncommitted = responses.waiters.len() >= UNCOMMITTED_MESSAGES_MAX || metadata.uncommitted.is_full();
     if has_too_many_uncommitted && requirement != Requirement::Lock {
         let reason =
             format!("{UNCOMMITTED_MESSAGES_MAX} messages or metadata changes are waiting to be committed by the group, try again");

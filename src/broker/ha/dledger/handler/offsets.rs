@@ -22,8 +22,8 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::Member;
@@ -42,27 +42,27 @@ const RECORD_BYTES_TARGET: usize = 32 << 10;
 
 /// Appends a record with the changed consumer offsets, if this member leads and a record is due.
 pub(super) fn append_changed_offsets(
-    consumption: &mut Consumption,
+    consumer_state: &mut ConsumerState,
     ha: &mut HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     now: Millis,
     actions: &mut Vec<Action>,
 ) {
     if ha.log.raft_member.is_none() {
         return;
     }
-    advance_offsets_position(consumption, turn);
-    let host = turn.store_host();
+    advance_offsets_position(consumer_state, context);
+    let host = context.store_host();
     let Some(member) = &ha.log.raft_member else { return };
-    if !member.has_leader_lease() || turn.time.steady < ha.next_offsets_record_at || !consumption.offsets.has_unlogged()
+    if !member.has_leader_lease() || context.time.steady < ha.next_offsets_record_at || !consumer_state.offsets.has_unlogged()
     {
         return;
     }
-    let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
+    let table = consumer_state.offsets.take_unlogged(RECORD_BYTES_TARGET);
     // The next record follows at once if offsets are left over, or if the member is shutting down and cannot wait.
-    let is_urgent = consumption.offsets.has_unlogged() || ha.pending_shutdown.is_some();
+    let is_urgent = consumer_state.offsets.has_unlogged() || ha.pending_shutdown.is_some();
     let pause_millis = if is_urgent { 0 } else { RECORD_INTERVAL_MILLIS };
-    ha.next_offsets_record_at = turn.time.steady.plus(pause_millis);
+    ha.next_offsets_record_at = context.time.steady.plus(pause_millis);
     let body = json::to_java(&table_to_file(&table));
     let message = system_message(topic_name::DLEDGER_OFFSETS, now, host, String::new(), body.into());
     let messages = Append { messages: smallvec![message] };
@@ -71,34 +71,34 @@ pub(super) fn append_changed_offsets(
 
 /// Advances the position of the offset table to the commit log offset up to which the store has dispatched records.
 /// This is safe because dispatched records are applied before any other event is handled.
-pub(super) fn advance_offsets_position(consumption: &mut Consumption, turn: &Turn) {
-    consumption.offsets.set_log_position(consumption.offsets.log_position().max(Some(turn.view.dispatched())));
+pub(super) fn advance_offsets_position(consumer_state: &mut ConsumerState, context: &BrokerContext) {
+    consumer_state.offsets.set_log_position(consumer_state.offsets.log_position().max(Some(context.view.dispatched())));
 }
 
 /// Marks the offsets in `table` as unlogged again after the append of their record failed.
 pub(in crate::broker) fn retry_offsets_append(
-    consumption: &mut Consumption,
+    consumer_state: &mut ConsumerState,
     ha: &mut HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     table: &OffsetTable,
 ) {
-    consumption.offsets.requeue_unlogged(table);
-    ha.next_offsets_record_at = turn.time.steady.plus(RECORD_INTERVAL_MILLIS);
+    consumer_state.offsets.requeue_unlogged(table);
+    ha.next_offsets_record_at = context.time.steady.plus(RECORD_INTERVAL_MILLIS);
 }
 
 /// Returns when the next offset record is due.
-pub(super) fn offsets_deadline(consumption: &Consumption, ha: &HaState) -> Moment {
+pub(super) fn offsets_deadline(consumer_state: &ConsumerState, ha: &HaState) -> Moment {
     let leader_with_unlogged_offsets =
-        ha.log.raft_member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
+        ha.log.raft_member.as_ref().filter(|member| member.has_leader_lease() && consumer_state.offsets.has_unlogged());
     leader_with_unlogged_offsets.map_or(Moment(i64::MAX), |_| ha.next_offsets_record_at)
 }
 
 /// Applies an offset record that was committed or found in the local log. The record is skipped if the table already
 /// reflects it, as is always true on the leader. Returns whether `bytes` is an offset record, even if it was skipped.
 pub(super) fn apply_if_offsets_record(
-    consumption: &mut Consumption,
+    consumer_state: &mut ConsumerState,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     start: PhysicalOffset,
     bytes: &Bytes,
 ) -> bool {
@@ -106,13 +106,13 @@ pub(super) fn apply_if_offsets_record(
     if record.topic != topic_name::DLEDGER_OFFSETS {
         return false;
     }
-    if consumption.offsets.has_applied(start) || ha.log.raft_member.as_ref().is_some_and(Member::is_leader) {
+    if consumer_state.offsets.has_applied(start) || ha.log.raft_member.as_ref().is_some_and(Member::is_leader) {
         return true;
     }
     match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {
-        Ok(table) => consumption.offsets.apply_offset_record(table_from_file(table)),
+        Ok(table) => consumer_state.offsets.apply_offset_record(table_from_file(table)),
         Err(error) => {
-            tracing::error!(broker = %turn.identity, %start, %error, "cannot parse a consumer offset record in the commit log; skipping it");
+            tracing::error!(broker = %context.identity, %start, %error, "cannot parse a consumer offset record in the commit log; skipping it");
         }
     }
     true
@@ -121,11 +121,11 @@ pub(super) fn apply_if_offsets_record(
 /// Sets and returns the position of the offset table loaded from the file, for a log that ends at `end`. A file written
 /// by Java or an older release has no position, and is assumed to reflect the whole log. Without a file the position is
 /// 0, so that all records are replayed.
-pub(super) fn init_offsets_position(consumption: &mut Consumption, end: PhysicalOffset) -> PhysicalOffset {
-    let is_empty = consumption.offsets.iter().next().is_none();
+pub(super) fn init_offsets_position(consumer_state: &mut ConsumerState, end: PhysicalOffset) -> PhysicalOffset {
+    let is_empty = consumer_state.offsets.iter().next().is_none();
     let position =
-        consumption.offsets.log_position().unwrap_or(if is_empty { PhysicalOffset(0) } else { end }).min(end);
-    consumption.offsets.set_log_position(Some(position));
+        consumer_state.offsets.log_position().unwrap_or(if is_empty { PhysicalOffset(0) } else { end }).min(end);
+    consumer_state.offsets.set_log_position(Some(position));
     position
 }
 
@@ -141,13 +141,13 @@ mod tests {
     fn stopping_leader_appends_offsets_without_delay() {
         let mut broker = TestBroker::new();
         (broker.machine.core.ha.log, _) = single_voter_leader(broker.now.steady);
-        broker.machine.core.consumption.offsets.set_change_logging(true);
+        broker.machine.core.consumer_state.offsets.set_change_logging(true);
         let mut offset = 0;
         // Commits a new consumer offset, and returns whether the leader then appends an offset record.
         let mut commit_appends_record = |core: &mut Core, now: Now| {
             offset += 1;
             core.set_time(now);
-            core.consumption.offsets.commit(
+            core.consumer_state.offsets.commit(
                 now.wall,
                 "t",
                 "g",
@@ -155,7 +155,7 @@ mod tests {
                 crate::protocol::ids::QueueOffset(offset),
             );
             let mut actions = Vec::new();
-            append_changed_offsets(&mut core.consumption, &mut core.ha, &core.turn, now.wall, &mut actions);
+            append_changed_offsets(&mut core.consumer_state, &mut core.ha, &core.context, now.wall, &mut actions);
             matches!(actions[..], [Action::Append { then: AfterAppend::Offsets { .. }, .. }])
         };
         let (core, now) = (&mut broker.machine.core, broker.now);

@@ -6,7 +6,7 @@
 //!   same time, and need this follower's acknowledgement to commit its last writes.
 //! - A master waits until its slaves have its log, because one of them may be the next master.
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::PendingShutdown;
@@ -23,25 +23,25 @@ impl Core {
     /// Starts the shutdown timeouts. The broker receives no new requests from now on.
     pub fn begin_ha_shutdown(&mut self, now: Now) {
         self.set_time(now);
-        self.ha.links.shutdown_deadline = Some(self.turn.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
+        self.ha.links.shutdown_deadline = Some(self.context.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
         if let Some(member) = &self.ha.log.raft_member {
-            let deadline = self.turn.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
+            let deadline = self.context.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
             self.ha.pending_shutdown = Some(PendingShutdown { leader: member.raft().leader(), deadline });
             // Append the last consumer offsets at once.
-            self.ha.next_offsets_record_at = self.turn.time.steady;
+            self.ha.next_offsets_record_at = self.context.time.steady;
         }
     }
 
     /// Returns whether a broker that is shutting down may stop now.
     #[must_use]
     pub fn may_stop(&self) -> bool {
-        let Some(member) = &self.ha.log.raft_member else { return self.ha.is_done_waiting_for_slaves(&self.turn) };
+        let Some(member) = &self.ha.log.raft_member else { return self.ha.is_done_waiting_for_slaves(&self.context) };
         let Some(shutdown) = self.ha.pending_shutdown else { return true };
-        let now = self.turn.time.steady;
-        let (leader, end) = (member.raft().leader(), self.turn.view.log_range().1);
+        let now = self.context.time.steady;
+        let (leader, end) = (member.raft().leader(), self.context.view.log_range().1);
         let is_replicated = || {
             // Unlogged consumer offsets are those that the leader has not appended to its log yet.
-            let is_committed = !self.consumption.offsets.has_unlogged() && member.raft().committed() >= end;
+            let is_committed = !self.consumer_state.offsets.has_unlogged() && member.raft().committed() >= end;
             is_committed && !member.raft().has_lagging_follower(now, end)
         };
         now >= shutdown.deadline
@@ -52,10 +52,10 @@ impl Core {
 }
 
 impl HaState {
-    fn is_done_waiting_for_slaves(&self, turn: &Turn) -> bool {
-        let (end, gap_max) = (turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync);
+    fn is_done_waiting_for_slaves(&self, context: &BrokerContext) -> bool {
+        let (end, gap_max) = (context.view.log_range().1, context.config.replication.max_gap_not_in_sync);
         let is_catching_up = |acked: PhysicalOffset| acked < end && end - acked < gap_max;
-        let is_timed_out = self.links.shutdown_deadline.is_none_or(|at| turn.time.steady >= at);
+        let is_timed_out = self.links.shutdown_deadline.is_none_or(|at| context.time.steady >= at);
         is_timed_out || !self.log.progress.replica_offsets().into_iter().any(is_catching_up)
     }
 }

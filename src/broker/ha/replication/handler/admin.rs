@@ -1,10 +1,8 @@
 //! Handlers of the HA admin requests EXCHANGE_BROKER_HA_INFO (906), GET_BROKER_HA_STATUS (907),
 //! RESET_MASTER_FLUSH_OFFSET (908) and GET_BROKER_EPOCH_CACHE (1007) (Java: `AdminBrokerProcessor`).
-//!
-//! `Turn` is the context of the current batch of events: time, configuration, role and a view of the store.
 
 use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
@@ -23,8 +21,8 @@ use crate::protocol::ids::PhysicalOffset;
 impl HaState {
     /// Adds this master's HA address and client address to `command`, and sets `masterFlushOffset` to the offset at
     /// which the commit log ended at startup.
-    pub(in crate::broker) fn encode_ha_info(&self, turn: &Turn, command: &mut Command) {
-        let (ha_address, address) = (turn.config.ha_endpoint(), turn.config.client_endpoint());
+    pub(in crate::broker) fn encode_ha_info(&self, context: &BrokerContext, command: &mut Command) {
+        let (ha_address, address) = (context.config.ha_endpoint(), context.config.client_endpoint());
         ExchangeHaInfo {
             master_ha_address: Some(&ha_address),
             master_flush_offset: Some(self.log_end_at_startup),
@@ -35,8 +33,8 @@ impl HaState {
 
     /// Responds with the epochs of the commit log and the HA address from which the log can be replicated (1007). Java
     /// supports this request only in Controller mode.
-    pub(crate) fn epoch_cache(&self, turn: &Turn) -> Command {
-        let (_, end) = turn.view.log_range();
+    pub(crate) fn epoch_cache(&self, context: &BrokerContext) -> Command {
+        let (_, end) = context.view.log_range();
         let epochs = self.log.epoch_log.epochs().list();
         let ends = epochs.iter().skip(1).map(|next| next.start.0).chain([i64::MAX]);
         let epoch_entry = |(epoch, end_offset): (&Epoch, i64)| EpochEntry {
@@ -45,41 +43,41 @@ impl HaState {
             start_offset: epoch.start.0,
         };
         let mut response = ok_json(&EpochEntryCache {
-            broker_id: turn.identity.id.0,
-            broker_name: turn.identity.name.clone(),
-            cluster_name: turn.identity.cluster.clone(),
+            broker_id: context.identity.id.0,
+            broker_name: context.identity.name.clone(),
+            cluster_name: context.identity.cluster.clone(),
             epoch_list: epochs.iter().zip(ends).map(epoch_entry).collect(),
             max_offset: end.0,
         });
-        let ha_address = turn.config.ha_endpoint();
+        let ha_address = context.config.ha_endpoint();
         EpochCacheResponse { ha_server_address: Some(&ha_address) }.encode(&mut response.ext);
         response
     }
 
     /// Handles `mqadmin resetMasterFlushOffset` (908). A slave stores the offset only to report it in its HA status. As
     /// in Java, a master accepts and ignores the request.
-    pub(crate) fn reset_master_flush_offset(&mut self, turn: &Turn, command: &Command) -> Result<Command, Error> {
+    pub(crate) fn reset_master_flush_offset(&mut self, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
         let header = match ResetMasterFlushOffsetRequest::decode(&command.ext) {
             // As in Java, a request without an offset changes nothing.
             Err(HeaderError::Missing { .. }) => return Ok(ok()),
             header => header?,
         };
-        if turn.role == Role::Slave {
+        if context.role == Role::Slave {
             self.links.master_flush_offset = header.master_flush_offset;
         }
         Ok(ok())
     }
 
     /// Returns the replication status of this master or slave (907).
-    pub(crate) fn ha_status(&mut self, turn: &Turn) -> Command {
-        let end = turn.view.log_range().1;
+    pub(crate) fn ha_status(&mut self, context: &BrokerContext) -> Command {
+        let end = context.view.log_range().1;
         let status =
-            if turn.role == Role::Slave { self.slave_status(turn, end) } else { self.master_status(turn, end) };
+            if context.role == Role::Slave { self.slave_status(context, end) } else { self.master_status(context, end) };
         ok_json(&status)
     }
 
-    fn master_status(&self, turn: &Turn, end: PhysicalOffset) -> HaRuntimeInfo {
-        let max_gap = turn.config.replication.max_gap_not_in_sync;
+    fn master_status(&self, context: &BrokerContext, end: PhysicalOffset) -> HaRuntimeInfo {
+        let max_gap = context.config.replication.max_gap_not_in_sync;
         let connection_info = |(id, session): (_, &crate::replication::progress::Session)| {
             let lag = end - session.acknowledged;
             let traffic = self.links.traffic.get(&id);
@@ -89,7 +87,7 @@ impl HaState {
                 diff: lag,
                 in_sync: lag < max_gap && !matches!(session.replica, crate::replication::progress::Replica::Learner(_)),
                 transferred_byte_in_second: traffic
-                    .map_or(0, |traffic| traffic.per_second(turn.time.steady))
+                    .map_or(0, |traffic| traffic.per_second(context.time.steady))
                     .cast_signed(),
                 transfer_from_where: traffic.map_or(0, |traffic| traffic.next_offset().0),
             }
@@ -104,12 +102,12 @@ impl HaState {
         }
     }
 
-    fn slave_status(&mut self, turn: &Turn, end: PhysicalOffset) -> HaRuntimeInfo {
+    fn slave_status(&mut self, context: &BrokerContext, end: PhysicalOffset) -> HaRuntimeInfo {
         HaRuntimeInfo {
             master: false,
             ha_client_runtime_info: HaClientRuntimeInfo {
                 master_addr: self.links.leader_address.clone(),
-                transferred_byte_in_second: self.links.receive_rate.per_second(turn.time.steady).cast_signed(),
+                transferred_byte_in_second: self.links.receive_rate.per_second(context.time.steady).cast_signed(),
                 max_offset: end.0,
                 last_read_timestamp: self.links.last_contact.0,
                 last_write_timestamp: self.links.last_contact.0,
@@ -128,15 +126,15 @@ impl HaState {
 pub(crate) fn exchange_ha_info(
     ha: &mut HaState,
     responses: &mut PendingResponses,
-    turn: &Turn,
+    context: &BrokerContext,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
     let mut response = ok();
-    handle_replica_greeting(ha, responses, turn, command, &mut response);
-    if turn.role != Role::Slave {
-        ha.encode_ha_info(turn, &mut response);
-    } else if !turn.config.uses_elections() {
+    handle_replica_greeting(ha, responses, context, command, &mut response);
+    if context.role != Role::Slave {
+        ha.encode_ha_info(context, &mut response);
+    } else if !context.config.uses_elections() {
         follow_master(&ExchangeHaInfo::decode(&command.ext)?, actions);
     }
     Ok(response)

@@ -22,7 +22,7 @@ use crate::store::Store;
 
 use super::QueueEndsEffect;
 use crate::broker::engine::action::{Action, AfterCall};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
@@ -40,11 +40,11 @@ impl Core {
     pub(crate) fn on_replication(&mut self, now: Millis, link_event: LinkEvent, actions: &mut Vec<Action>) {
         match link_event {
             LinkEvent::SlaveConnected { slave, address, end } => {
-                self.ha.on_slave_handshake(&self.turn, slave, address, end);
-                self.ha.check_handshake_for_divergence(&self.turn, slave, end);
+                self.ha.on_slave_handshake(&self.context, slave, address, end);
+                self.ha.check_handshake_for_divergence(&self.context, slave, end);
             }
             LinkEvent::FollowerOpened { session, info, traffic } => {
-                self.ha.on_follower_connected(&self.turn, info.replica);
+                self.ha.on_follower_connected(&self.context, info.replica);
                 self.ha.links.traffic.insert(session, traffic);
                 let (replica, term) = (info.replica, info.term);
                 self.ha.links.on_opened(replica);
@@ -63,7 +63,7 @@ impl Core {
             LinkEvent::LeaderConnected { leader_info, .. }
                 if !self.ha.is_following_in(leader_info.map(|leader_info| leader_info.term)) => {}
             LinkEvent::LeaderConnected { leader, dialect, leader_info } => {
-                self.ha.on_leader_connected(&self.turn, now, leader, dialect);
+                self.ha.on_leader_connected(&self.context, now, leader, dialect);
                 if let (Some(leader_info), Some(member)) = (leader_info, &self.ha.log.raft_member) {
                     let (term, leader) = (leader_info.term, member.raft().leader());
                     // `requests` is the address at which the leader serves remoting requests.
@@ -71,21 +71,21 @@ impl Core {
                 }
                 // With `enableSlaveActingMaster`, a connected master may still be pre-online and serve no consumers. It
                 // counts as online only when the NameServers report it.
-                if !self.turn.config.group.acting_master {
-                    on_master_online(&mut self.consumption, actions);
+                if !self.context.config.group.acting_master {
+                    on_master_online(&mut self.consumer_state, actions);
                 }
             }
             // Reconnection is retried many times, so log above debug level only when an established link is lost.
             LinkEvent::LeaderDisconnected { leader, reason, leader_changed } => {
                 match self.ha.links.leader_address.take() {
                     Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
-                        tracing::info!(broker = %self.turn.identity, leader, reason, "stopped replicating from the leader");
+                        tracing::info!(broker = %self.context.identity, leader, reason, "stopped replicating from the leader");
                     }
                     Some(_) => {
-                        tracing::warn!(broker = %self.turn.identity, leader, reason, "lost the replication link to the leader")
+                        tracing::warn!(broker = %self.context.identity, leader, reason, "lost the replication link to the leader")
                     }
                     None => {
-                        tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot replicate from the leader yet")
+                        tracing::debug!(broker = %self.context.identity, leader, reason, "cannot replicate from the leader yet")
                     }
                 }
             }
@@ -93,13 +93,13 @@ impl Core {
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
                 // A follower with an empty log fetches the max offsets of the leader's queues. Discard them if the
                 // epochs have changed, because they may belong to another log.
-                self.ha.queue_ends_fetcher.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
+                self.ha.queue_ends_fetcher.on_epochs_adopted(&self.context, self.ha.log.epoch_log.epochs(), &epochs, actions);
                 self.ha.log.epoch_log.adopt(epochs);
                 self.report_log_match_to_raft(now, term, actions);
             }
             LinkEvent::Confirmed { term, end } => self.ha.on_master_confirm_offset(term, end, actions),
             LinkEvent::LogGap { leader_start, .. } if self.ha.controller_replica().is_some() => {
-                self.ha.on_log_gap(&self.turn, leader_start)
+                self.ha.on_log_gap(&self.context, leader_start)
             }
             LinkEvent::LogGap { term, leader_start } => {
                 self.handle_raft_event(now, raft::Event::LogGap { term, leader_start }, actions);
@@ -107,33 +107,33 @@ impl Core {
             LinkEvent::LogsCompared { term, end } => self.on_log_compared(now, term, end, actions),
             // A master accepts a slave's epochs only while it is pre-online and catches up from that slave.
             LinkEvent::AdoptEpochs { .. } => {
-                tracing::warn!(broker = %self.turn.identity, "ignoring the epochs of a slave, because this master already leads");
+                tracing::warn!(broker = %self.context.identity, "ignoring the epochs of a slave, because this master already leads");
             }
             LinkEvent::Heartbeat => self.ha.on_logs_match(now),
             LinkEvent::Received { bytes, term, .. } => {
                 self.ha.on_logs_match(now);
-                self.ha.links.receive_rate.add(self.turn.time.steady, bytes.len());
+                self.ha.links.receive_rate.add(self.context.time.steady, bytes.len());
                 self.report_log_match_to_raft(now, term, actions);
             }
             LinkEvent::Truncate { to, .. } => {
                 self.ha.log.epoch_log.truncate(to);
                 // Discard the POP state, because its offsets may now refer to different messages in the master's log.
-                self.pop.stop_service(&self.turn, actions);
-                self.consumption.offsets.set_log_position(self.consumption.offsets.log_position().min(Some(to)));
+                self.pop.stop_service(&self.context, actions);
+                self.consumer_state.offsets.set_log_position(self.consumer_state.offsets.log_position().min(Some(to)));
             }
         }
     }
 
     /// Returns whether this broker currently accepts messages.
     pub(crate) fn accepts_messages(&self) -> bool {
-        let leads = self.ha.log.raft_member.as_ref().map_or(!self.turn.is_slave(), Member::has_leader_lease);
+        let leads = self.ha.log.raft_member.as_ref().map_or(!self.context.is_slave(), Member::has_leader_lease);
         leads
             && !self.ha.group.is_pre_online()
             // A broker is fenced while Controller mode forbids it to write.
-            && !self.ha.is_fenced(&self.turn)
+            && !self.ha.is_fenced(&self.context)
             && self.store_failure.is_none()
-            && self.turn.view.has_disk_space()
-            && self.ha.required_durability(&self.turn, true).is_ok()
+            && self.context.view.has_disk_space()
+            && self.ha.required_durability(&self.context, true).is_ok()
     }
 
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
@@ -144,7 +144,7 @@ impl Core {
             None => self
                 .ha
                 .controller_replica()
-                .map_or(self.turn.is_slave(), |replica| replica.is_following_in(replica.term())),
+                .map_or(self.context.is_slave(), |replica| replica.is_following_in(replica.term())),
         };
         follows && self.store_failure.is_none() || self.accepts_messages()
     }
@@ -152,9 +152,9 @@ impl Core {
 
 impl HaState {
     /// Records that this follower's link to its leader is established.
-    fn on_leader_connected(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
+    fn on_leader_connected(&mut self, context: &BrokerContext, now: Millis, leader: String, dialect: Dialect) {
         // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.
-        tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
+        tracing::info!(broker = %context.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
         self.links.leader_address = Some(leader);
         // At this point, a Java master has not sent anything that shows whether the logs match.
         self.links.logs_match = dialect == Dialect::Ours;
@@ -165,9 +165,9 @@ impl HaState {
     }
 
     /// Marks this slave as diverged, because the master has deleted the part of the log that the slave needs next.
-    fn on_log_gap(&mut self, turn: &Turn, leader_start: PhysicalOffset) {
-        let marker_path = turn.config.store.resync_marker();
-        self.mark_diverged(turn, format!("diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication has \
+    fn on_log_gap(&mut self, context: &BrokerContext, leader_start: PhysicalOffset) {
+        let marker_path = context.config.store.resync_marker();
+        self.mark_diverged(context, format!("diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication has \
              stopped. To resync: touch {}, and restart this broker", marker_path.display()));
     }
 
@@ -185,15 +185,15 @@ impl HaState {
     }
 
     /// Returns the number of followers that are in sync.
-    pub(crate) fn replicas_in_sync(&self, turn: &Turn) -> usize {
-        self.log.progress.in_sync_count(turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync)
+    pub(crate) fn replicas_in_sync(&self, context: &BrokerContext) -> usize {
+        self.log.progress.in_sync_count(context.view.log_range().1, context.config.replication.max_gap_not_in_sync)
     }
 
     /// Returns the expected followers and their acknowledged offsets. A disconnected follower stays listed for as long
     /// as this broker leads. The offset is `None` for a follower that has not connected since this broker began to
     /// lead.
-    fn followers(&self, turn: &Turn) -> BTreeMap<Replica, Option<PhysicalOffset>> {
-        if turn.is_slave() {
+    fn followers(&self, context: &BrokerContext) -> BTreeMap<Replica, Option<PhysicalOffset>> {
+        if context.is_slave() {
             return BTreeMap::new();
         }
         let known: Vec<BrokerId> = match &self.log.raft_member {
@@ -215,8 +215,8 @@ impl HaState {
     }
 
     /// Returns how many bytes each follower is behind, keyed by its broker id, DLedger member number or host.
-    pub(crate) fn replica_lags(&self, turn: &Turn) -> BTreeMap<String, i64> {
-        let (log_start, end) = turn.view.log_range();
+    pub(crate) fn replica_lags(&self, context: &BrokerContext) -> BTreeMap<String, i64> {
+        let (log_start, end) = context.view.log_range();
         let name = |replica: Replica| match (&self.log.raft_member, dledger_member_id(replica)) {
             // DLedger members are identified by their member numbers, as in the configuration.
             (Some(_), Some(member)) => member.0.to_string(),
@@ -225,16 +225,16 @@ impl HaState {
         let lag = |(replica, acknowledged): (_, Option<PhysicalOffset>)| {
             (name(replica), (end - acknowledged.unwrap_or(log_start)).max(0))
         };
-        self.followers(turn).into_iter().map(lag).collect()
+        self.followers(context).into_iter().map(lag).collect()
     }
 
     /// Returns the expected number of followers: the configured number, or the number of known followers if that is
     /// higher.
-    pub(crate) fn replicas_expected(&self, turn: &Turn) -> usize {
+    pub(crate) fn replicas_expected(&self, context: &BrokerContext) -> usize {
         // `totalReplicas` includes the master, and does not apply to a DLedger group.
-        let configured = turn.config.replication.total as usize;
+        let configured = context.config.replication.total as usize;
         let configured = if self.log.raft_member.is_some() { 0 } else { configured.saturating_sub(1) };
-        self.followers(turn).len().max(configured)
+        self.followers(context).len().max(configured)
     }
 
     /// Returns whether this broker is currently replicating from another one.
@@ -253,17 +253,17 @@ impl HaState {
     /// Returns the state of the log that replication links need. `rejected_writes` is the number of appends and
     /// truncations that a leader requested and the store rejected.
     #[must_use]
-    pub fn log_state(&self, turn: &Turn, store: &Store, rejected_writes: u64) -> LogState {
+    pub fn log_state(&self, context: &BrokerContext, store: &Store, rejected_writes: u64) -> LogState {
         let end = store.written();
-        let durable = match turn.flush_disk_type() {
+        let durable = match context.flush_disk_type() {
             FlushDiskType::Sync => store.flushed(),
             FlushDiskType::Async => end,
         };
         LogState {
-            min_offset: turn.view.log_range().0,
+            min_offset: context.view.log_range().0,
             end,
             durable,
-            segment_bytes: turn.view.segment_bytes(),
+            segment_bytes: context.view.segment_bytes(),
             epochs: Arc::clone(self.log.epoch_log.epochs()),
             epochs_saved: self.log.epoch_log.is_saved(),
             rejected_writes,
@@ -273,7 +273,7 @@ impl HaState {
                 .as_ref()
                 .filter(|_| self.links.logs_match)
                 .map(|_| self.links.contact_count),
-            accepts_followers: self.accepts_followers(turn),
+            accepts_followers: self.accepts_followers(context),
             term: self
                 .log
                 .raft_member
@@ -289,20 +289,20 @@ impl HaState {
     ///
     /// # Errors
     /// Fails if the message must be rejected because too few replicas are in sync.
-    pub(crate) fn required_durability(&self, turn: &Turn, wait_store_ok: bool) -> Result<Durability, Error> {
+    pub(crate) fn required_durability(&self, context: &BrokerContext, wait_store_ok: bool) -> Result<Durability, Error> {
         if self.log.raft_member.is_some() {
             return Ok(Durability { commit: true, ..Durability::default() });
         }
-        let options = &turn.config.replication;
-        let replica_counts = turn.config.group.acting_master.then(|| ReplicaCounts {
-            alive: self.alive_member_count(turn),
-            in_sync: self.log.progress.in_sync_count(turn.view.log_range().1, options.max_gap_not_in_sync),
+        let options = &context.config.replication;
+        let replica_counts = context.config.group.acting_master.then(|| ReplicaCounts {
+            alive: self.alive_member_count(context),
+            in_sync: self.log.progress.in_sync_count(context.view.log_range().1, options.max_gap_not_in_sync),
         });
         let replicas = match self.controller_replica() {
             Some(replica) => replica.required_slave_acks(options.in_sync as usize, wait_store_ok)?,
-            None => ack::required_slave_acks(turn.role, options, replica_counts, wait_store_ok)?,
+            None => ack::required_slave_acks(context.role, options, replica_counts, wait_store_ok)?,
         };
-        Ok(Durability { flush: wait_store_ok && turn.waits_for_flush(), replicas, commit: false })
+        Ok(Durability { flush: wait_store_ok && context.waits_for_flush(), replicas, commit: false })
     }
 
     /// Returns whether this master started with an empty commit log and still waits for the other brokers of its name,
@@ -316,46 +316,46 @@ impl HaState {
     /// master's. `end` is the offset from which the slave asks to replicate.
     pub(in crate::broker) fn check_handshake_for_divergence(
         &mut self,
-        turn: &Turn,
+        context: &BrokerContext,
         slave: BrokerId,
         end: PhysicalOffset,
     ) {
-        if turn.is_slave() || self.group.is_pre_online() || self.controller_replica().is_some() {
+        if context.is_slave() || self.group.is_pre_online() || self.controller_replica().is_some() {
             return;
         }
-        self.divergence.on_handshake(slave, end, turn.view.log_range().1);
-        self.update_divergence(turn);
+        self.divergence.on_handshake(slave, end, context.view.log_range().1);
+        self.update_divergence(context);
     }
 
     /// Records that a slave has started to replicate from this master.
-    pub(in crate::broker) fn on_follower_connected(&mut self, turn: &Turn, replica: Replica) {
-        if !turn.is_slave() && !turn.config.uses_elections() {
+    pub(in crate::broker) fn on_follower_connected(&mut self, context: &BrokerContext, replica: Replica) {
+        if !context.is_slave() && !context.config.uses_elections() {
             if let Replica::Broker(slave) = replica {
                 self.group.slaves.add(slave);
             }
             self.divergence.on_slave_replicating(replica);
-            self.update_divergence(turn);
+            self.update_divergence(context);
         }
     }
 
     /// Updates the brokers that a master with an empty commit log waits for, using the members that the NameServers
     /// reported.
-    pub(crate) fn update_awaited_replicas(&mut self, turn: &Turn, members: &Members, actions: &mut Vec<Action>) {
+    pub(crate) fn update_awaited_replicas(&mut self, context: &BrokerContext, members: &Members, actions: &mut Vec<Action>) {
         if !self.divergence.is_awaiting_members() {
             return;
         }
-        self.divergence.on_members(turn.identity.id, members, &self.log.progress);
-        self.update_divergence(turn);
+        self.divergence.on_members(context.identity.id, members, &self.log.progress);
+        self.update_divergence(context);
         // Report the online status even if it has not changed, because the container keeps this master
         // unready until the first report.
         self.group.reported_status = Some(self.online_status());
-        actions.extend(self.group.reported_status.clone().map(Action::SetPresence));
+        actions.extend(self.group.reported_status.clone().map(Action::SetOnlineStatus));
     }
 
     /// Sets `divergence_reason` to the reason why this master is not ready: a slave has diverged or has yet to connect.
-    fn update_divergence(&mut self, turn: &Turn) {
+    fn update_divergence(&mut self, context: &BrokerContext) {
         match self.divergence.divergence_reason() {
-            Some(reason) => self.mark_diverged(turn, reason),
+            Some(reason) => self.mark_diverged(context, reason),
             // No warning is logged, because every new master-slave pair starts in this state.
             None => self.links.divergence_reason = self.divergence.waiting_reason(),
         }

@@ -28,7 +28,7 @@ use crate::replication::LinkEvent;
 use crate::store::{AppendError, ReadMode, Store};
 
 use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::HaState;
@@ -114,12 +114,12 @@ impl Core {
             ReplicationRequest::Append { at, .. }
                 if at.0 > 0
                     && local.end.0 == 0
-                    && !self.ha.queue_ends_fetcher.may_start_log_at(&self.turn, at, local.leader_end_at_queue_report, in_dledger) =>
+                    && !self.ha.queue_ends_fetcher.may_start_log_at(&self.context, at, local.leader_end_at_queue_report, in_dledger) =>
             {
                 ReplicationDecision::Refuse("replication starts once the max offsets of the leader's queues are known")
             }
             ReplicationRequest::Append { .. } => ReplicationDecision::Append,
-            ReplicationRequest::Truncate { .. } if !may_truncate(&self.turn) => {
+            ReplicationRequest::Truncate { .. } if !may_truncate(&self.context) => {
                 ReplicationDecision::Refuse("a master never truncates its commit log")
             }
             ReplicationRequest::Truncate { .. } if self.ha.log.raft_member.is_some() => ReplicationDecision::Truncate,
@@ -160,15 +160,15 @@ impl HaState {
     }
 
     /// Marks the log as diverged, and logs the reason if it has changed. The broker keeps its data.
-    pub fn mark_diverged(&mut self, turn: &Turn, reason: String) {
+    pub fn mark_diverged(&mut self, context: &BrokerContext, reason: String) {
         if self.links.divergence_reason.as_ref() != Some(&reason) {
-            tracing::warn!(broker = %turn.identity, "{reason}");
+            tracing::warn!(broker = %context.identity, "{reason}");
             self.links.divergence_reason = Some(reason);
         }
     }
 
-    fn describe_divergence(&self, turn: &Turn, to: PhysicalOffset, local: &LocalLog) -> String {
-        let marker_path = turn.config.store.resync_marker();
+    fn describe_divergence(&self, context: &BrokerContext, to: PhysicalOffset, local: &LocalLog) -> String {
+        let marker_path = context.config.store.resync_marker();
         let remedy = match self.controller_replica() {
             Some(_) => {
                 "stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
@@ -196,11 +196,11 @@ impl HaState {
     }
 
     /// Returns this replica's catch-up status, or `None` if the broker is not a slave.
-    pub fn catch_up_status(&mut self, turn: &Turn) -> Option<CatchUpStatus> {
+    pub fn catch_up_status(&mut self, context: &BrokerContext) -> Option<CatchUpStatus> {
         let is_linked = self.links.leader_address.is_some();
         let local_end = match &self.log.raft_member {
-            _ if !turn.is_slave() => return None,
-            None => turn.durable_offset(),
+            _ if !context.is_slave() => return None,
+            None => context.durable_offset(),
             Some(member) => {
                 let committed = member.raft().leader_committed();
                 // Records from before the leader's election are committed only together with the first record of its
@@ -212,7 +212,7 @@ impl HaState {
                 member.raft().committed()
             }
         };
-        Some(self.catch_up.update(local_end, is_linked, turn.config.replication.max_gap_not_in_sync))
+        Some(self.catch_up.update(local_end, is_linked, context.config.replication.max_gap_not_in_sync))
     }
 }
 
@@ -228,7 +228,7 @@ pub fn apply_replication(
 ) -> Result<(), ReplicationError> {
     match link_event {
         LinkEvent::Received { term, .. } | LinkEvent::Truncate { term, .. } if !core.ha.is_following_in(term) => {
-            tracing::debug!(broker = %core.turn.identity, ?term, "ignoring data from a replication link of a past term");
+            tracing::debug!(broker = %core.context.identity, ?term, "ignoring data from a replication link of a past term");
             Ok(())
         }
         LinkEvent::Received { epoch, at, ref bytes, .. } => {
@@ -241,20 +241,20 @@ pub fn apply_replication(
             };
             if at.0 > 0 && local.end.0 == 0 {
                 let in_dledger = core.ha.log.raft_member.is_some();
-                core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&core.turn, now.steady, at, local.leader_end_at_queue_report, in_dledger);
+                core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&core.context, now.steady, at, local.leader_end_at_queue_report, in_dledger);
             }
             if let ReplicationDecision::Refuse(reason) =
                 core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
             {
-                tracing::info!(broker = %core.turn.identity, %at, epoch, reason, "refused data from the leader; replication will be retried");
+                tracing::info!(broker = %core.context.identity, %at, epoch, reason, "refused data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }
             let Some((at, bytes)) = strip_overlap(store, at, bytes) else {
-                core.ha.mark_diverged(&core.turn, core.ha.describe_divergence(&core.turn, at, &local));
+                core.ha.mark_diverged(&core.context, core.ha.describe_divergence(&core.context, at, &local));
                 return Err(ReplicationError::Retryable);
             };
             if let Err(error) = store.append_replicated(at, bytes, now.wall) {
-                tracing::warn!(broker = %core.turn.identity, %at, %error, "cannot append data from the leader; replication will be retried");
+                tracing::warn!(broker = %core.context.identity, %at, %error, "cannot append data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }
             core.handle(now, Event::Replication(link_event), actions);
@@ -305,22 +305,22 @@ fn truncate(
         ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
         ReplicationDecision::Quarantine => store.quarantine_and_truncate(to, now.wall).map(|dir| {
             let dir = dir.display();
-            tracing::warn!(broker = %core.turn.identity, %to, %end, %dir,
+            tracing::warn!(broker = %core.context.identity, %to, %end, %dir,
                 "the master has different data at the end of the commit log; quarantined the part that only this \
                  replica has, and replication continues");
         }),
         ReplicationDecision::Diverge => {
-            let reason = core.ha.describe_divergence(&core.turn, to, &local);
-            core.ha.mark_diverged(&core.turn, reason);
+            let reason = core.ha.describe_divergence(&core.context, to, &local);
+            core.ha.mark_diverged(&core.context, reason);
             return Err(ReplicationError::Retryable);
         }
         ReplicationDecision::Refuse(reason) => {
-            tracing::warn!(broker = %core.turn.identity, %to, reason, "refused to truncate the commit log");
+            tracing::warn!(broker = %core.context.identity, %to, reason, "refused to truncate the commit log");
             return Err(ReplicationError::Retryable);
         }
     };
     result.map_err(|error| {
-        tracing::warn!(broker = %core.turn.identity, %to, %error, "cannot truncate the commit log");
+        tracing::warn!(broker = %core.context.identity, %to, %error, "cannot truncate the commit log");
         match error {
             AppendError::TruncateBelowCommitted { .. } => ReplicationError::Fatal(error.to_string()),
             _ => ReplicationError::Retryable,

@@ -28,10 +28,10 @@ impl Core {
         // `life` is the master's start time as the slave knows it. If it differs from the actual start time, this
         // broker has restarted and counts its revisions afresh, so the slave's revisions are ignored.
         let slave_revisions =
-            if header.life == self.turn.started.wall { revisions_from_header(&header) } else { Revisions::default() };
-        let deadline = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
+            if header.life == self.context.started.wall { revisions_from_header(&header) } else { Revisions::default() };
+        let deadline = self.context.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
         if !self.responses.slave_sync.add_watch(
-            self.turn.time.steady,
+            self.context.time.steady,
             request_id,
             header.broker_id,
             slave_revisions,
@@ -46,7 +46,7 @@ impl Core {
     /// Responds to the watches whose tables have changed, and releases the responses that waited for slaves.
     pub(in crate::broker) fn notify_table_watchers(&mut self, actions: &mut Vec<Action>) {
         let current = self.revisions();
-        for to in self.responses.slave_sync.take_due_watches(self.turn.time.steady, current) {
+        for to in self.responses.slave_sync.take_due_watches(self.context.time.steady, current) {
             actions.push(Action::Reply { to, response: self.revisions_response() });
         }
         self.release_synced_responses(actions);
@@ -56,7 +56,7 @@ impl Core {
         let Revisions { topics, groups, consumer_offsets, delay_offsets } = self.revisions();
         let mut response = ok();
         WatchTablesResponse {
-            life: self.turn.started.wall,
+            life: self.context.started.wall,
             topics: topics.cast_signed(),
             groups: groups.cast_signed(),
             consumer_offsets: consumer_offsets.cast_signed(),

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend, AfterCall, AfterEscape};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::delay::handler::{UndeliveredReason, due_message, escape_action};
@@ -33,7 +33,7 @@ impl Core {
     /// Delivers a batch of due timers, or pauses delivery if that is not possible now.
     pub(crate) fn on_timers_due(&mut self, now: Now, due: DueBatch, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
-        if update_delivery_mode(&mut self.schedule, &self.ha, &self.turn) != Some(due.delivery_mode) {
+        if update_delivery_mode(&mut self.schedule, &self.ha, &self.context) != Some(due.delivery_mode) {
             return;
         }
         // If timers are corrupt in a DLedger leader's log, the leader pauses for a limited time, so that a member with
@@ -44,25 +44,25 @@ impl Core {
                 member.mark_message_missing();
             }
             if member.lacks_messages_that_peers_may_have()
-                && self.schedule.timers.pause_for_successor(self.turn.time.steady)
+                && self.schedule.timers.pause_for_successor(self.context.time.steady)
             {
                 return;
             }
         }
         let messages: Vec<_> =
-            due.timers.iter().map(|timer| timer_message(&self.metadata, &self.turn, timer)).collect();
+            due.timers.iter().map(|timer| timer_message(&self.metadata, &self.context, timer)).collect();
         // Disk space is checked here for the whole batch, since its progress record must not be stored without its
         // messages. A batch that only requeues timers needs no free space while retention is waiting to delete a commit
         // log file, because requeuing allows that deletion. The size of the last timer is left out, because the store
         // accepts any append that starts within the available space.
         let frees_file =
-            self.turn.view.pending_deletion_end().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
+            self.context.view.pending_deletion_end().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
-        let fits = (bytes_before_last as u64) < self.turn.view.bytes_available_for_pending_work();
+        let fits = (bytes_before_last as u64) < self.context.view.bytes_available_for_pending_work();
         let has_space = due.delivery_mode == DeliveryMode::Escape || fits || frees_file;
         if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending)))
         {
-            return self.schedule.timers.pause(self.turn.time.steady);
+            return self.schedule.timers.pause(self.context.time.steady);
         }
         let messages: Vec<_> = messages.into_iter().flatten().collect();
         if due.delivery_mode == DeliveryMode::Escape {
@@ -74,7 +74,7 @@ impl Core {
             system_message(
                 topic_name::TIMER_PROGRESS,
                 now,
-                self.turn.store_host(),
+                self.context.store_host(),
                 String::new(),
                 progress.encode().into(),
             )
@@ -92,20 +92,20 @@ impl Core {
 
 /// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot
 /// start a batch now.
-pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, turn: &Turn) -> Option<DeliveryMode> {
+pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, context: &BrokerContext) -> Option<DeliveryMode> {
     let mode = ha
-        .performs_master_duties(turn)
-        .then(|| if turn.is_slave() { DeliveryMode::Escape } else { DeliveryMode::Append });
-    schedule.timers.set_mode_and_check_ready(turn, mode)
+        .performs_master_duties(context)
+        .then(|| if context.is_slave() { DeliveryMode::Escape } else { DeliveryMode::Append });
+    schedule.timers.set_mode_and_check_ready(context, mode)
 }
 
 /// On an acting master, forwards due timers to another master, including those whose forwarding has failed before. A
 /// slave also queries its master's timer checkpoint, because a Java master writes no progress records.
 pub(crate) fn maintain_timers(
-    catalogue: &Catalogue,
+    metadata: &Metadata,
     schedule: &mut Schedule,
     ha: &HaState,
-    turn: &Turn,
+    context: &BrokerContext,
     actions: &mut Vec<Action>,
 ) {
     // In Controller mode and in a DLedger group, the master's checkpoint may count deliveries that a failover then
@@ -113,13 +113,13 @@ pub(crate) fn maintain_timers(
     let needs_checkpoint = ha
         .controller_replica()
         .map_or(ha.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
-    let should_poll_master = turn.is_slave() && needs_checkpoint && ha.links.leader_address.is_some();
-    if schedule.timers.take_due_master_query(turn, should_poll_master) {
+    let should_poll_master = context.is_slave() && needs_checkpoint && ha.links.leader_address.is_some();
+    if schedule.timers.take_due_master_query(context, should_poll_master) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
         actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });
     }
-    for message in schedule.timers.take_unsent(turn.time.steady) {
-        actions.push(escape_action(catalogue, message.clone(), AfterEscape::Timer(Box::new(message))));
+    for message in schedule.timers.take_unsent(context.time.steady) {
+        actions.push(escape_action(metadata, message.clone(), AfterEscape::Timer(Box::new(message))));
     }
 }
 
@@ -136,19 +136,19 @@ pub(crate) fn on_checkpoint_response(schedule: &mut Schedule, response: &Command
 pub(crate) fn on_timer_appended(
     schedule: &mut Schedule,
     stats: &mut Stats,
-    turn: &Turn,
+    context: &BrokerContext,
     topic: &Arc<str>,
     result: Result<Appended, Error>,
 ) {
-    schedule.timers.on_appended(turn.view.log_range().1);
-    let broker = &turn.identity;
+    schedule.timers.on_appended(context.view.log_range().1);
+    let broker = &context.identity;
     match (&**topic, result) {
         (topic_name::TIMER_PROGRESS, Ok(_)) => {}
         (topic_name::TIMER_PROGRESS, Err(error)) => {
             tracing::warn!(%broker, %error, "cannot append a batch of due timers; delivery will be retried");
-            schedule.timers.pause(turn.time.steady);
+            schedule.timers.pause(context.time.steady);
         }
-        (_, Ok(appended)) => stats.record_append(turn.time.steady, topic, Some(MessageKind::Delay), &appended),
+        (_, Ok(appended)) => stats.record_append(context.time.steady, topic, Some(MessageKind::Delay), &appended),
         (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
             tracing::error!(%broker, %topic, %error, "a timer is lost: the commit log rejects its message as illegal");
         }
@@ -157,10 +157,10 @@ pub(crate) fn on_timer_appended(
 }
 
 /// Builds the message to append for a timer: the message for its real topic, or a requeued timer that keeps waiting.
-fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result<NewMessage, UndeliveredReason> {
+fn timer_message(metadata: &Metadata, context: &BrokerContext, timer: &DueTimer) -> Result<NewMessage, UndeliveredReason> {
     let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
     let is_valid_destination = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
-    let mut message = match due_message(catalogue, turn, &timer.record) {
+    let mut message = match due_message(metadata, context, &timer.record) {
         Ok(message) if is_valid_destination(&message.topic) => message,
         // A recall (a timer that cancels another timer) must be kept until its due time has passed. It is therefore
         // requeued even if its topic was deleted, which `due_message` reports as `Cancelled`.
@@ -171,7 +171,7 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
         }
         Err(reason @ (UndeliveredReason::TopicDeletionPending | UndeliveredReason::Cancelled)) => return Err(reason),
         Ok(_) | Err(UndeliveredReason::Unreadable) => {
-            tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer has no valid destination topic and is dropped");
+            tracing::warn!(broker = %context.identity, position = %record.physical_offset, "a timer has no valid destination topic and is dropped");
             return Err(UndeliveredReason::Unreadable);
         }
     };
@@ -180,7 +180,7 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
     if timer.should_requeue {
         (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
     } else {
-        if let Some(text) = properties_with_timer_times(&record, turn.time.wall) {
+        if let Some(text) = properties_with_timer_times(&record, context.time.wall) {
             message.properties = text.into();
         }
         property_limit::shrink_to_limit(&mut message);
@@ -216,7 +216,7 @@ mod tests {
             assert_eq!(broker.produce("t", 0, body, "TIMER_DELAY_SEC\u{1}1\u{2}").code, 0);
         }
         broker.advance_millis(100);
-        let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+        let file = broker.machine.core.context.config.store.commit_log.join("00000000000000000000");
         let first_body_position = 88;
         File::options().write(true).open(file).unwrap().write_all_at(b"0", first_body_position).unwrap();
         if is_dledger_leader {

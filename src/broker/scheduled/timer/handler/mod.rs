@@ -1,14 +1,12 @@
 //! Timer requests from other members of the broker group: GET_TIMER_CHECK_POINT (60) and GET_TIMER_METRICS (61) (Java:
 //! `AdminBrokerProcessor.getTimerCheckPoint`).
-//!
-//! `turn` is the context that all handlers share (time and a view of the store), and `catalogue` holds the topic table.
 
 pub(crate) mod dequeue;
 pub mod recall;
 
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{ok, ok_json};
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::timer::{TimerCheckpoint, TimerCount, TimerMetrics};
@@ -23,18 +21,18 @@ const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, ti
 /// members without a timer wheel. A member without a wheel responds with a placeholder checkpoint at the current time.
 /// Adopting that checkpoint would make the master skip its undelivered timers. The version `UNVERSIONED` prevents this,
 /// because the master never adopts an older version than its own.
-pub(crate) fn checkpoint(turn: &Turn) -> Command {
+pub(crate) fn checkpoint(context: &BrokerContext) -> Command {
     let placeholder_checkpoint =
-        || TimerCheckpoint { last_read: turn.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
+        || TimerCheckpoint { last_read: context.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
     Command {
-        body: turn.view.timer_metrics().map_or_else(placeholder_checkpoint, |wheel| wheel.checkpoint.clone()).into(),
+        body: context.view.timer_metrics().map_or_else(placeholder_checkpoint, |wheel| wheel.checkpoint.clone()).into(),
         ..ok()
     }
 }
 
 /// Handles GET_TIMER_METRICS, with which a Java slave copies the number of waiting timers per topic.
-pub(crate) fn metrics(catalogue: &Catalogue, turn: &Turn) -> Computation<Command> {
-    let (wheel, topics) = (turn.view.timer_metrics(), catalogue.topics.snapshot());
+pub(crate) fn metrics(metadata: &Metadata, context: &BrokerContext) -> Computation<Command> {
+    let (wheel, topics) = (context.view.timer_metrics(), metadata.topics.snapshot());
     Computation::new(topics.entry_count(), move || {
         let mut metrics = TimerMetrics { data_version: UNVERSIONED, ..TimerMetrics::default() };
         if let Some(wheel) = wheel {

@@ -18,14 +18,14 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::move_to_timer_slot;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
-use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::Metadata;
 use crate::broker::requests::check_requirements;
 use crate::broker::responses::handler::respond_to_duplicate;
 use crate::broker::responses::waiters::Durability;
@@ -69,8 +69,8 @@ pub enum TimerStatus {
 /// Returns the recall handle for a timer in the timer wheel slot that starts at `slot`. A slot includes its end time
 /// but not its start time, so the handle's time is `slot` plus 1 ms. Returns `None` for a retry topic, whose messages
 /// come from consumers and get no handle.
-pub(crate) fn encode_handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
-    let (broker, time) = (turn.identity.name.clone(), slot.plus(1));
+pub(crate) fn encode_handle(context: &BrokerContext, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
+    let (broker, time) = (context.identity.name.clone(), slot.plus(1));
     let handle = RecallHandle { topic: topic.to_owned(), broker, time, unique_key: unique_key.to_owned() };
     (!topic_name::is_retry(topic)).then(|| handle.encode().into())
 }
@@ -78,14 +78,14 @@ pub(crate) fn encode_handle(turn: &Turn, topic: &str, slot: Millis, unique_key: 
 /// Validates a recall request and returns the action that looks up its timer in the key index, outside the broker's
 /// actor. [`on_lookup_done`] handles the result.
 pub(crate) fn recall(
-    catalogue: &Catalogue,
-    turn: &Turn,
+    metadata: &Metadata,
+    context: &BrokerContext,
     request_id: RequestId,
     client: &Client,
     command: &Command,
 ) -> Result<Action, Error> {
     let header = RecallRequest::decode(&command.ext)?;
-    let handle = validate_request(catalogue, turn, &header)?;
+    let handle = validate_request(metadata, context, &header)?;
     let producer_group = header.producer_group.filter(|group| topic_name::has_legal_characters(group));
     let producer_group = producer_group.unwrap_or_default().to_owned();
     Ok(Action::Scan(Arc::new(Recall { request_id, handle, client: client.remote, producer_group })))
@@ -98,10 +98,10 @@ pub(in crate::broker) fn on_lookup_done(
     status: TimerStatus,
     actions: &mut Vec<Action>,
 ) {
-    let Core { metadata: catalogue, ha, responses, schedule, turn, .. } = core;
+    let Core { metadata, ha, responses, schedule, context, .. } = core;
     let (to, key, recent_recalls) = (recall.request_id, recall.index_key(), &mut schedule.timers.recalls);
-    let durability = check_requirements(catalogue, ha, responses, turn, request::RECALL_MESSAGE, Requirement::Write)
-        .and_then(|()| ha.required_durability(turn, true));
+    let durability = check_requirements(metadata, ha, responses, context, request::RECALL_MESSAGE, Requirement::Write)
+        .and_then(|()| ha.required_durability(context, true));
     let rejection = match (durability, recent_recalls.get(&key)) {
         (Err(error), _) => error,
         // An earlier recall of this timer is being appended, and that may still fail. Repeat the lookup until the
@@ -109,12 +109,12 @@ pub(in crate::broker) fn on_lookup_done(
         (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
         (Ok(_), Some(RecallState::Written)) => return respond_to_repeated_recall(core, &recall, actions),
         (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_repeated_recall(core, &recall, actions),
-        (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= turn.time.wall => {
+        (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= context.time.wall => {
             already_due_error()
         }
         (Ok(durability), None) => {
             recent_recalls.on_append_started(&key);
-            let messages = Append { messages: smallvec![recall.to_timer_message(turn)] };
+            let messages = Append { messages: smallvec![recall.to_timer_message(context)] };
             return actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, durability } });
         }
     };
@@ -122,7 +122,7 @@ pub(in crate::broker) fn on_lookup_done(
 }
 
 fn respond_to_repeated_recall(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
-    let response = recall.response(&core.turn);
+    let response = recall.response(&core.context);
     respond_to_duplicate(core, recall.request_id, response, actions);
 }
 
@@ -137,7 +137,7 @@ pub(in crate::broker) fn on_appended(
     core.schedule.timers.recalls.on_append_finished(&recall.index_key(), result.is_ok());
     let response = match result {
         Ok(Appended { end, .. }) => {
-            GatedResponse { response: recall.response(&core.turn), gate: ResponseGate::Stored { durability, end } }
+            GatedResponse { response: recall.response(&core.context), gate: ResponseGate::Stored { durability, end } }
         }
         Err(error) => error.to_response().into(),
     };
@@ -148,21 +148,21 @@ fn already_due_error() -> Error {
     Error::RecallIllegal { reason: "timestamp invalid: the message is due already".to_owned() }
 }
 
-fn validate_request(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'_>) -> Result<RecallHandle, Error> {
-    let options = &turn.config.timers;
+fn validate_request(metadata: &Metadata, context: &BrokerContext, header: &RecallRequest<'_>) -> Result<RecallHandle, Error> {
+    let options = &context.config.timers;
     if !options.recall {
         return Err(Error::RecallDisabled);
     }
-    if !options.recall_when_read_only && !perm::is_writable(i32::from(turn.config.requests.permission)) {
+    if !options.recall_when_read_only && !perm::is_writable(i32::from(context.config.requests.permission)) {
         return Err(Error::RecallReadOnly);
     }
-    catalogue.topic(header.topic)?;
+    metadata.topic(header.topic)?;
     let illegal = |reason: String| Error::RecallIllegal { reason };
     let handle = RecallHandle::decode(header.recall_handle).map_err(|error| illegal(error.to_string()))?;
-    let remaining_millis = handle.time.since(turn.time.wall);
+    let remaining_millis = handle.time.since(context.time.wall);
     Err(illegal(if handle.topic != header.topic {
         format!("topic not match: the handle is one of {}", handle.topic)
-    } else if handle.broker != turn.identity.name {
+    } else if handle.broker != context.identity.name {
         format!("the handle is one of the broker {}", handle.broker)
     } else if remaining_millis <= 0 {
         return Err(already_due_error());
@@ -188,10 +188,10 @@ impl Recall {
         format!("{}+{}+{}", self.slot(), self.handle.topic, self.handle.unique_key)
     }
 
-    fn to_timer_message(&self, turn: &Turn) -> NewMessage {
+    fn to_timer_message(&self, context: &BrokerContext) -> NewMessage {
         let RecallHandle { topic, time, unique_key, .. } = &self.handle;
         let recalled_key =
-            if turn.config.timers.topic_in_recall_key { format!("{topic}+{unique_key}") } else { unique_key.clone() };
+            if context.config.timers.topic_in_recall_key { format!("{topic}+{unique_key}") } else { unique_key.clone() };
         let properties = properties::from_pairs([
             (key::TAGS, RECALL_TAG),
             (key::KEYS, &self.index_key()),
@@ -205,9 +205,9 @@ impl Recall {
             queue: QueueId(0),
             flag: 0,
             sys_flag: 0,
-            born_timestamp: turn.time.wall,
+            born_timestamp: context.time.wall,
             born_host: self.client,
-            store_host: turn.store_host(),
+            store_host: context.store_host(),
             reconsume_times: 0,
             prepared_transaction_offset: PhysicalOffset(0),
             properties: properties.into(),
@@ -217,10 +217,10 @@ impl Recall {
         message
     }
 
-    fn response(&self, turn: &Turn) -> Command {
+    fn response(&self, context: &BrokerContext) -> Command {
         let mut response = ok();
         RecallResponse { msg_id: &self.handle.unique_key }.encode(&mut response.ext);
-        response.ext.set_text(key::MSG_REGION, &turn.config.requests.region_id);
+        response.ext.set_text(key::MSG_REGION, &context.config.requests.region_id);
         response
     }
 

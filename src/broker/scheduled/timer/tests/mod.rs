@@ -36,7 +36,7 @@ fn replicate_timer(slave: &mut TestBroker, topic: &str, delay: i64, extra_proper
     slave.append_as_replicated(system_message(
         WHEEL_TIMER,
         START,
-        slave.machine.core.turn.store_host(),
+        slave.machine.core.context.store_host(),
         timer_properties,
         "x".into(),
     ));
@@ -140,7 +140,7 @@ fn promoted_slave_delivers_skipped_timers_without_duplicates() {
     }
     assert_eq!(act_as_master(&mut slave), 3);
     assert!(slave.machine.store.try_promote());
-    slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId::MASTER);
+    slave.machine.core.context.set_role(Role::AsyncMaster, BrokerId::MASTER);
     (0..5).for_each(|_| slave.advance_millis(1_000));
     let view = slave.machine.store.view();
     assert_eq!([REVIVE_TOPIC, "t", "u"].map(|topic| view.queue_range(topic, QueueId(0)).max.0), [2, 0, 1]);
@@ -160,7 +160,7 @@ fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
     slave.advance_millis(1_000);
     // Shut the store down, so that Java's timer log is on disk.
     drop(slave.machine.store.create_final_job(slave.now).run(&SystemDisk));
-    let units = std::fs::read(slave.machine.core.turn.config.store.root.join("timerlog/00000000000000000000")).unwrap();
+    let units = std::fs::read(slave.machine.core.context.config.store.root.join("timerlog/00000000000000000000")).unwrap();
     // A unit has 52 bytes. Byte 15 is the low byte of its `magic` field, where 1 marks a timer that Java will deliver.
     // Only "b" and the last rolled copy of "a" must be pending.
     let is_pending = |unit: usize| units[52 * unit + 15] == 1;
@@ -177,7 +177,7 @@ fn timer_counts_by_topic_are_collected_in_chunks() {
     }
     (0..3).for_each(|_| slave.advance_millis(10_000));
     // Starting a metrics snapshot collects no timer counts. Later steps add them, `CHUNK_SIZE_MAX` topics at a time.
-    assert!(slave.machine.core.begin_snapshot(slave.now).0.timers_by_topic.is_empty());
+    assert!(slave.machine.core.begin_metrics_snapshot(slave.now).0.timers_by_topic.is_empty());
     let reported: Vec<String> = slave.snapshot().timers_by_topic.iter().map(|(topic, _)| topic.to_string()).collect();
     assert_eq!(reported, topics);
 }

@@ -52,7 +52,7 @@ fn a_repeated_recall_is_not_stored_or_counted_again() {
 fn a_recall_finds_its_timer_after_the_precision_has_changed() {
     let mut broker = broker_with_topic(&format!("{ENABLE_RECALL}\ntimerPrecisionMs = 100"));
     let [recall, _] = ["a", "b"].map(|body| send_timer(&mut broker, body, "5350"));
-    Arc::make_mut(&mut broker.machine.core.turn.config).timers.precision_millis = 1_000;
+    Arc::make_mut(&mut broker.machine.core.context.config).timers.precision_millis = 1_000;
     let mut broker = broker.crash_and_reopen();
     assert_eq!(send_and_get_codes(&mut broker, &[&recall]), [0]);
     advance_seconds(&mut broker, 8);
