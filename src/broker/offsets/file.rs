@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::pair_table::OffsetsByTopicGroup;
 use super::{ConsumerOffsets, OffsetTable, QueueOffsets, TopicGroup, entries};
-use crate::broker::offsets::resets::Rewinds;
+use crate::broker::offsets::rewinds::Rewinds;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::oversized::BODY_BYTES_MAX;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};

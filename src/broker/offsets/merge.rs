@@ -7,7 +7,7 @@
 
 use super::pair_table::OffsetsByTopicGroup;
 use super::{ConsumerOffsets, TOPIC_GROUPS_MAX, TopicGroup};
-use crate::broker::offsets::resets::Rewinds;
+use crate::broker::offsets::rewinds::Rewinds;
 use crate::env::{Computation, INLINE_ITEMS_MAX};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::lite;

@@ -8,7 +8,7 @@
 //! shared module, which every feature of the broker may use. `reset_plan.rs` classifies a reset as a skip (forwards) or
 //! a rewind (backwards); the request that resets offsets is in `handler/reset.rs`.
 //!
-//! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`resets.rs`).
+//! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`rewinds.rs`).
 
 mod file;
 pub mod handler;
@@ -16,7 +16,7 @@ mod merge;
 mod pair_table;
 pub mod reset_order;
 pub mod reset_plan;
-pub mod resets;
+pub mod rewinds;
 #[cfg(test)]
 mod tests;
 mod unlogged;
@@ -34,7 +34,7 @@ use crate::protocol::lite;
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP, is_lmq};
 use crate::store::LITE_DELETIONS_QUEUE;
 use pair_table::OffsetsByTopicGroup;
-use resets::Rewinds;
+use rewinds::Rewinds;
 use unlogged::UnloggedEntries;
 
 pub use file::{table_from_file, table_to_file};
