@@ -115,7 +115,7 @@ fn creation_latency_includes_the_wait_for_the_file_write() {
         (CreationKind::Group, false, immediate([1, 0, 0, 0, 0, 0])),
         (CreationKind::Group, true, immediate([1, 0, 0, 0, 0, 0])),
     ];
-    assert_eq!(broker.snapshot().creation_latency, expected);
+    assert_eq!(broker.metrics_snapshot().creation_latency, expected);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Converts a HEART_BEAT request into the form in which the broker registers it.
 //!
 //! A heartbeat lists all subscriptions of its client, which can be megabytes of JSON. The conversion does not depend on
-//! the broker's state, so a large heartbeat is converted on the compute pool (`LargeHeartbeat`).
+//! the broker's state, so a large heartbeat is converted on the compute pool (`OffloadedHeartbeat`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ pub(super) struct DeferredClientRequests {
 
 /// A heartbeat request that is too large to be decoded on a thread of the async runtime.
 #[derive(Debug)]
-pub(super) struct LargeHeartbeat {
+pub(super) struct OffloadedHeartbeat {
     pub(super) request_id: RequestId,
     pub(super) client: Client,
     pub(super) command: Command,
@@ -77,11 +77,11 @@ pub(super) struct LargeHeartbeat {
 /// A large heartbeat request together with its content, or the reason why it could not be decoded.
 #[derive(Debug)]
 pub struct DecodedHeartbeat {
-    pub(super) request: LargeHeartbeat,
+    pub(super) request: OffloadedHeartbeat,
     pub(super) content: Result<Heartbeat, Error>,
 }
 
-impl LargeHeartbeat {
+impl OffloadedHeartbeat {
     /// Returns the computation that decodes the heartbeat.
     pub(super) fn decode(self) -> Computation<Event> {
         Computation::for_json(self.command.body.len(), move || {

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::locks::LockedQueue;
+use crate::protocol::body::MessageQueue;
 use crate::protocol::body::lock::LockRequest;
 
 /// Votes in progress. The key `K` identifies the client's request that waits for the outcome.
@@ -22,7 +22,7 @@ pub struct LockVotes<K> {
 #[derive(Debug)]
 struct LockVote {
     request: LockRequest,
-    votes_by_queue: BTreeMap<LockedQueue, usize>,
+    votes_by_queue: BTreeMap<MessageQueue, usize>,
     responses_pending: usize,
     quorum: usize,
 }
@@ -33,9 +33,9 @@ pub struct VoteOutcome {
     /// The client's lock request.
     pub request: LockRequest,
     /// The queues that a quorum granted.
-    pub locked: BTreeSet<LockedQueue>,
+    pub locked: BTreeSet<MessageQueue>,
     /// The queues without a quorum. Some brokers, including this one, may still have granted them.
-    pub refused: BTreeSet<LockedQueue>,
+    pub refused: BTreeSet<MessageQueue>,
 }
 
 impl<K> Default for LockVotes<K> {
@@ -51,7 +51,7 @@ impl<K: Ord + Copy> LockVotes<K> {
         &mut self,
         key: K,
         request: LockRequest,
-        local_grants: BTreeSet<LockedQueue>,
+        local_grants: BTreeSet<MessageQueue>,
         peer_count: usize,
         quorum: usize,
     ) -> Option<VoteOutcome> {
@@ -66,7 +66,7 @@ impl<K: Ord + Copy> LockVotes<K> {
 
     /// Records the queues that another broker granted (none if it did not respond). Returns the outcome after the last
     /// response.
-    pub fn record_response(&mut self, key: K, granted: BTreeSet<LockedQueue>) -> Option<VoteOutcome> {
+    pub fn record_response(&mut self, key: K, granted: BTreeSet<MessageQueue>) -> Option<VoteOutcome> {
         let vote = self.pending.get_mut(&key)?;
         for queue in granted.into_iter().filter(|queue| vote.request.mq_set.contains(queue)) {
             *vote.votes_by_queue.entry(queue).or_default() += 1;
@@ -82,7 +82,7 @@ impl<K: Ord + Copy> LockVotes<K> {
 impl LockVote {
     fn into_outcome(self) -> VoteOutcome {
         let has_quorum =
-            |queue: &LockedQueue| self.votes_by_queue.get(queue).is_some_and(|votes| *votes >= self.quorum);
+            |queue: &MessageQueue| self.votes_by_queue.get(queue).is_some_and(|votes| *votes >= self.quorum);
         let (locked, refused) = self.request.mq_set.iter().cloned().partition(has_quorum);
         VoteOutcome { request: self.request, locked, refused }
     }
@@ -92,8 +92,8 @@ impl LockVote {
 mod tests {
     use super::*;
 
-    fn queues(ids: &[i32]) -> BTreeSet<LockedQueue> {
-        let queue = |id: &i32| LockedQueue { topic: "t".into(), broker_name: "b".into(), queue_id: *id };
+    fn queues(ids: &[i32]) -> BTreeSet<MessageQueue> {
+        let queue = |id: &i32| MessageQueue { topic: "t".into(), broker_name: "b".into(), queue_id: *id };
         ids.iter().map(queue).collect()
     }
 

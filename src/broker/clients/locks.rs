@@ -5,13 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::protocol::body::MessageQueue;
 use crate::protocol::ids::Moment;
 
 /// How long a lock lasts without renewal (Java: `rocketmq.broker.rebalance.lockMaxLiveTime`).
 pub const LOCK_LIFETIME_MILLIS: i64 = 60_000;
-
-/// A queue as identified in lock requests.
-pub type LockedQueue = crate::protocol::body::MessageQueue;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lock {
@@ -28,7 +26,7 @@ impl Lock {
 /// All locks of a broker.
 #[derive(Debug, Default)]
 pub struct Locks {
-    groups: BTreeMap<String, BTreeMap<LockedQueue, Lock>>,
+    groups: BTreeMap<String, BTreeMap<MessageQueue, Lock>>,
 }
 
 impl Locks {
@@ -39,8 +37,8 @@ impl Locks {
         now: Moment,
         group: &str,
         client: &str,
-        queues: &BTreeSet<LockedQueue>,
-    ) -> BTreeSet<LockedQueue> {
+        queues: &BTreeSet<MessageQueue>,
+    ) -> BTreeSet<MessageQueue> {
         let group_locks = self.groups.entry(group.to_owned()).or_default();
         let mut granted = BTreeSet::new();
         for queue in queues {
@@ -54,7 +52,7 @@ impl Locks {
     }
 
     /// Releases the client's locks on `queues`. Locks held by other clients are unaffected.
-    pub fn unlock(&mut self, group: &str, client: &str, queues: &BTreeSet<LockedQueue>) {
+    pub fn unlock(&mut self, group: &str, client: &str, queues: &BTreeSet<MessageQueue>) {
         let Some(group_locks) = self.groups.get_mut(group) else { return };
         for queue in queues {
             if group_locks.get(queue).is_some_and(|lock| lock.client_id == client) {
@@ -90,8 +88,8 @@ impl Locks {
 mod tests {
     use super::*;
 
-    fn queue(id: i32) -> LockedQueue {
-        LockedQueue { topic: "t".into(), broker_name: "b".into(), queue_id: id }
+    fn queue(id: i32) -> MessageQueue {
+        MessageQueue { topic: "t".into(), broker_name: "b".into(), queue_id: id }
     }
 
     /// Runs lock requests, each given as (time in milliseconds, client id, queue ids), and asserts the queue ids

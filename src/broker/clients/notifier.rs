@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use super::registry::Members;
+use super::registry::ClientsByConnection;
 use crate::protocol::ids::Moment;
 use crate::remoting::ConnectionId;
 
@@ -66,7 +66,7 @@ impl ChangeNotifier {
     pub fn take_due<'m>(
         &mut self,
         now: Moment,
-        members_of: impl Fn(&str) -> Option<&'m Members>,
+        members_of: impl Fn(&str) -> Option<&'m ClientsByConnection>,
     ) -> Vec<(Arc<str>, ConnectionId)> {
         let mut notifications = Vec::new();
         while self.next_deadline().is_some_and(|due| due <= now)
@@ -129,7 +129,7 @@ mod tests {
             initial_members in 0..700_u64,
             changes in prop::collection::vec((prop_oneof![0..3_i64, 0..900_i64], 0..800_u64), 1..20),
         ) {
-            let mut members: Members = (0..initial_members).map(|id| (ConnectionId(id), member())).collect();
+            let mut members: ClientsByConnection = (0..initial_members).map(|id| (ConnectionId(id), member())).collect();
             let (mut notifier, mut now, mut notified_members) = (ChangeNotifier::default(), Moment(0), BTreeSet::new());
             for (delay, id) in changes {
                 now = now.plus(delay);

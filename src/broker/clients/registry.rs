@@ -37,8 +37,8 @@ pub struct Member {
     pub last_heartbeat: Now,
 }
 
-/// Members by connection.
-pub type Members = BTreeMap<ConnectionId, Member>;
+/// The members of a producer or consumer group.
+pub type ClientsByConnection = BTreeMap<ConnectionId, Member>;
 
 /// Subscriptions by topic.
 pub type Subscriptions = BTreeMap<String, SubscriptionData>;
@@ -56,7 +56,7 @@ impl Memberships {
 
 /// Returns the connection and group of each member whose heartbeat has timed out.
 fn expired_members<'a>(
-    groups: impl Iterator<Item = (&'a str, &'a Members)>,
+    groups: impl Iterator<Item = (&'a str, &'a ClientsByConnection)>,
     now: Moment,
 ) -> Vec<(ConnectionId, Arc<str>)> {
     let is_expired = |member: &Member| now.since(member.last_heartbeat.steady) > HEARTBEAT_TIMEOUT_MILLIS;
@@ -67,7 +67,7 @@ fn expired_members<'a>(
 /// Producer groups.
 #[derive(Debug, Default)]
 pub struct Producers {
-    groups: BTreeMap<String, Members>,
+    groups: BTreeMap<String, ClientsByConnection>,
     /// Index of all members as (client id, connection, group). In request-reply messaging, it finds the connection of
     /// the producer to which a reply is addressed.
     by_client: BTreeSet<(Arc<str>, ConnectionId, String)>,
@@ -81,7 +81,7 @@ impl Producers {
         let previous_member = if let Some(members) = self.groups.get_mut(group) {
             members.insert(connection, member)
         } else if self.groups.len() < GROUPS_MAX {
-            self.groups.insert(group.to_owned(), Members::from([(connection, member)]));
+            self.groups.insert(group.to_owned(), ClientsByConnection::from([(connection, member)]));
             None
         } else {
             return;
@@ -144,17 +144,17 @@ impl Producers {
 
     /// Returns the members of a group.
     #[must_use]
-    pub fn members(&self, group: &str) -> Option<&Members> {
+    pub fn members(&self, group: &str) -> Option<&ClientsByConnection> {
         self.groups.get(group)
     }
 
     /// Iterates over all groups and their members.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Members)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &ClientsByConnection)> {
         self.groups.iter().map(|(group, members)| (group.as_str(), members))
     }
 
     /// Iterates in name order over the groups from `first` on, and their members.
-    pub fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &Members)> + use<'_> {
+    pub fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
         self.groups.range::<str, _>((Included(first), Unbounded)).map(|(group, members)| (group.as_str(), members))
     }
 }
@@ -171,7 +171,7 @@ pub struct ConsumerGroup {
     /// The group's subscriptions by topic.
     pub subscriptions: Subscriptions,
     /// The connected members.
-    pub members: Members,
+    pub members: ClientsByConnection,
     /// The client ids of `members`.
     pub client_ids: ClientIds,
     /// The fingerprint (the client's hash of its heartbeat data) of the group's last heartbeat, or 0 for a version 1
@@ -238,7 +238,7 @@ impl Consumers {
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
             subscriptions: BTreeMap::new(),
-            members: Members::new(),
+            members: ClientsByConnection::new(),
             client_ids: ClientIds::default(),
             fingerprint: heartbeat.fingerprint,
         });
@@ -302,7 +302,7 @@ impl Consumers {
     }
 
     /// Iterates in name order over the online groups from `first` on, and their members.
-    pub fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &Members)> + use<'_> {
+    pub fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
         self.groups.range::<str, _>((Included(first), Unbounded)).map(|(name, group)| (&**name, &group.members))
     }
 

@@ -49,7 +49,7 @@ fn members_are_notified_of_group_changes() {
     ));
     assert_eq!(broker.take_response(id).unwrap().code, 0);
     assert_eq!(broker.call(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "").code, 1);
-    assert_eq!(broker.snapshot().producers, []);
+    assert_eq!(broker.metrics_snapshot().producers, []);
 }
 
 #[test]

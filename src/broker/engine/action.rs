@@ -89,7 +89,7 @@ pub enum Action {
         /// The request to respond to.
         to: RequestId,
         /// The parameters that determine the client's queues.
-        assignment: crate::broker::pop::handler::assignment::ClientAssignment,
+        assignment: crate::broker::pop::handler::assignment::AssignmentPlan,
     },
     /// Reads one record. The result is `Event::RecordRead`.
     ReadRecord {

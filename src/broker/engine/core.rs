@@ -3,7 +3,7 @@
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
 //! POP or transactions. A turn is the handling of one batch of events.
-//! `Schedule` holds the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the monotonic
+//! `ScheduledMessages` holds the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the monotonic
 //! time (`steady`).
 
 use std::sync::Arc;
@@ -68,13 +68,13 @@ use crate::broker::responses::slave_sync_waiters::SlaveSyncWaiters;
 use crate::broker::responses::waiters::DurabilityWaiters;
 use crate::broker::responses::{GatedResponse, PendingResponses, ResponseGate};
 use crate::broker::retry::handler::send_back::{on_send_back_record, warn_dead_letter_failed};
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::{count_delivery, on_escaped};
 use crate::broker::scheduled::delay::levels::Delays;
 use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_checkpoint_response, on_timer_appended};
 use crate::broker::scheduled::timer::handler::recall;
 use crate::broker::send::handler::reply::on_reply_pushed;
-use crate::broker::send::unique_ids::UniqueIds;
+use crate::broker::send::unique_ids::UniqueKeyGenerator;
 use crate::broker::transactions::Transactions;
 use crate::broker::{lite, transactions};
 
@@ -117,7 +117,7 @@ pub struct Core {
     pub(crate) lite: Lite,
     pub(crate) consumer_state: ConsumerState,
     pub(crate) pop: PopState,
-    pub(crate) schedule: Schedule,
+    pub(crate) schedule: ScheduledMessages,
     /// High-availability state: how the role is decided, and the progress of the group's other replicas.
     pub ha: HaState,
     pub(crate) responses: PendingResponses,
@@ -128,7 +128,7 @@ pub struct Core {
     /// The topic table's change count when the metrics last checked for new topics.
     pub(crate) metrics_topic_revision: Option<u64>,
     pub(crate) deferred_queries: DeferredQueries,
-    pub(crate) unique_ids: UniqueIds,
+    pub(crate) unique_ids: UniqueKeyGenerator,
     /// The round-robin counter for sends that let the broker choose the queue.
     pub(crate) next_queue_index: i32,
     /// The version of the configuration, which advances with each runtime change.
@@ -174,7 +174,7 @@ impl Core {
         delays
             .load(time, loaded.delay_offsets.as_deref(), queue_offset_range)
             .map_err(error_in_file(MetadataFile::DelayOffsets))?;
-        let unique_ids = UniqueIds::new(config.addresses.client, seed);
+        let unique_ids = UniqueKeyGenerator::new(config.addresses.client, seed);
         let log_end_at_startup = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
         let ha = HaState {
@@ -207,7 +207,7 @@ impl Core {
             clients: Clients::default(),
             pop: PopState::new(loaded.order_info.clone()),
             consumer_state: ConsumerState { offsets, request_modes: modes, ..ConsumerState::default() },
-            schedule: Schedule::new(delays),
+            schedule: ScheduledMessages::new(delays),
             ha,
             responses,
             transactions: Transactions::default(),

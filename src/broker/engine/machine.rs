@@ -459,7 +459,7 @@ impl Machine {
                 host.persist(file, content, pre_persist);
             }
             // If an admin request affects in-flight POP messages, its response waits until those effects are durable.
-            Action::Reply { to, response } if self.core.pop.expects_admin_response(to) => {
+            Action::Reply { to, response } if self.core.pop.must_hold_admin_response(to) => {
                 if let Some(response) = pop::handler::admin::hold_response(&mut self.core, to, response) {
                     host.execute(&self.core, Action::Reply { to, response });
                 }

@@ -9,7 +9,7 @@ use super::action::AfterAppend;
 use super::consumption::ConsumerState;
 use super::context::BrokerContext;
 use crate::broker::ha::HaState;
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::transactions::CHECKPOINT_GROUP;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
@@ -18,7 +18,7 @@ use crate::store::{OldestPendingMessages, Priority};
 /// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message.
 /// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
 /// ([`crate::store::View::pending_deletion_end`]) once those messages have been copied forward and the copies are durable.
-pub(super) fn retention_backlog(consumer_state: &ConsumerState, schedule: &Schedule, context: &BrokerContext) -> OldestPendingMessages {
+pub(super) fn retention_backlog(consumer_state: &ConsumerState, schedule: &ScheduledMessages, context: &BrokerContext) -> OldestPendingMessages {
     OldestPendingMessages {
         oldest_half_offset: Some(
             consumer_state.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
@@ -56,7 +56,7 @@ impl AfterAppend {
             AfterAppend::Timer { .. } => Priority::Essential,
             // A tombstone marks the deletion of a topic. The lite journal records the lifecycle of lite topics.
             AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => Priority::Essential,
-            AfterAppend::Pop(append) if append.is_essential() => Priority::Essential,
+            AfterAppend::Pop(append) if append.is_allowed_on_full_disk() => Priority::Essential,
             AfterAppend::Transaction(append) if append.is_copy_forward() => Priority::Essential,
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,

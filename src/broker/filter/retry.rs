@@ -129,7 +129,7 @@ pub struct RetryFilter {
     /// The POP group that reads, or `None` if the reader is the group that the topic is named after.
     pop_group: Option<Arc<str>>,
     /// Whether the topic may also hold retries of the group that it is named after.
-    has_pull_group: bool,
+    may_hold_pull_retries: bool,
     discards: Vec<Discard>,
 }
 
@@ -140,7 +140,7 @@ impl RetryFilter {
         let discards = Discard::from_attributes(attributes)
             .filter(|discard| matches!(discard.owner, RetryOwner::Pull(_)))
             .collect();
-        RetryFilter { topic: Arc::clone(topic), pop_group: None, has_pull_group: true, discards }
+        RetryFilter { topic: Arc::clone(topic), pop_group: None, may_hold_pull_retries: true, discards }
     }
 
     /// Creates the filter for a group whose POP retries the topic holds.
@@ -149,13 +149,13 @@ impl RetryFilter {
         topic: &Arc<str>,
         attributes: &BTreeMap<String, String>,
         group: &Arc<str>,
-        has_pull_group: bool,
+        may_hold_pull_retries: bool,
     ) -> RetryFilter {
         let owner = RetryOwner::Pop(Arc::clone(group));
         RetryFilter {
             topic: Arc::clone(topic),
             pop_group: Some(Arc::clone(group)),
-            has_pull_group: has_pull_group
+            may_hold_pull_retries: may_hold_pull_retries
                 || Discard::from_attributes(attributes).any(|discard| matches!(discard.owner, RetryOwner::Pull(_))),
             discards: Discard::from_attributes(attributes).filter(|discard| discard.owner == owner).collect(),
         }
@@ -170,7 +170,7 @@ impl RetryFilter {
             // The record names no POP group, so it is either a pull retry or a POP retry from an older Java broker. A
             // POP group receives it only if it cannot be a pull retry: there is no pull group, or the record lacks the
             // `RETRY_TOPIC` property that every pull retry has.
-            (None, Some(_)) => !self.has_pull_group || record.property(key::RETRY_TOPIC).is_none(),
+            (None, Some(_)) => !self.may_hold_pull_retries || record.property(key::RETRY_TOPIC).is_none(),
             (None, None) => true,
         };
         is_own && !self.discards.iter().any(|discard| discard.covers(record))
@@ -226,12 +226,12 @@ pub(crate) fn retry_filter_for(
     }
     let is_pop_retry_topic = Source::popped_topic(topic, group) != &**topic;
     is_pop_retry_topic.then(|| {
-        Arc::new(RetryFilter::for_pop_group(topic, attributes, group, has_pull_group(metadata, offsets, topic)))
+        Arc::new(RetryFilter::for_pop_group(topic, attributes, group, may_hold_pull_retries(metadata, offsets, topic)))
     })
 }
 
 /// Whether the group that a retry topic is named after exists, or may have left retries in it.
-pub(crate) fn has_pull_group(metadata: &Metadata, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
+pub(crate) fn may_hold_pull_retries(metadata: &Metadata, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
     let Some(group) = retry_topic.strip_prefix(RETRY_PREFIX) else { return false };
     metadata.groups.get(group).is_some()
         || offsets.contains(&TopicGroup { topic: Arc::clone(retry_topic), group: group.into() })

@@ -198,7 +198,7 @@ impl Lite {
             (message.visible_at, message.last_pop_time) = (visible_at, new_pop_time);
             // `suspend` asks for a redelivery that does not count as a retry.
             if header.suspend {
-                lease.suspend(visible_at);
+                lease.redeliver_without_counting(visible_at);
             }
         });
         let mut response = ok();

@@ -87,7 +87,7 @@ pub(super) fn lmq_name(parent: &str, name: &str) -> Result<Arc<str>, Error> {
 
 /// If a message for `topic` belongs to a lite topic, records that lite topic's queue in its properties. The store then
 /// dispatches the message to the queue.
-pub(in crate::broker) fn set_dispatch_queue(
+pub(in crate::broker) fn set_lite_queue_property(
     context: &BrokerContext,
     topic: &TopicConfig,
     properties: &mut String,

@@ -84,12 +84,12 @@ impl Scan for ExpirySweep {
                 }
             }
         }
-        Ok(ReadOutcome::Expired(self.generation, expired).into())
+        Ok(ReadOutcome::ExpiredQueues(self.generation, expired).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
         tracing::warn!(reason, "the age of lite topics cannot be read; the next check tries again");
-        ReadOutcome::Expired(self.generation, Vec::new()).into()
+        ReadOutcome::ExpiredQueues(self.generation, Vec::new()).into()
     }
 }
 
@@ -125,7 +125,7 @@ impl Lite {
 
     /// Journals the expiry of the queues that have received no message since the sweep. Subscriptions are kept, because
     /// the next message recreates the queue.
-    pub(super) fn journal_expired_queues(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
+    pub(super) fn append_expiries_to_journal(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
         let broker = context.broker;
         self.sweeps.is_running = false;
         if expired.len() == EXPIRED_PER_SWEEP_MAX {

@@ -56,7 +56,7 @@ impl PopClock {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlightMessage {
     pub(super) offset: QueueOffset,
-    /// The number of deliveries, excluding those that `QueueLease::suspend` exempted from counting as an attempt.
+    /// The number of deliveries, excluding those that `QueueLease::redeliver_without_counting` exempted from counting as an attempt.
     pub(super) deliveries: u32,
     pub(super) visible_at: Moment,
     /// The pop time in the first receipt handle of this delivery.
@@ -80,7 +80,7 @@ pub(super) struct QueueLease {
     /// The offset after the last message of the batch.
     pub(super) end: QueueOffset,
     /// The pop request that received the batch.
-    pub(super) poll_id: RequestId,
+    pub(super) pop_request_id: RequestId,
     /// The id of the client that sent that request.
     pub(super) client: Arc<str>,
 }
@@ -97,7 +97,7 @@ impl QueueLease {
     }
 
     /// Schedules redelivery at `visible_at` without counting the current delivery as an attempt.
-    pub(super) fn suspend(&mut self, visible_at: Moment) {
+    pub(super) fn redeliver_without_counting(&mut self, visible_at: Moment) {
         for message in &mut self.unacked {
             (message.deliveries, message.visible_at) = (message.deliveries.saturating_sub(1), visible_at);
         }

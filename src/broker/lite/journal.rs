@@ -21,7 +21,7 @@ use smallvec::smallvec;
 
 use super::LiteEffect;
 use super::evictions::{Evictions, LITE_EVICTIONS_QUEUE};
-use super::subscriptions::Queues;
+use super::subscriptions::QueueNames;
 use super::{Lite, LiteContext, ReadOutcome};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::system_message;
@@ -131,7 +131,7 @@ struct JournalScan {
 pub(super) struct ReplayBatch {
     /// The offset of the next deletion record to read.
     next: QueueOffset,
-    deleted_queues: Queues,
+    deleted_queues: QueueNames,
     deleted_parents: BTreeSet<String>,
     evictions: Option<Evictions>,
 }
@@ -154,11 +154,11 @@ impl Scan for JournalScan {
             Ok(())
         })?;
         let evictions = self.with_evictions.then(|| read_evictions(view)).transpose()?;
-        Ok(ReadOutcome::Replayed(self.generation, Ok(ReplayBatch { next, evictions, ..batch })).into())
+        Ok(ReadOutcome::JournalBatch(self.generation, Ok(ReplayBatch { next, evictions, ..batch })).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        ReadOutcome::Replayed(self.generation, Err(reason)).into()
+        ReadOutcome::JournalBatch(self.generation, Err(reason)).into()
     }
 }
 

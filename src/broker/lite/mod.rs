@@ -76,10 +76,10 @@ pub struct Lite {
     polls: pop::SuspendedPolls,
     /// The number of store reads in progress that list the queues for a wildcard group (a group that receives all lite
     /// topics of its parent topic).
-    running_listings: usize,
+    wildcard_lookups_in_flight: usize,
     /// How many times polls have checked a queue for messages since the broker began to serve. It is used to limit the
     /// number of these checks per turn.
-    examined_queues: usize,
+    queue_check_count: usize,
     /// The schedule of the periodic search for expired lite topics.
     sweeps: expiry::SweepSchedule,
 }
@@ -105,8 +105,8 @@ impl Lite {
 
     /// Discards the in-memory state and increments `generation`. Called when the broker starts or stops serving
     /// consumers.
-    fn begin_generation(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
-        self.release_requests(context, None);
+    fn reset_for_serving_change(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
+        self.respond_to_waiting_requests(context, None);
         // A receipt handle contains a pop time from this clock. Keep the clock and advance it, so that new receipt
         // handles differ from all old ones.
         let mut clock = self.leases.clock;
@@ -122,7 +122,7 @@ impl Lite {
     }
 
     /// Responds to the waiting requests of one connection, or of all connections if `connection` is `None`.
-    fn release_requests(&mut self, context: &mut LiteContext<'_>, connection: Option<ConnectionId>) {
+    fn respond_to_waiting_requests(&mut self, context: &mut LiteContext<'_>, connection: Option<ConnectionId>) {
         let is_selected = |candidate: ConnectionId| connection.is_none_or(|selected| selected == candidate);
         match connection {
             Some(connection) => self.polls.release_connection(context, connection),
@@ -190,11 +190,11 @@ enum ReadOutcome {
     Reset(ResetLookup, Result<offset_reset::ResolvedOffsets, String>),
     /// The queues that a sweep, the periodic search for expired lite topics, has found. The `u64`, here and in the next
     /// two variants, is the value of `Lite::generation` when the read started.
-    Expired(u64, Vec<expiry::ExpiredQueue>),
+    ExpiredQueues(u64, Vec<expiry::ExpiredQueue>),
     /// A batch of journal records.
-    Replayed(u64, Result<journal::ReplayBatch, String>),
+    JournalBatch(u64, Result<journal::ReplayBatch, String>),
     /// The existing queues for a wildcard group.
-    Listed(u64, TopicGroup, subscriptions::Queues),
+    WildcardQueues(u64, TopicGroup, subscriptions::QueueNames),
     /// A finished response to send.
     Response(RequestId, Box<Command>),
 }

@@ -35,7 +35,7 @@ use crate::store::{LMQ_QUEUE_ID, QueueScan, ReadError, ReadMode, ScanLimit, View
 /// A response takes no more messages once it has reached this size.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of queues that one turn examines for all polls together. The next turn continues the work.
-pub(super) const EXAMINED_PER_TURN_MAX: usize = 2_000;
+pub(super) const QUEUES_EXAMINED_PER_TURN_MAX: usize = 2_000;
 /// How long a poll stays suspended past its deadline if unfinished work may still find messages for it. Such work is
 /// replaying the journal, listing the queues of a wildcard subscription, or serving woken consumers.
 const POLL_GRACE_MILLIS: i64 = 1_000;
@@ -195,8 +195,8 @@ impl Lite {
                 subscriber.last_attempt.take_if(|last| Some(&last.attempt_id) == poll.attempt_id.as_ref())
             {
                 // Suspending a lease makes its messages visible again without counting the delivery as an attempt.
-                for pair in &lost_attempt.pairs {
-                    self.change_lease(context, pair, Some(lost_attempt.poll_id), |lease| lease.suspend(now.steady));
+                for pair in &lost_attempt.topic_groups {
+                    self.change_lease(context, pair, Some(lost_attempt.pop_request_id), |lease| lease.redeliver_without_counting(now.steady));
                 }
             }
         }
@@ -211,21 +211,21 @@ impl Lite {
             self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));
         }
         while let Some(wildcard) = self.subscriptions.wildcards_awaiting_queue_list.pop_first() {
-            self.running_listings += 1;
+            self.wildcard_lookups_in_flight += 1;
             context.effects.push(LiteEffect::Scan(Arc::new(WildcardListing { generation: self.generation, wildcard })));
         }
-        let examined_limit = self.examined_queues + EXAMINED_PER_TURN_MAX;
+        let examined_limit = self.queue_check_count + QUEUES_EXAMINED_PER_TURN_MAX;
         while self.journal.is_replayed()
-            && self.examined_queues < examined_limit
+            && self.queue_check_count < examined_limit
             && let Some(consumer) = self.subscriptions.woken_consumers.pop_first()
         {
             self.serve_consumer(context, &consumer, examined_limit);
-            if self.examined_queues == examined_limit {
+            if self.queue_check_count == examined_limit {
                 self.subscriptions.woken_consumers.insert(consumer);
             }
         }
         while self.journal.is_replayed()
-            && self.examined_queues < examined_limit
+            && self.queue_check_count < examined_limit
             && let Some(wildcard) = self.subscriptions.woken_wildcards.pop_first()
         {
             self.serve_wildcard(context, wildcard, examined_limit);
@@ -252,12 +252,12 @@ impl Lite {
         while self.subscriptions.has_ready_queues(&wildcard)
             && let Some(consumer) = self.polls.next_in_group(&previous)
         {
-            if self.examined_queues == examined_limit {
+            if self.queue_check_count == examined_limit {
                 self.subscriptions.woken_wildcards.insert(wildcard);
                 return;
             }
             self.serve_consumer(context, &consumer, examined_limit);
-            if self.examined_queues == examined_limit {
+            if self.queue_check_count == examined_limit {
                 self.subscriptions.woken_consumers.insert(consumer.clone());
             }
             previous = consumer;
@@ -267,7 +267,7 @@ impl Lite {
     /// Returns how long polls stay suspended past their deadlines: 0, unless the broker is still checking for messages.
     pub(super) fn poll_grace_millis(&self) -> i64 {
         let is_up_to_date =
-            self.journal.is_replayed() && self.running_listings == 0 && !self.subscriptions.has_woken_consumers();
+            self.journal.is_replayed() && self.wildcard_lookups_in_flight == 0 && !self.subscriptions.has_woken_consumers();
         if is_up_to_date { 0 } else { POLL_GRACE_MILLIS }
     }
 
@@ -285,10 +285,10 @@ impl Lite {
             return LeasedRead { consumer, poll, queues };
         };
         while messages_left > 0
-            && self.examined_queues < examined_limit
+            && self.queue_check_count < examined_limit
             && let Some(topic) = ready_queues.take_next()
         {
-            self.examined_queues += 1;
+            self.queue_check_count += 1;
             let pair = TopicGroup { topic, group: Arc::clone(&consumer.group) };
             let Some((from, end)) =
                 unconsumed_range(context, &pair).filter(|_| !self.leases.is_blocked(&pair, now.steady))
@@ -319,7 +319,7 @@ impl Lite {
             let (count, end) = (in_flight.len(), in_flight.last().map_or(from, |last| last.offset + 1));
             self.leases.insert(
                 &pair,
-                QueueLease { unacked: in_flight, end, poll_id: poll.request_id, client: Arc::clone(&consumer.client) },
+                QueueLease { unacked: in_flight, end, pop_request_id: poll.request_id, client: Arc::clone(&consumer.client) },
             );
             messages_left -= count;
             queues.push((pair, from, count));
@@ -329,8 +329,8 @@ impl Lite {
         {
             subscriber.last_attempt = Some(PollAttempt {
                 attempt_id: id,
-                poll_id: poll.request_id,
-                pairs: queues.iter().map(|(pair, ..)| pair.clone()).collect(),
+                pop_request_id: poll.request_id,
+                topic_groups: queues.iter().map(|(pair, ..)| pair.clone()).collect(),
             });
         }
         LeasedRead { consumer, poll, queues }
@@ -350,7 +350,7 @@ impl Lite {
         let may_be_stale = self.is_serving && !self.journal.is_replayed();
         if may_be_stale || queue_scans.is_err() {
             for (pair, ..) in &queues {
-                self.change_lease(context, pair, Some(poll.request_id), |lease| lease.suspend(now.steady));
+                self.change_lease(context, pair, Some(poll.request_id), |lease| lease.redeliver_without_counting(now.steady));
             }
         }
         let queue_scans = match queue_scans {
@@ -401,15 +401,15 @@ impl Lite {
     }
 
     /// Applies `change` to a group's lease and updates the consumer offset to match. Does nothing if there is no lease,
-    /// or if `poll_id` is given and the lease belongs to another poll.
+    /// or if `pop_request_id` is given and the lease belongs to another poll.
     pub(super) fn change_lease(
         &mut self,
         context: &mut LiteContext<'_>,
         pair: &TopicGroup,
-        poll_id: Option<RequestId>,
+        pop_request_id: Option<RequestId>,
         change: impl FnOnce(&mut QueueLease),
     ) {
-        let has_matching_lease = self.leases.get(pair).is_some_and(|lease| poll_id.is_none_or(|poll| poll == lease.poll_id));
+        let has_matching_lease = self.leases.get(pair).is_some_and(|lease| pop_request_id.is_none_or(|poll| poll == lease.pop_request_id));
         let Some(mut lease) = has_matching_lease.then(|| self.leases.remove(pair)).flatten() else { return };
         let previous_offset = lease.consumer_offset();
         change(&mut lease);

@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use super::ReadOutcome;
-use super::subscriptions::Queues;
+use super::subscriptions::QueueNames;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::offsets::TopicGroup;
@@ -14,12 +14,12 @@ use crate::store::{ReadError, ReadMode, View};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadyQueues {
-    queues: Queues,
+    queues: QueueNames,
     /// The queue that was taken last, so that queues are taken round-robin.
     last_taken: Option<Arc<str>>,
     /// Queues that could not be served, for example because the consumer offset table was full. They become ready again
     /// at the broker's next periodic housekeeping.
-    deferred: Queues,
+    deferred: QueueNames,
 }
 
 impl ReadyQueues {
@@ -30,7 +30,7 @@ impl ReadyQueues {
     }
 
     /// Adds all `queues`, in time proportional to the smaller of the two sets.
-    pub(super) fn add_all(&mut self, mut queues: Queues) {
+    pub(super) fn add_all(&mut self, mut queues: QueueNames) {
         if queues.len() > self.queues.len() {
             std::mem::swap(&mut queues, &mut self.queues);
         }
@@ -85,12 +85,12 @@ impl Scan for WildcardListing {
             return Err(ReadError::WouldBlock);
         }
         let queues = view.lite_queues(lite::parent_of_prefix(&self.wildcard.topic)).into_iter().collect();
-        Ok(ReadOutcome::Listed(self.generation, self.wildcard.clone(), queues).into())
+        Ok(ReadOutcome::WildcardQueues(self.generation, self.wildcard.clone(), queues).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
         tracing::error!(reason, group = %self.wildcard.group, "cannot list lite topics for a wildcard group; run mqadmin triggerLiteDispatch to deliver their older \
              messages");
-        ReadOutcome::Listed(self.generation, self.wildcard.clone(), Queues::new()).into()
+        ReadOutcome::WildcardQueues(self.generation, self.wildcard.clone(), QueueNames::new()).into()
     }
 }

@@ -18,7 +18,7 @@ use super::attributes::LiteGroup;
 use super::evictions::LITE_EVICTIONS_QUEUE;
 use super::offset_reset;
 use super::offset_reset::{RESET_TO_FIRST, ResolvedOffsets};
-use super::subscriptions::{LiteConsumer, Queues, SubscriptionOrigin};
+use super::subscriptions::{LiteConsumer, QueueNames, SubscriptionOrigin};
 use super::{Lite, LiteContext, ReadOutcome, journal};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok};
@@ -215,7 +215,7 @@ fn eviction_notice(connection: ConnectionId, consumer: &LiteConsumer, queue: &st
     Some(LiteEffect::NotifyClient { to: connection, command })
 }
 
-fn requested_queues(group: &LiteGroup<'_>, change: &LiteSubscription) -> Result<Queues, Error> {
+fn requested_queues(group: &LiteGroup<'_>, change: &LiteSubscription) -> Result<QueueNames, Error> {
     match (group.is_wildcard(), change.action) {
         // An empty lite topic name stands for all lite topics of the parent.
         (true, LiteAction::CompleteAdd) => Ok([lite::queue_name(&change.topic, "").into()].into()),

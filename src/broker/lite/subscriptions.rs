@@ -16,7 +16,7 @@ use crate::protocol::lite;
 use crate::remoting::ConnectionId;
 
 /// Names of queues.
-pub(super) type Queues = BTreeSet<Arc<str>>;
+pub(super) type QueueNames = BTreeSet<Arc<str>>;
 
 /// A client in a group. It is identified by client ID rather than by connection, so that it can switch to another
 /// Proxy.
@@ -32,7 +32,7 @@ pub(super) struct Subscriber {
     pub(super) connection: ConnectionId,
     pub(super) last_contact: Now,
     /// The names of the subscribed queues, or the name prefix of a wildcard subscription.
-    pub(super) queues: Queues,
+    pub(super) queues: QueueNames,
     ready_queues: ReadyQueues,
     pub(super) last_attempt: Option<PollAttempt>,
 }
@@ -41,9 +41,9 @@ pub(super) struct Subscriber {
 /// if it did not receive the response.
 pub(super) struct PollAttempt {
     pub(super) attempt_id: String,
-    pub(super) poll_id: RequestId,
+    pub(super) pop_request_id: RequestId,
     /// The queue names, each with the client's group.
-    pub(super) pairs: Vec<TopicGroup>,
+    pub(super) topic_groups: Vec<TopicGroup>,
 }
 
 /// The kind of request that created a subscription.
@@ -140,7 +140,7 @@ impl Subscriptions {
         let new_subscriber = || Subscriber {
             connection,
             last_contact,
-            queues: Queues::new(),
+            queues: QueueNames::new(),
             ready_queues: ReadyQueues::default(),
             last_attempt: None,
         };
@@ -223,7 +223,7 @@ impl Subscriptions {
 
     /// Handles the store's list of the queues that a wildcard covers: marks them as ready and wakes the wildcard's
     /// subscribers.
-    pub(super) fn on_wildcard_listed(&mut self, wildcard: &TopicGroup, queues: Queues) {
+    pub(super) fn on_wildcard_listed(&mut self, wildcard: &TopicGroup, queues: QueueNames) {
         if let Some(ready_queues) = self.wildcards.get_mut(wildcard) {
             ready_queues.add_all(queues);
             self.woken_wildcards.insert(wildcard.clone());

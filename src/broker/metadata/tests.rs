@@ -1,8 +1,7 @@
 //! Tests of how deleting a topic or reducing its queues affects its timers, delayed messages and open transactions.
 //!
-//! Each message body is one letter, and `bodies` concatenates the bodies in a topic. `prepare` sends a half message,
-//! `end` ends its transaction, `resume_checks` requests that its check-backs resume, and `ids` concatenates the ids of
-//! the checked transactions. Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
+//! Each message body is one letter, and `bodies` concatenates the bodies in a topic.
+//! Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
 //!
 //! A turn is one batch of requests. A message is "copied forward" when retention re-appends it because its commit log
 //! file expires.
@@ -15,7 +14,7 @@ use crate::broker::testing::messages::{
 };
 use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::broker::transactions::tests::{
-    ACTING_MASTER_CONFIG, CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, collect_checks, end, end_request, ids, prepare,
+    ACTING_MASTER_CONFIG, CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, collect_checks, end_transaction, end_request, transaction_ids, send_half_message,
     resume_checks,
 };
 use crate::config::Role;
@@ -39,7 +38,7 @@ fn recreate_topic(broker: &mut TestBroker) {
 fn send_pending_messages(broker: &mut TestBroker, letters: &str) -> HalfReceipt {
     send(broker, "t", &letters[..1], &[("DELAY", "2")]);
     send(broker, "t", &letters[1..2], &[(key::TIMER_DELAY_SEC, "6")]);
-    prepare(broker, &letters[2..], &[])
+    send_half_message(broker, &letters[2..], &[])
 }
 
 /// Returns a slave that has replicated the log of `master`.
@@ -63,18 +62,18 @@ fn transaction_commits_to_a_remaining_queue_after_its_queue_was_removed() {
         if should_restart {
             broker = broker.crash_and_reopen();
         }
-        let half = HalfReceipt { id: "a".to_owned(), offset: "0".to_owned(), physical: PhysicalOffset(0) };
-        assert_eq!((end(&mut broker, &half, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
+        let half = HalfReceipt { id: "a".to_owned(), queue_offset: "0".to_owned(), commit_log_offset: PhysicalOffset(0) };
+        assert_eq!((end_transaction(&mut broker, &half, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
     }
 }
 
 #[test]
 fn transaction_metrics_are_removed_with_their_topic() {
     let mut broker = broker_with_topic("");
-    let half = prepare(&mut broker, "a", &[]);
-    assert_eq!(end(&mut broker, &half, COMMIT), 0);
+    let half = send_half_message(&mut broker, "a", &[]);
+    assert_eq!(end_transaction(&mut broker, &half, COMMIT), 0);
     let commits = |broker: &mut TestBroker| -> Vec<u64> {
-        broker.snapshot().transactions.iter().map(|(_, counts)| counts.commit_latency_buckets.iter().sum()).collect()
+        broker.metrics_snapshot().transactions.iter().map(|(_, counts)| counts.commit_latency_buckets.iter().sum()).collect()
     };
     assert_eq!(commits(&mut broker), [1]);
     let id = broker.send(delete_topic_request());
@@ -103,9 +102,9 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
         let new = send_pending_messages(&mut master, "xyz");
         let mut broker = successor(master);
         advance_seconds(&mut broker, 7);
-        assert_eq!([end(&mut broker, &old, COMMIT), resume_checks(&mut broker, old.physical)], [604, 604], "{name}");
-        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "z", "{name}");
-        assert_eq!([&old, &new].map(|half| end(&mut broker, half, COMMIT)), [604, 0], "{name}");
+        assert_eq!([end_transaction(&mut broker, &old, COMMIT), resume_checks(&mut broker, old.commit_log_offset)], [604, 604], "{name}");
+        assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "z", "{name}");
+        assert_eq!([&old, &new].map(|half| end_transaction(&mut broker, half, COMMIT)), [604, 0], "{name}");
         assert_eq!(bodies(&broker, "t"), "xyz", "{name}");
         assert_eq!(broker.machine.core.transactions.counts()[0].1.open, 0, "{name}");
     }
@@ -138,10 +137,10 @@ fn retention_does_not_copy_forward_messages_of_a_deleted_topic() {
     for letters in ["ab", "yz"] {
         recreate_topic(&mut broker);
         send(&mut broker, "t", &letters[..1], &[(key::TIMER_DELAY_SEC, "95")]);
-        prepare(&mut broker, &letters[1..], &[]);
+        send_half_message(&mut broker, &letters[1..], &[]);
     }
     expire_first_file(&mut broker);
-    assert_eq!((ids(&collect_checks(&mut broker, 10_000)), bodies(&broker, "t")), ("z".to_owned(), "y".to_owned()));
+    assert_eq!((transaction_ids(&collect_checks(&mut broker, 10_000)), bodies(&broker, "t")), ("z".to_owned(), "y".to_owned()));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::protocol::ids::Millis;
 use crate::store::{ReadMode, View};
 
 use super::lag::{GroupLag, GroupProgress, LagAggregator, SeriesSlots, find_series};
-use super::snapshot::{PAIR_SERIES_MAX, Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_SERIES_MAX};
+use super::snapshot::{TOPIC_GROUP_SERIES_MAX, Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_SERIES_MAX};
 use crate::broker::offsets::TopicGroup;
 use crate::broker::runtime::handle::{Control, Handle};
 use crate::broker::runtime::readers::Readers;
@@ -144,7 +144,7 @@ impl Handle {
 pub(crate) struct SnapshotBuilder<'a> {
     snapshot: Snapshot,
     lags: LagAggregator<'a>,
-    /// Whether there are at most `PAIR_SERIES_MAX` pairs, so that each may have series of its own. Otherwise only a
+    /// Whether there are at most `TOPIC_GROUP_SERIES_MAX` pairs, so that each may have series of its own. Otherwise only a
     /// pair with a nonzero lag gets new series.
     all_pairs_fit: bool,
     /// Lag of lite topics, summed by parent topic and group, because there are too many to give each its own series.
@@ -154,7 +154,7 @@ pub(crate) struct SnapshotBuilder<'a> {
 
 impl<'a> SnapshotBuilder<'a> {
     pub(crate) fn new(snapshot: Snapshot, pair_count: usize, slots: &'a mut SeriesSlots) -> SnapshotBuilder<'a> {
-        let all_pairs_fit = pair_count <= PAIR_SERIES_MAX;
+        let all_pairs_fit = pair_count <= TOPIC_GROUP_SERIES_MAX;
         SnapshotBuilder {
             snapshot,
             lags: LagAggregator::new(slots),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::snapshot::ConsumerConnections;
 use super::snapshot::GroupCounts;
-use super::snapshot::OTHERS;
+use super::snapshot::OVERFLOW_LABEL;
 use super::snapshot::ProducerConnections;
 use super::snapshot::Snapshot;
 use super::snapshot::SnapshotChunk;
@@ -19,9 +19,9 @@ use super::snapshot::SnapshotCursor;
 use super::snapshot::TopicCounts;
 use super::stats::GroupTotals;
 use super::stats::MessageKind;
-use super::stats::PAIR_SERIES_MAX;
+use super::stats::TOPIC_GROUP_SERIES_MAX;
 use super::stats::TOPIC_SERIES_MAX;
-use crate::broker::clients::registry::{ConsumerGroup, Members};
+use crate::broker::clients::registry::{ConsumerGroup, ClientsByConnection};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
@@ -68,8 +68,8 @@ impl Core {
             permission: i32::from(self.context.config.requests.permission),
             failure: self.store_failure.clone(),
             accepts_messages: self.accepts_messages(),
-            is_up: self.is_up(),
-            aggregated_key_count: self.stats.aggregated_key_count(),
+            fulfills_role: self.is_up(),
+            aggregated_series_count: self.stats.aggregated_series_count(),
             topics: self.metadata.topics.len(),
             groups: self.metadata.groups.len(),
             incoming: incoming_of_other_topics(&self.metadata, &self.stats),
@@ -241,7 +241,7 @@ impl Core {
             queue_count: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
             committed: committed.cloned().unwrap_or_default(),
             delivered: delivered.cloned().unwrap_or_default(),
-            popped: popped.unwrap_or_default(),
+            pop_in_flight: popped.unwrap_or_default(),
             default_offset,
         })
     }
@@ -300,7 +300,7 @@ fn incoming_of_other_topics(metadata: &Metadata, stats: &Stats) -> Vec<TopicCoun
     if metadata.topics.len() < TOPIC_SERIES_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
         return Vec::new();
     }
-    let topic: Arc<str> = OTHERS.into();
+    let topic: Arc<str> = OVERFLOW_LABEL.into();
     MessageKind::ALL.map(|kind| topic_counts(&topic, false, kind, others[kind as usize])).into()
 }
 
@@ -333,10 +333,10 @@ fn collect_outgoing(
 /// reaches half the series limit, so that the combined series exist before they are first needed.
 fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Option<GroupCounts> {
     let totals = stats.other_pairs();
-    let is_unneeded = consumer_state.offsets.topic_group_count() < PAIR_SERIES_MAX / 2 && totals == GroupTotals::default();
+    let is_unneeded = consumer_state.offsets.topic_group_count() < TOPIC_GROUP_SERIES_MAX / 2 && totals == GroupTotals::default();
     let counts = || GroupCounts {
-        topic: OTHERS.into(),
-        group: OTHERS.into(),
+        topic: OVERFLOW_LABEL.into(),
+        group: OVERFLOW_LABEL.into(),
         is_retry: false,
         is_system: false,
         totals,
@@ -345,10 +345,10 @@ fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Opt
     (!is_unneeded).then(counts)
 }
 
-/// Creates the series of topic-group pairs at 0. If there are more than `PAIR_SERIES_MAX` pairs, this is done only for
+/// Creates the series of topic-group pairs at 0. If there are more than `TOPIC_GROUP_SERIES_MAX` pairs, this is done only for
 /// those whose group has consumed a message that is still in the log.
 fn preregister_pairs(consumer_state: &ConsumerState, stats: &mut Stats, context: &BrokerContext, progress: &[GroupProgress]) {
-    let (is_within_series_limit, view) = (consumer_state.offsets.topic_group_count() <= PAIR_SERIES_MAX, &context.view);
+    let (is_within_series_limit, view) = (consumer_state.offsets.topic_group_count() <= TOPIC_GROUP_SERIES_MAX, &context.view);
     for GroupProgress { pair, committed, .. } in
         progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none())
     {
@@ -402,7 +402,7 @@ fn is_system_group(group: &str) -> bool {
     group.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
 }
 
-fn producer_connections<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<ProducerConnections> {
+fn producer_connections<'a>(groups: impl Iterator<Item = &'a ClientsByConnection>) -> Vec<ProducerConnections> {
     let mut counts: BTreeMap<(u8, i32), usize> = BTreeMap::new();
     for members in groups {
         for (client, count) in count_by_client_version(members) {
@@ -414,7 +414,7 @@ fn producer_connections<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<Pr
 }
 
 /// Counts a group's members by client language and version.
-fn count_by_client_version(members: &Members) -> BTreeMap<(u8, i32), usize> {
+fn count_by_client_version(members: &ClientsByConnection) -> BTreeMap<(u8, i32), usize> {
     let mut counts = BTreeMap::new();
     for member in members.values() {
         *counts.entry((member.language, member.version)).or_default() += 1;

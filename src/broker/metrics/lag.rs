@@ -11,7 +11,7 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::{lite, topic_name};
 use crate::store::{ReadError, ReadMode, View};
 
-use super::snapshot::{OTHERS, PAIR_SERIES_MAX};
+use super::snapshot::{OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX};
 use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 
 /// Values of `rocketmq_consumer_lag_messages` and the related series for one topic and group.
@@ -63,7 +63,7 @@ pub(crate) struct GroupProgress {
     pub(crate) committed: QueueOffsets,
     pub(crate) delivered: QueueOffsets,
     /// In-flight state of the queues consumed with POP, where an offset alone does not show what is acknowledged.
-    pub(crate) popped: BTreeMap<QueueId, InFlight>,
+    pub(crate) pop_in_flight: BTreeMap<QueueId, InFlight>,
     /// The offset to assume for queues without a committed offset.
     pub(crate) default_offset: DefaultOffset,
 }
@@ -108,7 +108,7 @@ impl GroupProgress {
                 self.committed.get(&queue).copied().unwrap_or(default_offset).max(range.min).min(range.max);
             let delivered_offset = delivered.unwrap_or(consumed_offset).max(consumed_offset).min(range.max);
             let (consumed_offset, delivered_offset, in_flight) = self
-                .popped
+                .pop_in_flight
                 .get(&queue)
                 .map_or((consumed_offset, delivered_offset, delivered_offset - consumed_offset), |popped| {
                     (popped.oldest_offset, popped.next_offset.max(range.min).min(range.max), popped.message_count)
@@ -146,7 +146,7 @@ pub(crate) struct SeriesSlots {
 pub(crate) struct LagAggregator<'a> {
     slots: &'a mut SeriesSlots,
     lags_with_own_series: Vec<GroupLag>,
-    /// The summed lags of the pairs without their own series, by group. Up to `PAIR_SERIES_MAX` groups get their own
+    /// The summed lags of the pairs without their own series, by group. Up to `TOPIC_GROUP_SERIES_MAX` groups get their own
     /// sum, and all further groups share one.
     others: BTreeMap<Arc<str>, GroupLag>,
 }
@@ -163,14 +163,14 @@ impl<'a> LagAggregator<'a> {
         let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
         let SeriesSlots { assigned, seen_in_collection } = &mut *self.slots;
         let deserves_slot = all_pairs_fit || lag.lag_messages > 0;
-        if assigned.contains(&pair) || deserves_slot && assigned.len() < PAIR_SERIES_MAX {
+        if assigned.contains(&pair) || deserves_slot && assigned.len() < TOPIC_GROUP_SERIES_MAX {
             assigned.insert(pair.clone());
             seen_in_collection.insert(pair);
             self.lags_with_own_series.push(lag);
             return;
         }
-        let has_own_group_sum = self.others.len() < PAIR_SERIES_MAX || self.others.contains_key(&lag.group);
-        let others: Arc<str> = OTHERS.into();
+        let has_own_group_sum = self.others.len() < TOPIC_GROUP_SERIES_MAX || self.others.contains_key(&lag.group);
+        let others: Arc<str> = OVERFLOW_LABEL.into();
         let group = if has_own_group_sum { Arc::clone(&lag.group) } else { Arc::clone(&others) };
         match self.others.get_mut(&group) {
             Some(sum) => sum.merge(&lag),
@@ -191,7 +191,7 @@ impl<'a> LagAggregator<'a> {
 /// Finds the series that includes a pair's lag. That is the pair's own series if it has one, otherwise the sum for its
 /// group, otherwise the sum for all groups beyond the limit.
 pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair_lag: &GroupLag) -> Option<&'a mut GroupLag> {
-    let candidates = [(&*pair_lag.group, &*pair_lag.topic), (&*pair_lag.group, OTHERS), (OTHERS, OTHERS)];
+    let candidates = [(&*pair_lag.group, &*pair_lag.topic), (&*pair_lag.group, OVERFLOW_LABEL), (OVERFLOW_LABEL, OVERFLOW_LABEL)];
     let index_of = |labels| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == labels);
     let found = candidates.into_iter().find_map(index_of)?;
     lags.get_mut(found)
@@ -223,23 +223,23 @@ mod tests {
     ) -> Vec<(String, i64, Option<i64>)> {
         let mut lags = LagAggregator::new(slots);
         all.for_each(|lag| lags.add(lag, false));
-        let others = lags.finish().into_iter().filter(|lag| &*lag.topic == OTHERS);
+        let others = lags.finish().into_iter().filter(|lag| &*lag.topic == OVERFLOW_LABEL);
         others.map(|lag| (lag.group.to_string(), lag.lag_messages, lag.lag_millis)).collect()
     }
 
     #[test]
     fn lag_beyond_the_series_limit_is_summed_per_group() {
         let mut slots = SeriesSlots::default();
-        let first = (0..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 1));
-        let more = [lag(PAIR_SERIES_MAX, 0, 4), lag(0, 1, 0), lag(1, 1, 7), lag(2, 1, 3)];
+        let first = (0..TOPIC_GROUP_SERIES_MAX).map(|topic| lag(topic, 0, 1));
+        let more = [lag(TOPIC_GROUP_SERIES_MAX, 0, 4), lag(0, 1, 0), lag(1, 1, 7), lag(2, 1, 3)];
         let sums = [("g0".to_owned(), 4, Some(4)), ("g1".to_owned(), 10, Some(7))];
         assert_eq!(collect_overflow(&mut slots, first.chain(more.clone())), sums);
         // Pairs that already have a slot keep it, regardless of other pairs.
-        let rest = (1..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0));
+        let rest = (1..TOPIC_GROUP_SERIES_MAX).map(|topic| lag(topic, 0, 0));
         assert_eq!(collect_overflow(&mut slots, more.into_iter().chain(rest)), sums);
         // A removed pair's slot is freed at the end of the first collection that lacks the pair. `t0` was missing above
         // and `t1` is missing now, so the two pairs of `g1` get their slots one collection apart.
-        let rest = || (2..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0)).chain([lag(0, 1, 5), lag(1, 1, 6)]);
+        let rest = || (2..TOPIC_GROUP_SERIES_MAX).map(|topic| lag(topic, 0, 0)).chain([lag(0, 1, 5), lag(1, 1, 6)]);
         assert_eq!(collect_overflow(&mut slots, rest()), [("g1".to_owned(), 6, Some(6))]);
         assert_eq!(collect_overflow(&mut slots, rest()), []);
     }
@@ -247,24 +247,24 @@ mod tests {
     #[test]
     fn groups_beyond_the_limit_share_one_sum() {
         let mut slots = SeriesSlots::default();
-        let all = (0..2 * PAIR_SERIES_MAX + 3).map(|group| lag(0, group, 2));
+        let all = (0..2 * TOPIC_GROUP_SERIES_MAX + 3).map(|group| lag(0, group, 2));
         let others = collect_overflow(&mut slots, all);
-        assert_eq!((others.len(), others.iter().map(|(_, messages, _)| messages).sum()), (PAIR_SERIES_MAX + 1, 4_006));
-        assert!(others.contains(&(OTHERS.to_owned(), 6, Some(2))));
+        assert_eq!((others.len(), others.iter().map(|(_, messages, _)| messages).sum()), (TOPIC_GROUP_SERIES_MAX + 1, 4_006));
+        assert!(others.contains(&(OVERFLOW_LABEL.to_owned(), 6, Some(2))));
     }
 
     #[test]
     fn find_series_returns_the_series_that_a_lag_was_added_to() {
         let mut slots = SeriesSlots::default();
         let mut lags = LagAggregator::new(&mut slots);
-        (0..2 * PAIR_SERIES_MAX + 3).for_each(|group| lags.add(lag(0, group, 2), false));
+        (0..2 * TOPIC_GROUP_SERIES_MAX + 3).for_each(|group| lags.add(lag(0, group, 2), false));
         let mut lags = lags.finish();
         let mut check = |group: usize, expected: (&str, &str)| {
             let found = find_series(&mut lags, &lag(0, group, 0)).unwrap();
             assert_eq!((&*found.group, &*found.topic), expected);
         };
         check(5, ("g5", "t0"));
-        check(PAIR_SERIES_MAX + 5, ("g2005", OTHERS));
-        check(2 * PAIR_SERIES_MAX + 2, (OTHERS, OTHERS));
+        check(TOPIC_GROUP_SERIES_MAX + 5, ("g2005", OVERFLOW_LABEL));
+        check(2 * TOPIC_GROUP_SERIES_MAX + 2, (OVERFLOW_LABEL, OVERFLOW_LABEL));
     }
 }

@@ -21,16 +21,16 @@ use crate::store::timers;
 pub use super::lag::GroupLag;
 use super::lag::GroupProgress;
 pub use super::stats::{
-    GroupTotals, MessageKind, MessageRates, PAIR_SERIES_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram,
+    GroupTotals, MessageKind, MessageRates, TOPIC_GROUP_SERIES_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram,
     TOPIC_SERIES_MAX,
 };
 pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, CreationHistogram, CreationKind};
 use crate::broker::offsets::TopicGroup;
 
 /// The value of the topic and group labels under which counts are summed once the number of series has reached its
-/// limit ([`TOPIC_SERIES_MAX`], [`PAIR_SERIES_MAX`]). This keeps the /metrics response from growing with the number of
+/// limit ([`TOPIC_SERIES_MAX`], [`TOPIC_GROUP_SERIES_MAX`]). This keeps the /metrics response from growing with the number of
 /// topics. It is not a valid topic name.
-pub const OTHERS: &str = "(others)";
+pub const OVERFLOW_LABEL: &str = "(others)";
 
 /// All metrics and status values of one broker.
 #[derive(Clone, Debug)]
@@ -53,9 +53,9 @@ pub struct Snapshot {
     pub accepts_messages: bool,
     /// Whether the broker fulfills its role: a master or leader accepts messages, a DLedger follower knows its leader,
     /// and a slave can serve reads.
-    pub is_up: bool,
+    pub fulfills_role: bool,
     /// Number of topics and topic-group pairs without their own series, which are summed under `(others)`.
-    pub aggregated_key_count: usize,
+    pub aggregated_series_count: usize,
     /// Number of topics, including system topics.
     pub topics: usize,
     /// Number of configured consumer groups.
@@ -65,7 +65,7 @@ pub struct Snapshot {
     pub incoming: Vec<TopicCounts>,
     /// Messages delivered to consumers and sent back by them.
     pub outgoing: Vec<GroupCounts>,
-    /// Transaction counts by topic. `None` stands for [`OTHERS`].
+    /// Transaction counts by topic. `None` stands for [`OVERFLOW_LABEL`].
     pub transactions: Vec<(Option<Arc<str>>, super::transactions::TransactionCounts)>,
     /// Connections of producers.
     pub producers: Vec<ProducerConnections>,
@@ -144,7 +144,7 @@ pub struct GroupCounts {
     pub is_system: bool,
     /// The counts.
     pub totals: GroupTotals,
-    /// Messages recently delivered per second. It is not tracked for [`OTHERS`].
+    /// Messages recently delivered per second. It is not tracked for [`OVERFLOW_LABEL`].
     pub delivery_rate: f64,
 }
 

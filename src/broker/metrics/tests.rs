@@ -1,7 +1,7 @@
 //! Tests of the topic and consumer group metrics that a scrape returns.
 
 use crate::broker::engine::event::Event;
-use crate::broker::metrics::snapshot::{GroupTotals, MessageKind, OTHERS, PAIR_SERIES_MAX, TOPIC_SERIES_MAX};
+use crate::broker::metrics::snapshot::{GroupTotals, MessageKind, OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX};
 use crate::broker::metrics::stats::Stats;
 use crate::broker::testing::{TestBroker, command};
 use crate::protocol::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, MessageModel, SubscriptionData};
@@ -16,7 +16,7 @@ use crate::remoting::ConnectionId;
 type Lag = (String, String, bool, [i64; 3], [Option<i64>; 2]);
 
 fn lags(broker: &mut TestBroker) -> Vec<Lag> {
-    let rows = broker.snapshot().lags.into_iter().map(|lag| {
+    let rows = broker.metrics_snapshot().lags.into_iter().map(|lag| {
         let messages = [lag.lag_messages, lag.inflight_messages, lag.ready_messages];
         (lag.group.to_string(), lag.topic.to_string(), lag.is_retry, messages, [lag.lag_millis, lag.queueing_millis])
     });
@@ -146,7 +146,7 @@ fn counters_are_exported_as_zero_before_their_first_use() {
     broker.create_topic("t");
     heartbeat(&mut broker, 1, "g", &["t"], PUSH);
     let counts = |broker: &mut TestBroker| {
-        let snapshot = broker.snapshot();
+        let snapshot = broker.metrics_snapshot();
         let stored = snapshot.incoming.iter().filter(|counts| &*counts.topic == "t");
         let stored: Vec<_> = stored.map(|counts| (counts.kind.as_str(), counts.messages)).collect();
         let delivered = snapshot.outgoing.iter().find(|counts| (&*counts.topic, &*counts.group) == ("t", "g"));
@@ -163,11 +163,11 @@ fn counters_are_exported_as_zero_before_their_first_use() {
 }
 
 /// Simulates the restart of a broker that has more topics and groups than can have their own Prometheus series. The
-/// rest are summed under the label `OTHERS`.
+/// rest are summed under the label `OVERFLOW_LABEL`.
 #[test]
 fn active_topics_and_groups_have_series_right_after_a_restart() {
     let mut broker = TestBroker::new();
-    for number in 0..=PAIR_SERIES_MAX {
+    for number in 0..=TOPIC_GROUP_SERIES_MAX {
         let name = format!("idle{number}");
         broker
             .machine
@@ -182,8 +182,8 @@ fn active_topics_and_groups_have_series_right_after_a_restart() {
     broker.produce("used", 0, "x", "");
     broker.commit_offset("used", "g", 1);
     broker.machine.core.stats = Stats::default();
-    let snapshot = broker.snapshot();
-    let has_own_series = |name: &str| name != OTHERS;
+    let snapshot = broker.metrics_snapshot();
+    let has_own_series = |name: &str| name != OVERFLOW_LABEL;
     let stored = snapshot.incoming.iter().filter(|counts| has_own_series(&counts.topic));
     assert_eq!(stored.map(|counts| (&*counts.topic, counts.messages)).collect::<Vec<_>>(), [("used", 0)]);
     let delivered = snapshot.outgoing.iter().filter(|counts| has_own_series(&counts.topic));
@@ -198,8 +198,8 @@ fn aggregated_topic_totals_never_decrease() {
         broker.machine.core.stats.record_put(broker.now.steady, &topic, Some(MessageKind::Normal), 1, 1);
     }
     let aggregated_message_count = |broker: &mut TestBroker| {
-        let snapshot = broker.snapshot();
-        snapshot.incoming.iter().filter(|counts| &*counts.topic == OTHERS).map(|counts| counts.messages).sum::<u64>()
+        let snapshot = broker.metrics_snapshot();
+        snapshot.incoming.iter().filter(|counts| &*counts.topic == OVERFLOW_LABEL).map(|counts| counts.messages).sum::<u64>()
     };
     assert_eq!(aggregated_message_count(&mut broker), 2);
     broker.machine.core.stats.remove_topic(&format!("t{}", TOPIC_SERIES_MAX + 1));

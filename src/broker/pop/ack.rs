@@ -108,7 +108,7 @@ impl PopService {
                 .map(|cursor| (cursor.is_blocked(), is_over_in_flight_limit(cursor, &cx.broker.config.pop)))
         };
         let state_before = blocking_state(self);
-        self.release_in_order(queue, offset);
+        self.release_with_deferred_acks(queue, offset);
         if state_before != Some((false, false)) && blocking_state(self) != state_before {
             self.polls.wake_for_physical_topic(&queue.topic_group);
         }

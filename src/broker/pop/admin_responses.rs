@@ -21,26 +21,26 @@ use crate::protocol::ids::Moment;
 #[derive(Debug, Default)]
 pub(super) struct AdminResponses {
     /// Requests that are still in step 1 or 2.
-    expected: BTreeMap<RequestId, ExpectedResponse>,
+    pending: BTreeMap<RequestId, PendingAdminRequest>,
     /// Responses that wait for step 3.
     held: Vec<HeldResponse>,
 }
 
 /// The state of a request that is in step 1 or 2.
 #[derive(Debug)]
-pub(super) struct ExpectedResponse {
+pub(super) struct PendingAdminRequest {
     /// Identifies the run of the POP service (from one start until it stops) that applies the operation. If that run
     /// ends early, the acks of step 3 may be missing from the commit log.
-    pub(super) service_id: u64,
+    pub(super) run_id: u64,
     /// The files that must still be saved before the response is sent. They are awaited from last to first.
-    pub(super) files: Vec<MetadataFile>,
+    pub(super) unsaved_files: Vec<MetadataFile>,
 }
 
 #[derive(Debug)]
 pub(super) struct HeldResponse {
     pub(super) request_id: RequestId,
     pub(super) response: Command,
-    pub(super) service_id: u64,
+    pub(super) run_id: u64,
     pub(super) held_since: Moment,
     /// `ConsumerOffsets::commit_log_change_mark` at `held_since`. A DLedger leader responds only after it has
     /// appended all consumer offset changes made up to that point to its log.
@@ -50,12 +50,12 @@ pub(super) struct HeldResponse {
 }
 
 impl AdminResponses {
-    pub fn expect(&mut self, request_id: RequestId, expected: ExpectedResponse) {
-        self.expected.insert(request_id, expected);
+    pub fn add_pending(&mut self, request_id: RequestId, pending: PendingAdminRequest) {
+        self.pending.insert(request_id, pending);
     }
 
-    pub fn take_expected(&mut self, request_id: RequestId) -> Option<ExpectedResponse> {
-        self.expected.remove(&request_id)
+    pub fn take_pending(&mut self, request_id: RequestId) -> Option<PendingAdminRequest> {
+        self.pending.remove(&request_id)
     }
 
     pub fn hold(&mut self, held: HeldResponse) {
@@ -66,8 +66,8 @@ impl AdminResponses {
         std::mem::take(&mut self.held)
     }
 
-    pub fn is_expected(&self, request_id: RequestId) -> bool {
-        !self.expected.is_empty() && self.expected.contains_key(&request_id)
+    pub fn is_pending(&self, request_id: RequestId) -> bool {
+        !self.pending.is_empty() && self.pending.contains_key(&request_id)
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {

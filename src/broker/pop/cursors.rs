@@ -4,7 +4,7 @@
 //! A *cursor* holds a group's next offset to pop in one queue, and its *leases*, one per in-flight message. A lease is
 //! *pinned* if the committed offset must not pass it, as for an ordered message. To *release* a lease is to end it. A
 //! *commit round* turns cursors into committed consumer offsets once their checkpoints are durable
-//! (`inflight/offset_commit.rs`). The *journal* collects the changes that must be written to the revive topic. `cx`
+//! (`inflight/offset_commit.rs`). The *write buffer* collects the changes that must be written to the revive topic. `cx`
 //! holds the parts of the broker that POP borrows for a call.
 
 use std::sync::Arc;
@@ -97,9 +97,9 @@ impl PopService {
     }
 
     fn reset_queue_state(&mut self, queue: &GroupQueue, offsets_to_release: Vec<QueueOffset>) {
-        offsets_to_release.into_iter().for_each(|offset| self.release(queue, offset));
-        self.offset_commits.forget(queue);
-        self.journal.enqueue_offset_reset(queue);
+        offsets_to_release.into_iter().for_each(|offset| self.end_lease(queue, offset));
+        self.offset_commits.discard_pending_offset(queue);
+        self.write_buffer.enqueue_offset_reset(queue);
         self.polls.invalidate_read(&queue.topic_group);
     }
 
@@ -147,7 +147,7 @@ impl PopService {
                 .leases
                 .find(queue, offset)
                 .map_or(latest_pop_time, |(_, checkpoint, _)| latest_pop_time.max(checkpoint.key.pop_time));
-            self.release(queue, offset);
+            self.end_lease(queue, offset);
         }
         self.earliest_pop_time = self.earliest_pop_time.max(latest_pop_time.plus(1));
     }
@@ -185,10 +185,10 @@ impl PopService {
             } else {
                 (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
                 let finished_offsets: Vec<_> = cursor.pinned_offsets().take_while(|offset| Some(*offset) < committed).collect();
-                finished_offsets.into_iter().for_each(|offset| self.release(&queue, offset));
+                finished_offsets.into_iter().for_each(|offset| self.end_lease(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.
-                self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
+                self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
                 self.on_cursor_moved(&queue, cx);
             }
         }

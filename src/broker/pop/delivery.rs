@@ -1,7 +1,7 @@
 //! Delivery of popped messages: turns the result of a store read into responses and *leases* (one record per in-flight
 //! message). The result is discarded if the group's *cursor*, its next offset to pop in a queue, moved during the read.
 //!
-//! A *poll* is a waiting pop, notification or peek request. The *journal* collects a turn's records for the revive
+//! A *poll* is a waiting pop, notification or peek request. The *write buffer* collects a turn's records for the revive
 //! topic. A response with messages waits there until its checkpoints are written.
 //!
 //! An in-flight message is *lost* if the store no longer has it, or if it is a retry that the group's retry filter
@@ -68,10 +68,10 @@ impl PopService {
         // A poll that gets no messages normally waits for another read. If this read made no progress in a queue, the
         // poll gets an empty response instead, so that the same read is not repeated forever.
         let is_stuck =
-            batch.queue_batches.iter().any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.lost.is_empty());
+            batch.queue_batches.iter().any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.undeliverable_offsets.is_empty());
         let pop_time = self.pop_time(&batch, cx.broker);
         for queue_batch in &batch.queue_batches {
-            queue_batch.lost.iter().for_each(|offset| self.drop_lost_message(&queue_batch.queue, *offset, cx));
+            queue_batch.undeliverable_offsets.iter().for_each(|offset| self.drop_lost_message(&queue_batch.queue, *offset, cx));
         }
         match kind {
             PollKind::Pop => self.put_batch_in_flight(&mut batch, pop_time, cx),
@@ -83,7 +83,7 @@ impl PopService {
                 PollKind::Notification => notification_response(true, false),
                 PollKind::Pop | PollKind::Peek => messages_response(topic_group, &batch, pop_time, cx.broker),
             };
-            self.journal.responses.push((request_id, response));
+            self.write_buffer.responses.push((request_id, response));
         } else if is_stuck || cx.broker.time.steady.since(batch.poll.deadline) >= SCAN_PAST_DEADLINE_MILLIS {
             cx.effects.push(empty_response(&batch.poll, cx.broker));
         } else {

@@ -40,7 +40,7 @@ pub(super) struct Poll {
     pub from_oldest: bool,
     pub attempt_id: Option<Arc<str>>,
     pub tags: TagFilter,
-    pub filter: Option<Arc<Filter>>,
+    pub sql_filter: Option<Arc<Filter>>,
     /// The time at which the poll gets an empty response.
     pub deadline: Moment,
     /// How many milliseconds after the client's deadline (`bornTime + pollTime`) the request arrived, or `None` if it
@@ -69,7 +69,7 @@ impl Poll {
 pub(super) struct WaitingPoll {
     pub poll: Arc<Poll>,
     /// Whether the poll may repeat an earlier pop whose response was lost.
-    pub may_be_duplicate: bool,
+    pub may_be_repeated_attempt: bool,
     /// Whether the poll was ever skipped because its connection had no buffer space.
     pub was_congested: bool,
     /// How far a notification or peek has scanned each queue. These polls do not advance the group's position, so this
@@ -95,7 +95,7 @@ pub(super) struct PollQueue {
     /// The group's retry topics for this topic, in the v1 and v2 naming.
     pub retry_topics: [Arc<str>; 2],
     /// A counter of served pops, which rotates the queue that each pop reads first.
-    pub pops_served: usize,
+    pub first_queue_rotation: usize,
     /// The number of waiting polls whose deadline had passed at the last call of `Polls::wake_overdue`.
     pub overdue_count: usize,
     /// The number of waiting polls for each value of `Poll::queue`.
@@ -132,7 +132,7 @@ pub(super) struct Polls {
 
 impl Polls {
     /// Returns the number of polls whose deadline has not passed.
-    pub fn len(&self) -> usize {
+    pub fn count_before_deadline(&self) -> usize {
         self.deadlines.len()
     }
 
@@ -157,13 +157,13 @@ impl Polls {
             for topic in retry_topics.iter().chain([&topic_group.topic]) {
                 self.keys_by_physical_topic.entry(Arc::clone(topic)).or_default().push(topic_group.clone());
             }
-            // Seed `pops_served` from the request id, so that a group that rarely pops does not always start with the
+            // Seed `first_queue_rotation` from the request id, so that a group that rarely pops does not always start with the
             // same queue.
             PollQueue {
                 waiting: VecDeque::new(),
                 read_state: ReadState::Idle,
                 retry_topics,
-                pops_served: poll.request_id.0 as usize,
+                first_queue_rotation: poll.request_id.0 as usize,
                 overdue_count: 0,
                 count_by_queue: BTreeMap::new(),
                 attempts: BTreeSet::new(),
@@ -171,10 +171,10 @@ impl Polls {
         });
         *poll_queue.count_by_queue.entry(poll.queue).or_default() += 1;
         poll_queue.attempts.extend(poll.attempt_id.clone().map(|attempt_id| (attempt_id, poll.request_id)));
-        let may_be_duplicate = poll.attempt_id.is_some();
+        let may_be_repeated_attempt = poll.attempt_id.is_some();
         poll_queue.waiting.push_back(WaitingPoll {
             poll: Arc::new(poll),
-            may_be_duplicate,
+            may_be_repeated_attempt,
             was_congested: false,
             scanned_to: BTreeMap::new(),
         });

@@ -8,7 +8,7 @@ impl PopState {
     /// Returns the number of polls that wait for messages.
     #[must_use]
     pub fn held_poll_count(&self) -> usize {
-        self.service.as_ref().map_or(0, |service| service.polls.len())
+        self.service.as_ref().map_or(0, |service| service.polls.count_before_deadline())
     }
 
     /// Returns the POP metrics, or `None` if no group uses POP at this broker.

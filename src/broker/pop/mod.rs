@@ -71,7 +71,7 @@ pub struct PopState {
     /// The running POP service, or `None` while another broker serves the consumers.
     service: Option<Box<PopService>>,
     /// The number of times that the POP service has started. It is also the id of the latest run.
-    services_started: u64,
+    runs_started: u64,
     /// After a failed write, the earliest time at which the service restarts.
     paused_until: Option<Moment>,
     /// Requests that wait until the revive topic is replayed, oldest first.
@@ -103,7 +103,7 @@ impl PopState {
     /// Returns the in-flight messages, if this broker serves consumers and has replayed the revive topic.
     #[must_use]
     pub fn leases(&self) -> Option<&LeaseTable> {
-        self.service.as_ref().filter(|service| service.is_loaded).map(|service| &service.leases)
+        self.service.as_ref().filter(|service| service.is_replay_complete).map(|service| &service.leases)
     }
 
     /// Notes that an operator has reset a group's offset, possibly to the same value. In-flight messages before
@@ -126,8 +126,8 @@ impl PopState {
     /// Returns whether `request_id` is an admin request whose response must wait until its effects on POP consumers are
     /// durable.
     #[must_use]
-    pub fn expects_admin_response(&self, request_id: RequestId) -> bool {
-        self.admin_responses.is_expected(request_id)
+    pub fn must_hold_admin_response(&self, request_id: RequestId) -> bool {
+        self.admin_responses.is_pending(request_id)
     }
 
     /// Notes that the offsets of some group are deleted or overwritten in this turn.
@@ -186,7 +186,7 @@ struct BrokerProgress {
 #[derive(Debug)]
 pub struct PopScanResult {
     /// The run of the POP service that started the scan.
-    service_id: u64,
+    run_id: u64,
     output: ScanOutput,
 }
 
@@ -210,7 +210,7 @@ enum ScanOutput {
 /// Identifies the run of the POP service that requested an append, and the append's purpose.
 #[derive(Debug)]
 pub struct PopAppendTag {
-    service_id: u64,
+    run_id: u64,
     purpose: AppendPurpose,
 }
 
@@ -219,7 +219,7 @@ enum AppendPurpose {
     /// A checkpoint, ack or offset reset record. `queue` is its queue in the revive topic, or `None` if the record is
     /// written as a timer message. The responses that wait for a turn's records are all attached to the last record, in
     /// `responses`.
-    Record { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
+    ReviveRecord { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
     /// The copy of a message in its retry topic. It is appended between two records of the revive topic: a marker that
     /// announces the copy, and the ack that ends the lease.
     RetryCopy { id: CheckpointId, lease: Lease, topic: Arc<str> },
@@ -232,7 +232,7 @@ impl PopAppendTag {
     /// The only exception is a copy to the retry topic: if that is rejected, the message is redelivered from its
     /// original queue instead.
     #[must_use]
-    pub fn is_essential(&self) -> bool {
+    pub fn is_allowed_on_full_disk(&self) -> bool {
         !matches!(self.purpose, AppendPurpose::RetryCopy { .. })
     }
 }

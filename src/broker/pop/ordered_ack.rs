@@ -57,7 +57,7 @@ impl PopService {
         };
         if let Some(previous_key) = self.leases.release(queue, offset) {
             // Queue the ack record that ends the earlier checkpoint in the revive topic.
-            self.journal.enqueue_ack(previous_key, offset, AckOptions::default());
+            self.write_buffer.enqueue_ack(previous_key, offset, AckOptions::default());
         }
         self.add_checkpoint(checkpoint.with_deferred_ack());
         if self.leases.cursor(queue).is_some_and(|cursor| !cursor.is_blocked()) {
@@ -69,10 +69,10 @@ impl PopService {
     /// Ends the lease of a message. If the message is the head, the deferred acks directly after it take effect too.
     /// This stops at a message that was last delivered before the head was redelivered: that message must be consumed
     /// again, after the head, to keep the order.
-    pub fn release_in_order(&mut self, queue: &GroupQueue, offset: QueueOffset) {
+    pub fn release_with_deferred_acks(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         let head_delivered_at =
             self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);
-        self.release(queue, offset);
+        self.end_lease(queue, offset);
         let Some(head_delivered_at) = head_delivered_at else { return };
         while let Some((_, next)) = self
             .ordered_head(queue)
@@ -80,7 +80,7 @@ impl PopService {
         {
             // If this broker is an acting master, it passes the ack on when its master returns.
             self.record_ack_for_master(queue, next.offset);
-            self.release(queue, next.offset);
+            self.end_lease(queue, next.offset);
         }
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::Context;
 use super::PopEffect;
 use super::long_poll::{Poll, PollKind, ReadState, WaitingPoll, subscribed_topic_group};
-use super::reader::{NewQueue, PollPlan, QueueBacklog, ReadMessages};
+use super::reader::{QueueWithoutCursor, PollPlan, QueueBacklog, PopRead};
 use super::requests::{check_readable, empty_response};
 use super::service::PopService;
 use crate::broker::filter::retry;
@@ -56,7 +56,7 @@ pub(super) fn is_over_in_flight_limit(cursor: &Cursor, options: &config::Pop) ->
 
 impl PopService {
     pub fn may_read(&self) -> bool {
-        self.polls.reads_in_progress < READS_MAX && self.journal.waiting_bytes < WAITING_RESPONSE_BYTES_MAX
+        self.polls.reads_in_progress < READS_MAX && self.write_buffer.waiting_bytes < WAITING_RESPONSE_BYTES_MAX
     }
 
     /// Starts reads for the groups that were woken, that is, marked as having polls to check again.
@@ -82,12 +82,12 @@ impl PopService {
                 );
             }
         };
-        let mut read = ReadMessages::new(self.id, topic_group.clone());
+        let mut read = PopRead::new(self.id, topic_group.clone());
         if !self.plan_repeated_attempt(&mut read) {
-            read.backlogs = self.prepare_backlogs(topic_group, &topic, &mut read.new_queues, cx);
+            read.backlogs = self.prepare_backlogs(topic_group, &topic, &mut read.queues_without_cursor, cx);
             // The polls wait until the group's initial offset is known in every queue. Otherwise a poll could get an
-            // empty response although one of the `new_queues` has messages.
-            if read.new_queues.is_empty() {
+            // empty response although one of the `queues_without_cursor` has messages.
+            if read.queues_without_cursor.is_empty() {
                 self.plan_polls(&mut read, priority_order_percent(&topic, &group), cx);
             }
         }
@@ -100,10 +100,10 @@ impl PopService {
 
     /// Plans the read for a pop that a client repeats with the same attempt id, because the first response was lost.
     /// That pop gets the same messages again and is the only poll in the read. Returns whether there is such a pop.
-    fn plan_repeated_attempt(&mut self, read: &mut ReadMessages) -> bool {
+    fn plan_repeated_attempt(&mut self, read: &mut PopRead) -> bool {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return false };
-        for WaitingPoll { poll, may_be_duplicate, .. } in
-            poll_queue.waiting.iter_mut().filter(|waiting| waiting.may_be_duplicate)
+        for WaitingPoll { poll, may_be_repeated_attempt, .. } in
+            poll_queue.waiting.iter_mut().filter(|waiting| waiting.may_be_repeated_attempt)
         {
             if poll.recipient().is_some_and(|connection| self.congested_connections.contains_key(&connection)) {
                 continue;
@@ -127,8 +127,8 @@ impl PopService {
                 read.backlogs[index].redeliveries.extend(checkpoint.leases.iter().map(|lease| (id, *lease)));
             }
             read.backlogs.iter_mut().for_each(|backlog| backlog.redeliveries.sort_by_key(|(_, lease)| lease.offset));
-            *may_be_duplicate = !read.backlogs.is_empty();
-            if *may_be_duplicate {
+            *may_be_repeated_attempt = !read.backlogs.is_empty();
+            if *may_be_repeated_attempt {
                 let backlog_indexes = (0..read.backlogs.len()).collect();
                 read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: true });
                 return true;
@@ -138,12 +138,12 @@ impl PopService {
     }
 
     /// Returns the queues that have messages for the group: those of the topic in id order, then those of its retry
-    /// topics. Queues in which the group's initial offset has to be read from disk are added to `new_queues` instead.
+    /// topics. Queues in which the group's initial offset has to be read from disk are added to `queues_without_cursor` instead.
     fn prepare_backlogs(
         &mut self,
         topic_group: &TopicGroup,
         topic: &TopicConfig,
-        new_queues: &mut Vec<NewQueue>,
+        queues_without_cursor: &mut Vec<QueueWithoutCursor>,
         cx: &mut Context<'_>,
     ) -> Vec<QueueBacklog> {
         let Some([v1, v2]) = self.polls.get(topic_group).map(|polls| polls.retry_topics.clone()) else {
@@ -167,7 +167,7 @@ impl PopService {
             };
             for id in 0..queue_count {
                 queue.id = QueueId(id);
-                backlogs.extend(self.prepare_backlog(topic_group, &queue, &start_positions, new_queues, cx));
+                backlogs.extend(self.prepare_backlog(topic_group, &queue, &start_positions, queues_without_cursor, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
             let removed_queues = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queue_count);
@@ -184,7 +184,7 @@ impl PopService {
         topic_group: &TopicGroup,
         queue: &GroupQueue,
         start_positions: &StartPositions,
-        new_queues: &mut Vec<NewQueue>,
+        queues_without_cursor: &mut Vec<QueueWithoutCursor>,
         cx: &mut Context<'_>,
     ) -> Option<QueueBacklog> {
         let is_retry = queue.topic_group.topic != topic_group.topic;
@@ -198,7 +198,7 @@ impl PopService {
         }
         let Some(cursor) = self.leases.cursor(queue) else {
             if from_oldest.is_some() {
-                new_queues.push(NewQueue { queue: queue.clone(), range });
+                queues_without_cursor.push(QueueWithoutCursor { queue: queue.clone(), range });
                 return None;
             }
             // A notification or peek creates no cursor, so the group's initial offset is left for the first pop to
@@ -234,7 +234,7 @@ impl PopService {
 
     /// Assigns queues to as many polls as there are messages for, and sends empty responses to overdue polls that have
     /// no messages.
-    fn plan_polls(&mut self, read: &mut ReadMessages, priority_order_percent: usize, cx: &mut Context<'_>) {
+    fn plan_polls(&mut self, read: &mut PopRead, priority_order_percent: usize, cx: &mut Context<'_>) {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
         let shared_backlog_count = read.backlogs.len();
         let mut unassigned_messages: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
@@ -276,8 +276,8 @@ impl PopService {
             if backlog_indexes.is_empty() {
                 timed_out.extend(is_overdue.then_some(poll.request_id));
             } else if can_add_poll {
-                poll_queue.pops_served = poll_queue.pops_served.wrapping_add(1);
-                let order = QueueOrder::new(poll_queue.pops_served, poll, priority_order_percent, &cx.broker.config.pop);
+                poll_queue.first_queue_rotation = poll_queue.first_queue_rotation.wrapping_add(1);
+                let order = QueueOrder::new(poll_queue.first_queue_rotation, poll, priority_order_percent, &cx.broker.config.pop);
                 order.arrange(&mut backlog_indexes, &read.backlogs);
                 unassigned_messages = unassigned_messages.saturating_sub(poll.messages_max);
                 read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: false });

@@ -81,7 +81,7 @@ impl QueueBacklog {
 #[derive(Debug)]
 pub(super) struct PollPlan {
     pub poll: Arc<Poll>,
-    /// Indexes into `ReadMessages::backlogs`.
+    /// Indexes into `PopRead::backlogs`.
     pub backlog_indexes: Vec<usize>,
     /// Whether the client has repeated a pop with the same `attemptId`. It gets the messages of that attempt again.
     pub is_repeated_attempt: bool,
@@ -103,7 +103,7 @@ pub(super) struct QueueBatch {
     /// The offsets of the previously unread messages that the poll has taken or skipped.
     pub scanned: Range<QueueOffset>,
     /// In-flight messages that the store no longer has, or that the backlog's `retry_filter` rejects.
-    pub lost: Vec<QueueOffset>,
+    pub undeliverable_offsets: Vec<QueueOffset>,
 }
 
 /// The messages that a poll has taken from all of its queues.
@@ -135,34 +135,34 @@ impl ReadResult {
 
 /// A queue that a group pops for the first time, with its offset range at that moment.
 #[derive(Debug)]
-pub(super) struct NewQueue {
+pub(super) struct QueueWithoutCursor {
     pub queue: GroupQueue,
     pub range: store::QueueRange,
 }
 
-/// One planned store read for the polls of a group and topic. `service_id` identifies the run of the POP service that
+/// One planned store read for the polls of a group and topic. `run_id` identifies the run of the POP service that
 /// requested it, so that the result can be ignored after the service has restarted.
 #[derive(Debug)]
-pub(super) struct ReadMessages {
-    pub service_id: u64,
+pub(super) struct PopRead {
+    pub run_id: u64,
     pub topic_group: TopicGroup,
-    pub new_queues: Vec<NewQueue>,
+    pub queues_without_cursor: Vec<QueueWithoutCursor>,
     pub backlogs: Vec<QueueBacklog>,
     pub plans: Vec<PollPlan>,
 }
 
-impl ReadMessages {
-    pub fn new(service_id: u64, topic_group: TopicGroup) -> ReadMessages {
-        ReadMessages { service_id, topic_group, new_queues: Vec::new(), backlogs: Vec::new(), plans: Vec::new() }
+impl PopRead {
+    pub fn new(run_id: u64, topic_group: TopicGroup) -> PopRead {
+        PopRead { run_id, topic_group, queues_without_cursor: Vec::new(), backlogs: Vec::new(), plans: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.new_queues.is_empty() && self.plans.is_empty()
+        self.queues_without_cursor.is_empty() && self.plans.is_empty()
     }
 
     fn result_event(&self, initial_offsets: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<PollBatch>, String>) -> Event {
         Event::PopScanned(PopScanResult {
-            service_id: self.service_id,
+            run_id: self.run_id,
             output: ScanOutput::Messages(ReadResult {
                 topic_group: self.topic_group.clone(),
                 initial_offsets,
@@ -172,10 +172,10 @@ impl ReadMessages {
     }
 }
 
-impl Scan for ReadMessages {
+impl Scan for PopRead {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let mut initial_offsets = Vec::new();
-        for NewQueue { queue, range } in &self.new_queues {
+        for QueueWithoutCursor { queue, range } in &self.queues_without_cursor {
             initial_offsets.push((queue.clone(), initial_offset_by_age(view, queue, *range, read_mode)?));
         }
         let filter_budget = FilterBudget::new(read_mode);
@@ -207,7 +207,7 @@ impl Scan for ReadMessages {
     }
 
     fn is_filtering(&self) -> bool {
-        self.plans.iter().any(|plan| plan.poll.filter.is_some())
+        self.plans.iter().any(|plan| plan.poll.sql_filter.is_some())
     }
 
     fn failure_event(&self, reason: String) -> Event {
@@ -225,7 +225,7 @@ impl Scan for ReadMessages {
     /// serves a whole group, so one slow member must not delay it.
     fn postponed_event(&self, congested: Vec<ConnectionId>) -> Option<Event> {
         Some(Event::PopScanned(PopScanResult {
-            service_id: self.service_id,
+            run_id: self.run_id,
             output: ScanOutput::Congested(self.topic_group.clone(), congested),
         }))
     }
@@ -254,7 +254,7 @@ impl Reader<'_> {
 
     /// Takes messages from a backlog for a poll: first the redeliveries, then unread messages.
     fn take(&mut self, backlog: &mut QueueBacklog, poll: &Poll) -> Result<QueueBatch, ReadError> {
-        let (start, mut lost) = (backlog.unread.start, Vec::new());
+        let (start, mut undeliverable_offsets) = (backlog.unread.start, Vec::new());
         let mut messages = Vec::with_capacity(self.messages_left.min(backlog.len()));
         while self.can_continue() && !backlog.redeliveries.is_empty() {
             let (id, lease) = backlog.redeliveries.remove(0);
@@ -267,7 +267,7 @@ impl Reader<'_> {
                     self.bytes_read += record.len();
                     self.add_message(PoppedMessage { lease, previous_checkpoint: Some(id), record }, &mut messages);
                 }
-                None => lost.push(lease.offset),
+                None => undeliverable_offsets.push(lease.offset),
             }
         }
         while self.can_continue() && !backlog.unread.is_empty() {
@@ -279,7 +279,7 @@ impl Reader<'_> {
             backlog.unread.start = next;
         }
         backlog.is_blocked |= poll.is_ordered && !messages.is_empty();
-        Ok(QueueBatch { queue: backlog.queue.clone(), messages, scanned: start..backlog.unread.start, lost })
+        Ok(QueueBatch { queue: backlog.queue.clone(), messages, scanned: start..backlog.unread.start, undeliverable_offsets })
     }
 
     /// Adds matching unread messages to `messages` and returns the offset at which to continue.
@@ -310,7 +310,7 @@ impl Reader<'_> {
             let is_taken = messages.iter().any(|message| message.lease.offset == offset);
             let next_offset = offset + 1;
             if !is_taken
-                && poll.filter.as_ref().map_or(Ok(true), |filter| self.filter_budget.evaluate_and_charge(filter, &parsed_record))?
+                && poll.sql_filter.as_ref().map_or(Ok(true), |filter| self.filter_budget.evaluate_and_charge(filter, &parsed_record))?
             {
                 let lease = Lease { offset, physical_offset: parsed_record.physical_offset, ..Lease::default() };
                 self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);

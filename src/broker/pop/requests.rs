@@ -1,7 +1,7 @@
 //! Dispatch of all POP requests, including acks. Also validates POP_MESSAGE (200050), PEEK_MESSAGE (200052),
 //! NOTIFICATION (200054) and POLLING_INFO (200055), and builds their empty responses.
 //!
-//! A *poll* is a pop, notification or peek that may wait for messages. The *journal* writes POP checkpoints and acks to
+//! A *poll* is a pop, notification or peek that may wait for messages. The *write buffer* writes POP checkpoints and acks to
 //! the revive topic, and delays each response until its records are written.
 
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl PopService {
             request::POLLING_INFO => self.polling_info(command, cx)?,
             _ => return self.accept_poll(to, client, command, cx),
         };
-        self.journal.responses.push((to, response));
+        self.write_buffer.responses.push((to, response));
         Ok(())
     }
 
@@ -84,14 +84,14 @@ impl PopService {
             let (queues, topic, client) = (topic.read_queue_nums, header.topic.to_owned(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
         }
-        let (tags, filter) = parse_filters(&header, cx)?;
+        let (tags, sql_filter) = parse_filters(&header, cx)?;
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
         let age_millis = if header.born_time == 0 { 0 } else { cx.broker.time.wall.since(Millis(header.born_time)).max(0) };
         let remaining_millis = header.poll_time.saturating_sub(age_millis);
         let options = &cx.broker.config.pop;
         // `polls_in_all` limits the waiting polls of the whole broker, and `polls_per_queue` those of one group in one
         // queue.
-        let is_at_poll_limit = self.polls.len() >= options.polls_in_all
+        let is_at_poll_limit = self.polls.count_before_deadline() >= options.polls_in_all
             || self.polls.get(&topic_group).map_or(0, |poll_queue| poll_queue.count_for_queue(queue))
                 >= options.polls_per_queue;
         let poll = Poll {
@@ -105,15 +105,15 @@ impl PopService {
             from_oldest: header.init_mode == init_mode::MIN,
             attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,
-            filter,
+            sql_filter,
             deadline: cx.broker.time.steady.plus(if is_at_poll_limit { 0 } else { remaining_millis.clamp(0, HOLD_MILLIS_MAX) }),
             late_millis: (remaining_millis < -LATE_TOLERANCE_MILLIS).then(|| remaining_millis.saturating_neg()),
             is_over_limit: is_at_poll_limit && remaining_millis > 0,
         };
-        if let Some(late_millis) = poll.late_millis.filter(|_| cx.broker.time.steady >= self.next_expired_poll_warning_at)
+        if let Some(late_millis) = poll.late_millis.filter(|_| cx.broker.time.steady >= self.next_late_poll_warning_at)
         {
             // Log a warning, because the Java client does not show the remark of the response.
-            self.next_expired_poll_warning_at = cx.broker.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
+            self.next_late_poll_warning_at = cx.broker.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
             tracing::warn!(broker = %cx.broker.identity, client = %client.remote, topic_group = %topic_group, late_millis,
                 "a poll arrived after its poll time, so it is not held and a pop gets no messages; check whether the \
                  client's clock is behind");

@@ -102,7 +102,7 @@ impl PopService {
             let acks_due_by = acks_due_by.map(|until| until.min(cx.broker.time.wall));
             // A slave that acts as master cannot write to the commit log, so it cannot copy to a retry topic.
             let stays_in_queue = key.is_ordered || !self.can_write;
-            if self.can_write && acks_due_by.is_some_and(|until| !self.check_acks_read_until(until, progress)) {
+            if self.can_write && acks_due_by.is_some_and(|until| !self.advance_acks_complete_until(until, progress)) {
                 self.leases.update(id, |checkpoint| checkpoint.phase = Phase::Invisible(now.plus(RECHECK_MILLIS)));
             } else if stays_in_queue {
                 self.make_visible(id);
@@ -114,7 +114,7 @@ impl PopService {
 
     /// Returns whether the lease table reflects all acks whose timers were due by `until`. Also advances
     /// `acks_complete_until` as far as possible.
-    pub fn check_acks_read_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
+    pub fn advance_acks_complete_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
         let ReviveState { acks_complete_until, pending_advance, .. } = &mut self.revive_state;
         if pending_advance.is_none() && *acks_complete_until < until && until <= progress.timers_fired_until {
             *pending_advance = Some((progress.timers_fired_until, self.revive_log.max_offsets()));
@@ -169,7 +169,7 @@ impl PopService {
         }
         if !to_read.is_empty() {
             self.revive_state.is_reading = true;
-            cx.effects.push(PopEffect::Scan(Arc::new(ReadMessagesToCopy { service_id: self.id, to_read })));
+            cx.effects.push(PopEffect::Scan(Arc::new(ReadMessagesToCopy { run_id: self.id, to_read })));
         }
     }
 
@@ -228,7 +228,7 @@ impl PopService {
             smallvec![builder.revive_marker(key, lease.offset), copy, builder.ack(key, &[lease.offset])];
         // A checkpoint with a long invisible time was also written as a timer message, so its ack must be too.
         if records::has_long_invisible_time(key) {
-            records.extend(to_timer_message(cx.broker, key, builder.timed_ack(key, &[lease.offset])));
+            records.extend(to_timer_message(cx.broker, key, builder.ack_for_timer(key, &[lease.offset])));
         }
         cx.effects.push(self.append_effect(records, AppendPurpose::RetryCopy { id, lease, topic }));
     }
@@ -251,7 +251,7 @@ impl PopService {
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
         // Keep retention from deleting the original until the copy is durable.
-        self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
+        self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), lease.physical_offset);
         self.on_cursor_moved(&queue, cx);
         self.polls.wake_for_physical_topic(&queue.topic_group);
     }
@@ -278,7 +278,7 @@ impl PopService {
                 (existing.retention_copy_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical_offsets[0]);
             }
         });
-        self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
+        self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), lease.physical_offset);
         self.rewrite_checkpoint(id);
     }
 }
@@ -339,7 +339,7 @@ fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>
 struct ReadMessagesToCopy {
     /// The instance of the POP service that started the scan. The result is discarded if the service has restarted
     /// since, for example after a role change.
-    service_id: u64,
+    run_id: u64,
     to_read: Vec<MessageToCopy>,
 }
 
@@ -355,14 +355,14 @@ impl Scan for ReadMessagesToCopy {
             }
         }
         Ok(Event::PopScanned(PopScanResult {
-            service_id: self.service_id,
+            run_id: self.run_id,
             output: ScanOutput::MessagesToCopy(Ok(to_copy)),
         }))
     }
 
     fn failure_event(&self, reason: String) -> Event {
         Event::PopScanned(PopScanResult {
-            service_id: self.service_id,
+            run_id: self.run_id,
             output: ScanOutput::MessagesToCopy(Err(reason)),
         })
     }

@@ -2,7 +2,7 @@
 //! replay*). Afterwards it reads the checkpoints and acks that timers deliver to the topic, because Java writes them as
 //! timer messages (`timer_records.rs`). The records rebuild the table of *leases*, one per in-flight message.
 //!
-//! `PopService::is_loaded` is true once the initial replay is complete. A *cursor* holds a group's next offset to pop
+//! A *cursor* holds a group's next offset to pop
 //! in one queue.
 //!
 //! When an unacknowledged message is copied to the retry topic, a *revive marker* is appended just before the copy. The
@@ -131,7 +131,7 @@ impl ReviveLog {
 
     /// Returns the lowest offset that is still needed in each revive queue, and clears `needs_commit`, because the
     /// caller commits these offsets.
-    pub fn take_replay_starts(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
+    pub fn begin_commit(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
         self.needs_commit = false;
         let replay_start = |queue, progress: &QueueProgress| {
             leases.oldest_in_revive_queue(queue).map_or(progress.next, |(offset, _)| offset)
@@ -189,7 +189,7 @@ impl ReviveLog {
 
 impl PopService {
     /// Starts reading the next revive records. The first time that none are left, the initial replay is complete and
-    /// `is_loaded` is set.
+    /// `is_replay_complete` is set.
     pub fn read_revive_log(&mut self, cx: &mut Context<'_>) {
         if self.revive_log.awaited_dispatch_offset.take_if(|end| cx.broker.view.dispatched() >= *end).is_some() {
             self.revive_log.init_read_progress(cx);
@@ -203,10 +203,10 @@ impl PopService {
         if let Some(from) = self.revive_log.next_read_position() {
             self.revive_log.is_reading = true;
             let (topic, broker_name) = (Arc::clone(self.revive_log.topic()), cx.broker.identity.name.clone());
-            let scan = ReviveBatchScan { service_id: self.id, topic, from, broker_name, now: cx.broker.time };
+            let scan = ReviveBatchScan { run_id: self.id, topic, from, broker_name, now: cx.broker.time };
             cx.effects.push(PopEffect::Scan(Arc::new(scan)));
-        } else if !self.is_loaded {
-            self.is_loaded = true;
+        } else if !self.is_replay_complete {
+            self.is_replay_complete = true;
             self.reconcile_cursors(cx);
         }
     }
@@ -231,15 +231,15 @@ impl PopService {
             // replay, these are the two kinds that Java never writes: resets, and checkpoints with `next` (the offset
             // at which the group resumes).
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
-                if self.is_loaded && self.can_write => {}
+                if self.is_replay_complete && self.can_write => {}
             // On a slave that acts as master (`can_write` is false), only resets are skipped after the initial replay.
-            ReviveRecord::Reset(_) if self.is_loaded => {}
+            ReviveRecord::Reset(_) if self.is_replay_complete => {}
             ReviveRecord::ReviveMarker(ack) => self.apply(*ack, timer_origin, cx),
             // After an offset reset, the group must not resume at the `next` of an earlier checkpoint, so clear it.
             ReviveRecord::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
             ReviveRecord::Checkpoint { mut checkpoint, next } => {
                 if let Some(timer_origin) = timer_origin {
-                    self.drop_finished(&mut checkpoint, timer_origin);
+                    self.remove_finished_leases(&mut checkpoint, timer_origin);
                 }
                 if timer_origin.is_none() || !checkpoint.leases.is_empty() {
                     self.restore(*checkpoint, next, cx);
@@ -269,7 +269,7 @@ impl PopService {
     /// duplicate that mqcontainer writes as a timer message, in case a Java broker later takes over the store.
     fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
         let key = &checkpoint.key;
-        if self.is_loaded {
+        if self.is_replay_complete {
             self.init_cursor_from_committed(&key.queue, cx);
         } else {
             let newest = self.revive_log.newest_popped_offsets.entry(Arc::clone(&key.queue.topic_group.topic)).or_default();
@@ -302,7 +302,7 @@ pub(super) struct ReviveBatch {
 
 #[derive(Debug)]
 struct ReviveBatchScan {
-    service_id: u64,
+    run_id: u64,
     topic: Arc<str>,
     from: RevivePosition,
     broker_name: String,
@@ -317,7 +317,7 @@ impl ReviveBatchScan {
         read_error: Option<String>,
     ) -> Event {
         let output = ScanOutput::ReviveRecords(ReviveBatch { queue: self.from.0, next, records, read_error });
-        Event::PopScanned(PopScanResult { service_id: self.service_id, output })
+        Event::PopScanned(PopScanResult { run_id: self.run_id, output })
     }
 }
 

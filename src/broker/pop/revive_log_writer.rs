@@ -1,4 +1,4 @@
-//! Writer of the revive topic. The `Journal` collects the changes to *leases* (one per in-flight message) during a
+//! Writer of the revive topic. The `ReviveWriteBuffer` collects the changes to *leases* (one per in-flight message) during a
 //! *turn* (one batch of events in the broker's actor), and appends them to the commit log as checkpoint and ack
 //! records. Responses that depend on those changes wait for the append.
 //!
@@ -57,7 +57,7 @@ pub(super) struct AckOptions {
 
 /// The revive records that the current turn has yet to append, and the responses that wait for revive records.
 #[derive(Debug, Default)]
-pub(super) struct Journal {
+pub(super) struct ReviveWriteBuffer {
     /// The queues whose offsets were reset.
     resets: Vec<GroupQueue>,
     /// The checkpoints to write, each with a flag that is true if it is written for the first time.
@@ -76,7 +76,7 @@ pub(super) struct Journal {
     pub waiting_bytes: usize,
 }
 
-impl Journal {
+impl ReviveWriteBuffer {
     pub fn is_empty(&self) -> bool {
         self.resets.is_empty() && self.checkpoints.is_empty() && self.acks.is_empty()
     }
@@ -122,7 +122,7 @@ impl Journal {
 impl PopService {
     /// Puts the checkpoint's messages in flight, ending any leases that they had before.
     pub fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
-        checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.key.queue, lease.offset));
+        checkpoint.leases.iter().for_each(|lease| self.end_lease(&checkpoint.key.queue, lease.offset));
         match self.can_write {
             true => checkpoint.set_revive_position(self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)),
             // An acting master is a slave and writes no checkpoint record. So that the messages are still redelivered
@@ -130,11 +130,11 @@ impl PopService {
             false => checkpoint.pins_offset = true,
         }
         let id = self.leases.insert(checkpoint);
-        self.journal.checkpoints.insert(id, true);
+        self.write_buffer.checkpoints.insert(id, true);
     }
 
     /// Ends the lease of a message.
-    pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
+    pub fn end_lease(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(key) = self.leases.release(queue, offset) {
             // If the checkpoint was written before this POP service started, a timer may still deliver it to the revive
             // topic. Remember that the message is finished, so that the late checkpoint does not put it in flight
@@ -144,7 +144,7 @@ impl PopService {
             }
             let options =
                 AckOptions { needs_timer_ack: records::has_long_invisible_time(&key), counts_in_metrics: true };
-            self.journal.enqueue_ack(key, offset, options);
+            self.write_buffer.enqueue_ack(key, offset, options);
             self.revive_log.needs_commit = true;
         }
     }
@@ -154,7 +154,7 @@ impl PopService {
         self.leases.update(id, |checkpoint| {
             checkpoint.set_revive_position(self.revive_log.next_offset(checkpoint.key.revive_queue))
         });
-        self.journal.checkpoints.entry(id).or_insert(false);
+        self.write_buffer.checkpoints.entry(id).or_insert(false);
     }
 
     /// Rewrites the checkpoints whose records are too far back in the revive topic, to keep the replay at startup short
@@ -171,30 +171,30 @@ impl PopService {
         }
     }
 
-    /// Appends the journal's records to the commit log. If there are none, the responses stay in the journal for the
+    /// Appends the write buffer's records to the commit log. If there are none, the responses stay in the write buffer for the
     /// caller to send.
-    pub fn write_journal(&mut self, cx: &mut Context<'_>) {
-        if self.journal.is_empty() {
+    pub fn append_buffered_records(&mut self, cx: &mut Context<'_>) {
+        if self.write_buffer.is_empty() {
             return;
         }
         let mut records = if self.can_write { self.build_records(cx) } else { Vec::new() }.into_iter();
-        self.journal.resets.clear();
-        self.journal.checkpoints.clear();
-        self.journal.acks.clear();
+        self.write_buffer.resets.clear();
+        self.write_buffer.checkpoints.clear();
+        self.write_buffer.acks.clear();
         while let Some(record) = records.next() {
             // The responses go with the last record, so that they wait for all of the records.
-            let responses = if records.len() == 0 { std::mem::take(&mut self.journal.responses) } else { Vec::new() };
+            let responses = if records.len() == 0 { std::mem::take(&mut self.write_buffer.responses) } else { Vec::new() };
             let queue = (record.topic == *self.revive_log.topic()).then_some(record.queue);
-            cx.effects.push(self.append_effect(smallvec![record], AppendPurpose::Record { queue, responses }));
+            cx.effects.push(self.append_effect(smallvec![record], AppendPurpose::ReviveRecord { queue, responses }));
         }
     }
 
-    /// Builds the journal's records, checkpoints before acks. A change of invisible time writes a new checkpoint and an
+    /// Builds the write buffer's records, checkpoints before acks. A change of invisible time writes a new checkpoint and an
     /// ack for the old one. In this order, the message stays in flight even if a crash loses the second record.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
         let builder = self.record_builder(cx.broker);
         let mut records: Vec<_> =
-            self.journal.resets.iter().map(|queue| builder.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
+            self.write_buffer.resets.iter().map(|queue| builder.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
         for (checkpoint, is_new, resume_at) in self.unwritten_checkpoints().into_iter().rev() {
             records.push(builder.checkpoint(checkpoint, resume_at));
             // A checkpoint that only records an out-of-order ack of an ordered message is not a new delivery.
@@ -202,12 +202,12 @@ impl PopService {
                 cx.stats.record_checkpoint(cx.broker.time.steady, &checkpoint.key.queue.topic_group);
             }
             if is_new && records::has_long_invisible_time(&checkpoint.key) {
-                records.extend(to_timer_message(cx.broker, &checkpoint.key, builder.timed_checkpoint(checkpoint)));
+                records.extend(to_timer_message(cx.broker, &checkpoint.key, builder.checkpoint_for_timer(checkpoint)));
             }
         }
-        for PendingAck { key, offsets, options } in &self.journal.acks {
+        for PendingAck { key, offsets, options } in &self.write_buffer.acks {
             if options.needs_timer_ack {
-                records.extend(to_timer_message(cx.broker, key, builder.timed_ack(key, offsets)));
+                records.extend(to_timer_message(cx.broker, key, builder.ack_for_timer(key, offsets)));
             }
             records.push(builder.ack(key, offsets));
             // Leases that end because their topic or group was deleted do not count as acks. Their queue no longer has
@@ -219,14 +219,14 @@ impl PopService {
         records
     }
 
-    /// Returns the journal's checkpoints, newest first, as (checkpoint, is its first write, resume offset).
+    /// Returns the write buffer's checkpoints, newest first, as (checkpoint, is its first write, resume offset).
     ///
     /// The resume offset is the queue offset from which the group pops if a crash loses all records after that
     /// checkpoint. It must not lie beyond any message of the later, lost checkpoints, or that message would never be
     /// redelivered.
     fn unwritten_checkpoints(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
         let existing =
-            self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
+            self.write_buffer.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
         let mut resume_by_queue = BTreeMap::new();
         let with_resume_offset = existing.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
             let queue = &checkpoint.key.queue;
@@ -250,6 +250,6 @@ impl PopService {
     }
 
     pub fn append_effect(&self, messages: SmallVec<[NewMessage; 1]>, purpose: AppendPurpose) -> PopEffect {
-        PopEffect::Append { messages: Append { messages }, tag: PopAppendTag { service_id: self.id, purpose } }
+        PopEffect::Append { messages: Append { messages }, tag: PopAppendTag { run_id: self.id, purpose } }
     }
 }

@@ -1,7 +1,7 @@
 //! The POP service: its state and the order of its work in a turn. A `PopService` lasts for one *run*, a period in
 //! which the broker serves POP consumers without interruption.
 //!
-//! A *lease* is the record of one in-flight message. The *journal* collects a turn's changes to leases and writes them
+//! A *lease* is the record of one in-flight message. The *write buffer* collects a turn's changes to leases and writes them
 //! to the revive topic as checkpoints and acks. A *scan* is a store read outside the turn. A *commit round* notes how
 //! far each group has popped, waits until the checkpoints of those messages are durable, and then commits the consumer
 //! offsets. To *revive* a message is to make it available again after its invisible time has ended.
@@ -13,8 +13,8 @@ use super::long_poll::Polls;
 use super::reader::ReadResult;
 use super::revive::ReviveState;
 use super::revive_log_reader::ReviveLog;
-use super::revive_log_writer::Journal;
-use super::timer_records::TimerRecords;
+use super::revive_log_writer::ReviveWriteBuffer;
+use super::timer_records::TimerCheckpointFilter;
 use super::{AdminChange, BrokerProgress, Context, DeferredRequest, PopState, ScanOutput};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::effects::Effects;
@@ -46,7 +46,7 @@ pub(super) struct PopService {
     /// before an offset reset or a deletion from matching a later delivery.
     pub earliest_pop_time: Millis,
     /// Whether the initial replay of the revive topic is complete.
-    pub is_loaded: bool,
+    pub is_replay_complete: bool,
     pub is_stopping: bool,
     /// Acks for messages whose checkpoints the master wrote. An acting master cannot write to the revive topic, so it
     /// keeps these acks and passes them to the master when the master returns.
@@ -60,15 +60,15 @@ pub(super) struct PopService {
     /// because of that.
     pub congested_connections: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
     pub revive_log: ReviveLog,
-    pub journal: Journal,
+    pub write_buffer: ReviveWriteBuffer,
     pub offset_commits: OffsetCommits,
     pub revive_state: ReviveState,
     /// The state for checkpoints and acks that reach the revive topic as timer messages. An *early ack* is one that
     /// arrived before its checkpoint.
-    pub timer_records: TimerRecords,
+    pub timer_records: TimerCheckpointFilter,
     /// The earliest time for the next warning about a request whose `pollTime` had already run out when it arrived.
     /// This limits the rate of those warnings.
-    pub next_expired_poll_warning_at: Moment,
+    pub next_late_poll_warning_at: Moment,
     read_results: Vec<ReadResult>,
     next_commit_round: Moment,
 }
@@ -80,7 +80,7 @@ impl PopService {
             can_write: !cx.broker.is_slave(),
             started_at: cx.broker.time.wall,
             earliest_pop_time: Millis(0),
-            is_loaded: false,
+            is_replay_complete: false,
             is_stopping: false,
             acks_for_master: Vec::new(),
             is_handed_over: false,
@@ -88,11 +88,11 @@ impl PopService {
             polls: Polls::default(),
             congested_connections: BTreeMap::new(),
             revive_log: ReviveLog::new(cx.broker),
-            journal: Journal::default(),
+            write_buffer: ReviveWriteBuffer::default(),
             offset_commits: OffsetCommits::default(),
             revive_state: ReviveState::default(),
-            timer_records: TimerRecords::default(),
-            next_expired_poll_warning_at: cx.broker.time.steady,
+            timer_records: TimerCheckpointFilter::default(),
+            next_late_poll_warning_at: cx.broker.time.steady,
             read_results: Vec::new(),
             next_commit_round: cx.broker.time.steady,
         }
@@ -103,7 +103,7 @@ impl PopService {
         self.polls.on_arrival(arrival);
     }
 
-    /// Handles the result of a scan. The messages that it read are not delivered until `run_maintenance`, so that the
+    /// Handles the result of a scan. The messages that it read are not delivered until `finish_turn`, so that the
     /// acks of this turn are applied first.
     pub fn on_scan_result(&mut self, output: ScanOutput, cx: &mut Context<'_>) {
         match output {
@@ -125,8 +125,8 @@ impl PopService {
     }
 
     /// Does the service's work for a turn, after the turn's events: applies admin changes, delivers the messages that
-    /// were read, expires leases, serves waiting polls, commits offsets, writes the journal and revives messages.
-    pub fn run_maintenance(
+    /// were read, expires leases, serves waiting polls, commits offsets, appends the buffered records and revives messages.
+    pub fn finish_turn(
         &mut self,
         admin_changes: &mut Vec<AdminChange>,
         progress: BrokerProgress,
@@ -136,18 +136,18 @@ impl PopService {
             self.apply_admin_change(&change, cx);
         }
         self.finish_commit_round(progress, cx);
-        // The journal counts the bytes of the responses that wait for a flush or for replicas, so tell it which have
+        // The write buffer counts the bytes of the responses that wait for a flush or for replicas, so tell it which have
         // been sent. If the broker holds no response back, all have been sent. Otherwise, only those whose records end
         // at or before `respondable_end` have.
-        self.journal.on_responses_sent(if progress.has_waiters { progress.respondable_end } else { self.journal.end });
+        self.write_buffer.on_responses_sent(if progress.has_waiters { progress.respondable_end } else { self.write_buffer.end });
         for read_result in std::mem::take(&mut self.read_results) {
             self.deliver(read_result, cx);
         }
         self.expire(progress, cx);
         self.serve_polls(cx);
         self.begin_commit_round(progress, cx);
-        self.write_journal(cx);
-        // This must follow `write_journal`. Reviving a message appends an ack for it. If the journal wrote the
+        self.append_buffered_records(cx);
+        // This must follow `append_buffered_records`. Reviving a message appends an ack for it. If the write buffer wrote the
         // message's checkpoint after that ack, a replay of the revive topic would consider the message in flight again.
         self.revive(cx);
     }
@@ -156,18 +156,18 @@ impl PopService {
     pub fn is_idle(&self) -> bool {
         self.leases.cursors().is_empty()
             && self.read_results.is_empty()
-            && self.journal.responses.is_empty()
-            && self.journal.waiting_bytes == 0
+            && self.write_buffer.responses.is_empty()
+            && self.write_buffer.waiting_bytes == 0
             && self.next_deadline().is_none()
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        if !self.is_loaded {
+        if !self.is_replay_complete {
             return self.revive_log.next_deadline();
         }
         let can_serve_polls = self.polls.has_woken() && self.may_read();
         let deadlines = [
-            (can_serve_polls || !self.journal.is_empty()).then_some(Moment(0)),
+            (can_serve_polls || !self.write_buffer.is_empty()).then_some(Moment(0)),
             (self.offset_commits.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),
             self.revive_log.next_deadline(),
             self.polls.next_deadline(),
@@ -188,11 +188,11 @@ impl PopService {
         }
         if self.needs_commit_round() && (self.is_stopping || is_due && !self.offset_commits.is_round_in_progress()) {
             self.rewrite_old_checkpoints();
-            self.forget_early_acks(progress);
+            self.prune_early_acks(progress);
             // The round also commits the positions from which a restart replays the revive topic.
-            let mut replay_starts = self.revive_log.take_replay_starts(&self.leases);
+            let mut replay_starts = self.revive_log.begin_commit(&self.leases);
             self.timer_records.lower_replay_starts(&mut replay_starts);
-            self.offset_commits.begin(&self.leases, replay_starts);
+            self.offset_commits.begin_round(&self.leases, replay_starts);
         }
     }
 
@@ -284,7 +284,7 @@ impl PopState {
             tracing::warn!(broker = %context.identity,
                 "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");
         }
-        let unsent_responses = self.service.take().into_iter().flat_map(|service| service.journal.responses);
+        let unsent_responses = self.service.take().into_iter().flat_map(|service| service.write_buffer.responses);
         effects.extend(unsent_responses.map(|(to, _)| PopEffect::Reply { to, response: not_loaded_error().to_response() }));
     }
 
@@ -315,18 +315,18 @@ impl PopState {
         if !serves_consumers {
             self.admin_changes.clear();
         } else if self.service.is_none() && self.paused_until.is_none() {
-            self.services_started += 1;
-            self.service = Some(Box::new(PopService::start(self.services_started, cx)));
+            self.runs_started += 1;
+            self.service = Some(Box::new(PopService::start(self.runs_started, cx)));
         }
     }
 
     /// Handles the requests that waited for the replay of the revive topic, or fails them once their deadline has
     /// passed.
     pub(super) fn serve_deferred(&mut self, cx: &mut Context<'_>) {
-        let mut service = self.service.as_mut().filter(|service| service.is_loaded);
-        let (is_loaded, now) = (service.is_some(), cx.broker.time.steady);
+        let mut service = self.service.as_mut().filter(|service| service.is_replay_complete);
+        let (is_replay_complete, now) = (service.is_some(), cx.broker.time.steady);
         while let Some(DeferredRequest { request_id: to, client, command, .. }) =
-            self.deferred_requests.pop_front_if(|deferred| is_loaded || deferred.deadline <= now)
+            self.deferred_requests.pop_front_if(|deferred| is_replay_complete || deferred.deadline <= now)
         {
             let result = service
                 .as_mut()

@@ -7,7 +7,7 @@
 //! fired and their records have been read from the revive topic.
 //!
 //! A *lease* is the record of one in-flight message, and the *lease table* holds all leases. A message is *finished*
-//! once it is no longer in flight. The *journal* collects the records that are to be written to the revive topic. A
+//! once it is no longer in flight. The *write buffer* collects the records that are to be written to the revive topic. A
 //! *run* of the POP service lasts until the next restart, failover or failed write.
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use crate::store::NewMessage;
 /// redelivered.
 const EARLY_ACKS_MAX: usize = 262_144;
 
-/// Maximum number of entries in `TimerRecords::finished`.
+/// Maximum number of entries in `TimerCheckpointFilter::finished`.
 const FINISHED_MESSAGES_MAX: usize = 100_000;
 
 /// How long after the end of its invisible time a Java broker's checkpoint may still arrive from a timer.
@@ -44,7 +44,7 @@ pub(super) struct TimerOrigin {
 
 /// The acks and finished messages that must be remembered until their checkpoints come out of the timer wheel.
 #[derive(Debug, Default)]
-pub(super) struct TimerRecords {
+pub(super) struct TimerCheckpointFilter {
     /// Acks that arrived before their checkpoints, keyed by queue, pop time and offset.
     early_acks: BTreeMap<(GroupQueue, Millis, QueueOffset), TimerOrigin>,
     /// Whether an ack was dropped at the limit since `early_acks` was last empty.
@@ -54,7 +54,7 @@ pub(super) struct TimerRecords {
     finished: BTreeMap<(GroupQueue, QueueOffset), Millis>,
 }
 
-impl TimerRecords {
+impl TimerCheckpointFilter {
     pub fn has_early_acks(&self) -> bool {
         !self.early_acks.is_empty()
     }
@@ -100,18 +100,18 @@ impl PopService {
 
     /// Filters a checkpoint that a timer delivered: removes the leases of messages that are known to be finished, or
     /// all leases if the checkpoint is a redundant twin.
-    pub fn drop_finished(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
+    pub fn remove_finished_leases(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
         let key = &checkpoint.key;
         // A twin that this run of the service wrote is redundant, because the lease table already has all leases of
         // this run.
         let is_own_twin =
-            !timer_origin.is_from_java && self.can_write && self.is_loaded && key.pop_time > self.started_at;
+            !timer_origin.is_from_java && self.can_write && self.is_replay_complete && key.pop_time > self.started_at;
         checkpoint.leases.retain(|lease| {
             let is_acked = self.timer_records.early_acks.contains_key(&(key.queue.clone(), key.pop_time, lease.offset));
             if is_acked {
                 // Write the ack again. After a restart, the replay of the revive topic may start between the early ack
                 // and this checkpoint, and would then miss the ack.
-                self.journal.enqueue_ack(key.clone(), lease.offset, AckOptions::default());
+                self.write_buffer.enqueue_ack(key.clone(), lease.offset, AckOptions::default());
             }
             !is_acked && !is_own_twin && !self.timer_records.is_finished(key, lease.offset)
         });
@@ -119,12 +119,12 @@ impl PopService {
 
     /// Drops the early acks whose checkpoints can no longer arrive, because all earlier timers have fired and their
     /// records have been read from the revive topic.
-    pub fn forget_early_acks(&mut self, progress: BrokerProgress) {
+    pub fn prune_early_acks(&mut self, progress: BrokerProgress) {
         let Some(oldest) = self.timer_records.early_acks.values().map(|timer_origin| timer_origin.stored_at).min()
         else {
             return;
         };
-        if self.check_acks_read_until(oldest, progress) {
+        if self.advance_acks_complete_until(oldest, progress) {
             let complete_until = self.revive_state.acks_complete_until;
             self.timer_records.early_acks.retain(|_, timer_origin| timer_origin.stored_at > complete_until);
             self.timer_records.has_overflowed &= self.timer_records.has_early_acks();
@@ -143,7 +143,7 @@ impl PopService {
             && !self.timer_records.is_finished(handle_key, offset);
         if may_be_in_timer {
             self.timer_records.mark_finished(handle_key, offset);
-            self.journal.enqueue_ack(
+            self.write_buffer.enqueue_ack(
                 handle_key.clone(),
                 offset,
                 AckOptions { needs_timer_ack: true, counts_in_metrics: false },

@@ -150,7 +150,7 @@ fn a_long_poll_waits_for_a_matching_message() {
     let mut broker = broker_with_consumer();
     broker.produce("t", 0, "zero", "");
     let id = broker.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "6"), ""));
-    assert_eq!((broker.take_response(id), broker.snapshot().held_pulls), (None, 1));
+    assert_eq!((broker.take_response(id), broker.metrics_snapshot().held_pulls), (None, 1));
     broker.produce("t", 0, "other", "TAGS\u{1}c\u{2}");
     assert_eq!(broker.take_response(id), None);
     broker.produce("t", 0, "wanted", "TAGS\u{1}b\u{2}");
@@ -161,7 +161,7 @@ fn a_long_poll_waits_for_a_matching_message() {
     assert_eq!(broker.take_response(id), None);
     broker.advance_millis(1);
     assert_eq!(broker.take_response(id).unwrap().code, 19);
-    let outgoing = broker.snapshot().outgoing;
+    let outgoing = broker.metrics_snapshot().outgoing;
     let outgoing = outgoing.iter().filter(|counts| counts.totals.messages > 0);
     assert_eq!(outgoing.map(|counts| (&*counts.group, counts.totals.messages)).collect::<Vec<_>>(), [("g", 1)]);
 }
@@ -201,7 +201,7 @@ fn an_sql_pull_returns_only_matching_messages() {
     let id = pull(&mut broker, "4");
     broker.produce("t", 0, "none", "");
     broker.produce("t", 0, "less", "a\u{1}-1\u{2}");
-    assert_eq!((broker.take_response(id), broker.snapshot().held_pulls), (None, 1));
+    assert_eq!((broker.take_response(id), broker.metrics_snapshot().held_pulls), (None, 1));
     broker.produce("t", 0, "more", "a\u{1}2\u{2}");
     assert_eq!(pull_result(&mut broker, id), (0, "8".to_owned(), 1));
     // Repeating the pull returns the match at once. The pull after it finds no match, times out, and receives the

@@ -41,8 +41,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         if CODES_AFFECTING_IN_FLIGHT_MESSAGES.contains(&command.code) {
-            // Tell POP to hold the response to this request until the POP records that the request causes are durable.
-            pop::handler::admin::register_admin_request(self, to)?;
+            pop::handler::admin::hold_response_until_durable(self, to)?;
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),

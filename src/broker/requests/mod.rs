@@ -20,7 +20,7 @@ pub(crate) mod unsupported;
 
 use crate::broker::ha::dledger::handler::check_leadership;
 use crate::broker::ha::dledger::handler::deferred_offset_queries::must_defer_query;
-use crate::broker::requests::slave_checks::check_slave;
+use crate::broker::requests::slave_checks::check_allowed_on_slave;
 use crate::env::Computation;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::oversized;
@@ -29,7 +29,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 use crate::protocol::requests::{Port, Requirement};
 
-use super::admin::handler::query_message::{Query, query};
+use super::admin::handler::query_message::{Query, decode_query};
 use super::engine::action::Action;
 use super::engine::context::BrokerContext;
 use super::engine::core::Core;
@@ -142,7 +142,7 @@ impl Core {
                 return deferred(self.handle_reply_message(now, to, client, command, actions));
             }
             _ if lite::handler::is_lite_request(command) => {
-                return lite::handler::request(self, to, client.connection, command, actions);
+                return lite::handler::handle_request(self, to, client.connection, command, actions);
             }
             request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
                 let Core { transactions, metadata, context, .. } = self;
@@ -169,7 +169,7 @@ impl Core {
             | request::VIEW_MESSAGE_BY_ID
             | request::SEARCH_OFFSET_BY_TIMESTAMP
             | request::GET_EARLIEST_MSG_STORETIME => {
-                return Ok(query(&self.context, command)?.into());
+                return Ok(decode_query(&self.context, command)?.into());
             }
             request::QUERY_CONSUMER_OFFSET => {
                 query_consumer_offset(&self.metadata, &self.consumer_state, &self.context, command)
@@ -223,7 +223,7 @@ pub(super) fn check_requirements(
 ) -> Result<(), Error> {
     ha.check_pre_online(context, requirements)?;
     check_leadership(metadata, ha, responses, context, requirements)?;
-    check_slave(context, code, requirements)
+    check_allowed_on_slave(context, code, requirements)
 }
 
 /// Converts the result of a handler that arranges its own response.

@@ -8,7 +8,7 @@ use crate::auth::{ACCESS_KEY_FIELD, Credentials, SIGNATURE_FIELD, bind_to_named_
 use crate::broker::engine::action::Action;
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, expire_first_file, send};
 use crate::broker::testing::{TestBroker, command};
-use crate::broker::transactions::tests::{COMMIT, end_request, prepare};
+use crate::broker::transactions::tests::{COMMIT, end_request, send_half_message};
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::PopRequest;
@@ -90,12 +90,12 @@ fn consume_message_directly_checks_the_topic_and_does_not_forward_the_callers_si
 fn resuming_a_transaction_check_requires_the_right_topic_and_committing_requires_the_right_id() {
     let mut broker = broker_with_topic("");
     // Send a half message whose body and transaction id are both "hidden-id".
-    let half = prepare(&mut broker, "hidden-id", &[]);
+    let half = send_half_message(&mut broker, "hidden-id", &[]);
     for guess in ["", "guess"] {
         let response = call_bound(&mut broker, end_request(&half, COMMIT, &[("transactionId", guess), ("msgId", "x")]));
         assert!(response.code != 0 && !response.remark.unwrap().contains("hidden-id"), "a wrong id must be rejected without revealing the right one");
     }
-    let id = message_id::encode(broker.machine.core.context.store_host(), half.physical);
+    let id = message_id::encode(broker.machine.core.context.store_host(), half.commit_log_offset);
     let resume = |topic| command(RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id), ("topic", topic)], "");
     assert_eq!(["other", "t"].map(|topic| call_bound(&mut broker, resume(topic)).code == 0), [false, true]);
     assert_eq!(call_bound(&mut broker, end_request(&half, COMMIT, &[("transactionId", "")])).code, 0);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::handle::{Control, Handle};
-use crate::broker::clients::registry::{Member, Members};
+use crate::broker::clients::registry::{Member, ClientsByConnection};
 use crate::broker::engine::core::Core;
 use crate::broker::metrics::collector::STALLED_AFTER;
 use crate::broker::metrics::handler::{CHUNK_SIZE_MAX, MESSAGE_TYPE_ATTRIBUTE};
@@ -128,10 +128,10 @@ fn topic_entries(core: &Core, names: Vec<Arc<str>>) -> Vec<TopicEntry> {
 /// Returns one chunk of memberships from the given group and connection on, plus one extra membership if more remain.
 /// The caller uses the extra one as the start of the next chunk.
 fn memberships<'a>(
-    groups: impl Iterator<Item = (&'a str, &'a Members)>,
+    groups: impl Iterator<Item = (&'a str, &'a ClientsByConnection)>,
     (first_group, first_connection): &(Arc<str>, ConnectionId),
 ) -> Vec<Membership> {
-    let group_memberships = |(group, members): (&'a str, &'a Members)| {
+    let group_memberships = |(group, members): (&'a str, &'a ClientsByConnection)| {
         let first = if group == &**first_group { *first_connection } else { ConnectionId(0) };
         let group: Arc<str> = group.into();
         members.range(first..).map(move |(connection, member)| Membership {

@@ -1,6 +1,6 @@
 //! Messages that are delivered later: by delay level (`delay/`) or at a given time (`timer/`).
 //!
-//! [`Schedule`] holds the state of both features. That state knows nothing about clients, topics, offsets, the broker's
+//! [`ScheduledMessages`] holds the state of both features. That state knows nothing about clients, topics, offsets, the broker's
 //! role or waiting responses.
 
 pub mod delay;
@@ -15,7 +15,7 @@ use timer::dequeue_state::TimerDelivery;
 
 /// A broker's delivery state for delayed messages and timer messages.
 #[derive(Debug)]
-pub struct Schedule {
+pub struct ScheduledMessages {
     /// The delivery progress of each delay level.
     pub delays: Delays,
     /// The name of the schedule topic, `SCHEDULE_TOPIC_XXXX`, in which delayed messages wait.
@@ -26,11 +26,11 @@ pub struct Schedule {
     pub timers: TimerDelivery,
 }
 
-impl Schedule {
+impl ScheduledMessages {
     /// Creates a schedule with the given delay levels and no timer delivery in progress.
     #[must_use]
-    pub fn new(delays: Delays) -> Schedule {
-        Schedule {
+    pub fn new(delays: Delays) -> ScheduledMessages {
+        ScheduledMessages {
             delays,
             timers: TimerDelivery::default(),
             topic: topic_name::SCHEDULE.into(),
@@ -40,7 +40,7 @@ impl Schedule {
 
     /// Returns whether no delivery is in progress, so that the recorded progress covers everything that was delivered.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.delays.is_idle() && self.timers.is_all_progress_saved()
     }
 }

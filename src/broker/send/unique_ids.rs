@@ -12,22 +12,22 @@ const TIME_WRAP_MILLIS: i64 = 31 * 24 * 3_600_000;
 /// Generates hexadecimal keys from the IP address, a seed (in place of Java's process id and class loader hash), the
 /// time and a counter.
 #[derive(Debug)]
-pub struct UniqueIds {
+pub struct UniqueKeyGenerator {
     prefix: String,
     counter: u16,
 }
 
-impl UniqueIds {
+impl UniqueKeyGenerator {
     /// Creates a generator for the broker at `ip`.
     #[must_use]
-    pub fn new(ip: IpAddr, seed: u64) -> UniqueIds {
+    pub fn new(ip: IpAddr, seed: u64) -> UniqueKeyGenerator {
         let mut prefix = String::with_capacity(44);
         match ip {
             IpAddr::V4(ip) => push_hex(&ip.octets(), &mut prefix),
             IpAddr::V6(ip) => push_hex(&ip.octets(), &mut prefix),
         }
         push_hex(&seed.to_be_bytes()[..6], &mut prefix);
-        UniqueIds { prefix, counter: 0 }
+        UniqueKeyGenerator { prefix, counter: 0 }
     }
 
     /// Returns the next key. Keys are unique as long as fewer than 65,536 are generated per millisecond.
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn ids_have_the_java_format() {
-        let mut ids = UniqueIds::new(IpAddr::from([127, 0, 0, 1]), 0x0102_0304_0506_0708);
+        let mut ids = UniqueKeyGenerator::new(IpAddr::from([127, 0, 0, 1]), 0x0102_0304_0506_0708);
         let (first, second) = (ids.next(Millis(1)), ids.next(Millis(1)));
         assert_eq!(first, "7F000001010203040506000000010001");
         assert_eq!(second, "7F000001010203040506000000010002");

@@ -225,7 +225,7 @@ impl TestBroker {
     }
 
     /// Collects the broker's metrics as a scrape would.
-    pub(super) fn snapshot(&mut self) -> Snapshot {
+    pub(super) fn metrics_snapshot(&mut self) -> Snapshot {
         let (snapshot, cursor) = self.machine.core.begin_metrics_snapshot(self.now);
         let mut slots = SeriesSlots::default();
         let (mut builder, mut next) = (

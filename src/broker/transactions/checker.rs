@@ -18,7 +18,7 @@ use super::TransactionEffect;
 use super::reader::{DueHalves, HalfLookup, ReadTarget, StoredHalf, TransactionOutcome};
 use super::recently_ended::EndedTransaction;
 use super::records;
-use super::records::{PendingMessage, TransactionProperties};
+use super::records::{ParsedHalf, TransactionProperties};
 use super::table::OpenHalf;
 use super::{ResolveDestination, TransactionRole, TransactionWrite, Transactions, WriteKind};
 use crate::broker::engine::context::BrokerContext;
@@ -86,7 +86,7 @@ impl Checker {
 
     /// Returns when to retry sending pending checks. They remain pending if their copy was dispatched late in a turn,
     /// or while a DLedger leader cannot be sure that it is still the leader.
-    pub(super) fn checks_deadline(&self, context: &BrokerContext) -> Option<Moment> {
+    pub(super) fn pending_checks_retry_at(&self, context: &BrokerContext) -> Option<Moment> {
         self.pending_checks
             .front()
             .filter(|(_, location)| location.end <= context.view.dispatched())
@@ -106,7 +106,7 @@ impl Checker {
 }
 
 impl Transactions {
-    pub(super) fn run_check_round(&mut self, context: &BrokerContext, effects: &mut dyn Effects<TransactionEffect>) {
+    pub(super) fn advance_check_round(&mut self, context: &BrokerContext, effects: &mut dyn Effects<TransactionEffect>) {
         if self.table.is_empty() {
             return;
         }
@@ -145,8 +145,8 @@ impl Transactions {
         let lookups: Vec<_> = due_halves
             .take(if is_acting_master { 1 } else { HALVES_PER_STEP_MAX })
             .map(|half| {
-                let needs_outcome = half.is_inherited && (half.is_copy || is_acting_master);
-                (half.offset, HalfLookup { physical: half.physical, needs_outcome })
+                let needs_outcome = half.is_replayed && (half.is_copy || is_acting_master);
+                (half.offset, HalfLookup { physical_offset: half.physical, needs_outcome })
             })
             .collect();
         if lookups.is_empty() {
@@ -157,7 +157,7 @@ impl Transactions {
     }
 
     /// Stops the current round and schedules the next one a full interval from now.
-    pub fn cancel_round(&mut self, context: &BrokerContext) {
+    pub fn cancel_check_round(&mut self, context: &BrokerContext) {
         self.checker.running = None;
         self.checker.next_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
         self.checker.next_rescue = self.checker.next_round;
@@ -167,7 +167,7 @@ impl Transactions {
     /// advanced past all forwarded ones. That checkpoint is the offset at which the next replay of the commit log would
     /// begin. It is ignored while a replay is running.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
+    pub fn is_checker_idle(&self) -> bool {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
     }
 
@@ -315,7 +315,7 @@ impl Transactions {
         if self.table.get(stored_half.offset).is_none() {
             return;
         }
-        let message = Box::new(PendingMessage::from_half(context, stored_half.message).message);
+        let message = Box::new(ParsedHalf::from_half(context, stored_half.message).message);
         self.checker.in_flight += 1;
         effects.push(TransactionEffect::Escape { message, generation: self.generation, offset: stored_half.offset });
     }

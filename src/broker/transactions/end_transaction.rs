@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::TransactionEffect;
 use super::reader::{HalfLookup, ReadTarget, StoredHalf, TransactionOutcome};
 use super::recently_ended::EndedTransaction;
-use super::records::{Fingerprint, PendingMessage, TransactionProperties};
+use super::records::{Fingerprint, ParsedHalf, TransactionProperties};
 use super::table::OpenHalf;
 use super::{ResolveDestination, TransactionRole, TransactionWrite, Transactions, WriteKind};
 use crate::auth::RecordScope;
@@ -46,7 +46,7 @@ pub struct EndRequest {
     /// Whether to commit or roll back.
     pub decision: Decision,
     /// The queue offset of the half message.
-    pub offset: QueueOffset,
+    pub half_queue_offset: QueueOffset,
     /// The producer's group.
     pub group: ShortText,
     /// `transactionId` and `msgId`. One of them must equal the half message's `UNIQ_KEY`, unless `transactionId` is
@@ -67,7 +67,7 @@ pub struct Request {
     /// Whether the client reads the response, that is, the request is not one-way.
     pub expects_response: bool,
     /// The commit log offset of the half message.
-    pub physical: PhysicalOffset,
+    pub physical_offset: PhysicalOffset,
     /// The producer's decision, or `None` if an operator wants checks to resume.
     pub end_request: Option<EndRequest>,
     /// The topics in which access control lets the operator resume checks: one topic, or all.
@@ -108,7 +108,7 @@ impl Transactions {
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
-        let open_offset = request.end_request.as_ref().and_then(|end_request| self.open_half_at(end_request.offset, request.physical));
+        let open_offset = request.end_request.as_ref().and_then(|end_request| self.open_half_at(end_request.half_queue_offset, request.physical_offset));
         let cached = open_offset.and_then(|offset| self.table.take_cached(offset));
         if let (Some(end_request), Some(half)) = (&request.end_request, cached) {
             validate_end(context, end_request, &half)?;
@@ -125,13 +125,13 @@ impl Transactions {
     }
 
     fn read_requested_half(&self, request: Request) -> TransactionEffect {
-        let open_half = request.end_request.as_ref().and_then(|end_request| self.table.get(end_request.offset));
+        let open_half = request.end_request.as_ref().and_then(|end_request| self.table.get(end_request.half_queue_offset));
         let lookup = HalfLookup {
-            physical: request.physical,
+            physical_offset: request.physical_offset,
             // The reader looks up whether the transaction has already ended, unless the table proves that it is open. A
             // check-back copy stored before this broker became the master is no proof, because the previous master may
             // have written it after the transaction was committed.
-            needs_outcome: open_half.is_none_or(|half| half.is_inherited && half.is_copy),
+            needs_outcome: open_half.is_none_or(|half| half.is_replayed && half.is_copy),
         };
         self.read_effect(ReadTarget::RequestedHalf(Box::new(request), lookup))
     }
@@ -178,7 +178,7 @@ impl Transactions {
             }
             Ok(_) => Err(invalid_request(&format!(
                 "Find prepared transaction message failed, none is at {}",
-                request.physical
+                request.physical_offset
             ))),
             Err(reason) => Err(Error::Read { reason }),
         };
@@ -188,7 +188,7 @@ impl Transactions {
             // Park the duplicate and check it again later, because the append of the first decision may still fail.
             Ok(Disposition::Duplicate) => self.park(request, effects),
             Err(error) => {
-                tracing::debug!(broker = %context.identity, at = %request.physical, %error, "transaction request rejected");
+                tracing::debug!(broker = %context.identity, at = %request.physical_offset, %error, "transaction request rejected");
                 effects.push(TransactionEffect::Reply { to: request.request_id, response: error.to_response() });
             }
         }
@@ -209,7 +209,7 @@ impl Transactions {
         // This is `None` for a given-up message, which is stored in another topic.
         let half_offset = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
         let open_offset =
-            self.open_half_at(offset, request.physical).or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
+            self.open_half_at(offset, request.physical_offset).or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
         // Outcomes are ordered `Unknown < GivenUp < RolledBack < Committed`, so `max` prefers a decision.
         let outcome = match (open_offset, half_offset) {
             // A commit that was found in the store's key index overrides the table of open transactions. A Java broker
@@ -229,17 +229,17 @@ impl Transactions {
                 return Err(already_ended_error(outcome));
             }
             let props = TransactionProperties::parse(&message.properties);
-            resolve_queue(props.topic, props.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
+            resolve_queue(props.topic, props.queue(), request.physical_offset)?.ok_or(TOPIC_DELETED)?;
             let copy = self.record_builder.copy_half(context, message, 0);
             let write_kind = WriteKind::Copy { copy: Box::new(copy.clone()), fingerprint, sends_check: false };
             let closed_half = open_offset.and_then(|offset| self.table.remove(offset));
             self.write(context, Some(copy), request.pending_write(closed_half, write_kind), effects);
             return Ok(Disposition::Appending);
         };
-        if half_offset != Some(end_request.offset) {
+        if half_offset != Some(end_request.half_queue_offset) {
             return Err(invalid_request("The transaction state table offset wrong"));
         }
-        let half = PendingMessage::from_half(context, message);
+        let half = ParsedHalf::from_half(context, message);
         validate_end(context, end_request, &half)?;
         if is_undecided {
             self.end_transaction(context, (request, end_request), half, (open_offset, Some(fingerprint)), resolve_queue, effects)?;
@@ -255,24 +255,24 @@ impl Transactions {
         &mut self,
         context: &BrokerContext,
         (request, end_request): (&Request, &EndRequest),
-        mut half: PendingMessage,
+        mut half: ParsedHalf,
         (open_offset, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
         if end_request.decision == Decision::Commit {
             let message = &mut half.message;
-            message.queue = resolve_queue(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
+            message.queue = resolve_queue(&message.topic, message.queue, request.physical_offset)?.ok_or(TOPIC_DELETED)?;
         }
         let closed_half = open_offset.and_then(|offset| self.table.remove(offset));
         let topic = Arc::clone(&half.message.topic);
-        let ended_with = |outcome| EndedTransaction { half_offset: end_request.offset, fingerprint, outcome };
+        let ended_with = |outcome| EndedTransaction { half_offset: end_request.half_queue_offset, fingerprint, outcome };
         let (message, write_kind) = match end_request.decision {
             Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended_with(TransactionOutcome::RolledBack) }),
             Decision::Commit => {
                 let write_kind =
                     WriteKind::Commit { topic, born: half.message.born_timestamp, ended: ended_with(TransactionOutcome::Committed) };
-                (Some(half.into_committed(request.physical)), write_kind)
+                (Some(half.into_committed(request.physical_offset)), write_kind)
             }
         };
         self.write(context, message, request.pending_write(closed_half, write_kind), effects);
@@ -281,7 +281,7 @@ impl Transactions {
 }
 
 /// Checks that an end request matches the half message and is not too late.
-fn validate_end(context: &BrokerContext, end_request: &EndRequest, half: &PendingMessage) -> Result<(), Error> {
+fn validate_end(context: &BrokerContext, end_request: &EndRequest, half: &ParsedHalf) -> Result<(), Error> {
     if half.group != end_request.group {
         return Err(invalid_request("The producer group wrong"));
     }
@@ -331,7 +331,7 @@ mod tests {
         let request = Request {
             request_id: RequestId(0),
             expects_response: true,
-            physical: PhysicalOffset(0),
+            physical_offset: PhysicalOffset(0),
             end_request: None,
             scope: RecordScope::default(),
         };

@@ -74,7 +74,7 @@ pub(crate) fn handle(
         };
         let end_request = EndRequest {
             decision,
-            offset: header.tran_state_table_offset,
+            half_queue_offset: header.tran_state_table_offset,
             group: header.producer_group.into(),
             ids: [header.transaction_id.unwrap_or_default().into(), header.msg_id.into()],
             is_check_response: header.from_transaction_check,
@@ -84,7 +84,7 @@ pub(crate) fn handle(
         };
         (header.commit_log_offset, Some(end_request))
     };
-    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical: half_physical_offset, end_request, scope };
+    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical_offset: half_physical_offset, end_request, scope };
     crate::broker::requests::deferred(transactions.handle_request(
         context,
         request,

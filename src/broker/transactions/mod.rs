@@ -59,7 +59,7 @@ pub use checkpoint::{CHECKPOINT_GROUP, CheckpointOffsets};
 pub use end_transaction::{Decision, EndRequest, Request};
 pub use reader::TransactionReadResult;
 use recently_ended::{EndedTransaction, RecentlyEnded};
-use records::{Fingerprint, PendingMessage, RecordBuilder};
+use records::{Fingerprint, ParsedHalf, RecordBuilder};
 use replay::Replay;
 use table::{OpenHalf, OpenHalfTable};
 
@@ -173,7 +173,7 @@ impl TransactionWrite {
 pub struct PreparedHalf {
     topic: Arc<str>,
     check_delay_millis: i64,
-    cached: Option<Box<PendingMessage>>,
+    cached: Option<Box<ParsedHalf>>,
 }
 
 impl Transactions {
@@ -294,7 +294,7 @@ impl Transactions {
         }
         if self.replay.is_none() {
             self.release_parked(context, effects);
-            self.run_check_round(context, effects);
+            self.advance_check_round(context, effects);
         }
     }
 
@@ -350,7 +350,7 @@ impl Transactions {
             return replay.next_deadline(context);
         }
         let round = self.checker.next_deadline().filter(|_| !self.table.is_empty());
-        [round, self.checker.checks_deadline(context), self.checkpoints.next_deadline()].into_iter().flatten().min()
+        [round, self.checker.pending_checks_retry_at(context), self.checkpoints.next_deadline()].into_iter().flatten().min()
     }
 
     /// Returns the transaction counters by topic. The entry without a name sums up all topics that have no counters of

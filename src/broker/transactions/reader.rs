@@ -26,7 +26,7 @@ const DUE_BYTES_MAX: usize = 1 << 20;
 /// A half message to read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HalfLookup {
-    pub(super) physical: PhysicalOffset,
+    pub(super) physical_offset: PhysicalOffset,
     /// Whether to look up the transaction's outcome in the key index.
     pub(super) needs_outcome: bool,
 }
@@ -142,7 +142,7 @@ fn read_half(view: &View, lookup: HalfLookup, read_mode: ReadMode) -> Result<Opt
     if lookup.needs_outcome && read_mode == ReadMode::CacheOnly {
         return Err(ReadError::WouldBlock);
     }
-    let Some(bytes) = view.record_at(lookup.physical, read_mode)? else { return Ok(None) };
+    let Some(bytes) = view.record_at(lookup.physical_offset, read_mode)? else { return Ok(None) };
     let Ok(record) = RecordView::parse(&bytes, BodyCrc::Trust) else { return Ok(None) };
     let is_half = matches!(record.topic, topic_name::TRANSACTION_HALF | topic_name::TRANSACTION_CHECK_MAX_TIME);
     let Some(topic) = record.property(key::REAL_TOPIC).filter(|_| is_half) else { return Ok(None) };

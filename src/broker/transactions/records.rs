@@ -100,7 +100,7 @@ impl<'m> TransactionProperties<'m> {
 
 /// The parts of a half message that are needed to end its transaction.
 #[derive(Debug)]
-pub(super) struct PendingMessage {
+pub(super) struct ParsedHalf {
     /// The message, addressed to its real topic and queue.
     pub(super) message: NewMessage,
     pub(super) group: ShortText,
@@ -109,16 +109,16 @@ pub(super) struct PendingMessage {
     pub(super) immunity_millis: Option<i64>,
 }
 
-impl PendingMessage {
+impl ParsedHalf {
     /// Builds the pending message from a half message that was read from the commit log.
     /// `context` supplies this broker's address as the store host.
-    pub(super) fn from_half(context: &BrokerContext, half: NewMessage) -> PendingMessage {
+    pub(super) fn from_half(context: &BrokerContext, half: NewMessage) -> ParsedHalf {
         let props = TransactionProperties::parse(&half.properties);
         let (group, id, immunity_millis) = (props.group.into(), props.id.into(), props.immunity_millis());
         let (topic, queue, properties) =
             (props.topic.into(), props.queue(), edit_properties(&half.properties, &DESTINATION_KEYS, &[]));
         let message = NewMessage { topic, queue, store_host: context.store_host(), properties, ..half };
-        PendingMessage { message, group, id, immunity_millis }
+        ParsedHalf { message, group, id, immunity_millis }
     }
 
     /// Returns the committed message for consumers. `half_position` is the commit log offset of the half message.
@@ -148,7 +148,7 @@ impl Default for RecordBuilder {
 impl RecordBuilder {
     /// Replaces `message` with its half message, and returns the message to store on commit. Check-backs go to `group`,
     /// unless the message's properties name another producer group.
-    pub(super) fn make_half(&self, message: &mut NewMessage, group: &str) -> Result<Box<PendingMessage>, Error> {
+    pub(super) fn make_half(&self, message: &mut NewMessage, group: &str) -> Result<Box<ParsedHalf>, Error> {
         let props = TransactionProperties::parse(&message.properties);
         let group = if props.group.is_empty() { group } else { props.group };
         if group.is_empty() || group.contains(['\u{1}', '\u{2}']) {
@@ -189,7 +189,7 @@ impl RecordBuilder {
             ..*message
         };
         let message = NewMessage { properties: committed_properties, ..std::mem::replace(message, half) };
-        Ok(Box::new(PendingMessage { message, group, id, immunity_millis }))
+        Ok(Box::new(ParsedHalf { message, group, id, immunity_millis }))
     }
 
     /// Builds a copy of a half message with its check count set to `check_count`.

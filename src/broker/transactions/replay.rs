@@ -202,7 +202,7 @@ impl Transactions {
         self.table.insert(OpenHalf {
             fingerprint: Some(replayed.fingerprint),
             is_copy: replayed.is_copy,
-            is_inherited: true,
+            is_replayed: true,
             ..half
         });
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::records::{Fingerprint, PendingMessage};
+use super::records::{Fingerprint, ParsedHalf};
 use crate::broker::metrics::transactions::TransactionMetrics;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 
@@ -36,9 +36,9 @@ pub(super) struct OpenHalf {
     /// Whether the broker wrote this half message as a copy of an earlier one.
     pub(super) is_copy: bool,
     /// Whether the half message was recovered from the commit log when this broker started or changed its role.
-    pub(super) is_inherited: bool,
+    pub(super) is_replayed: bool,
     /// The message to store on commit, if it is still in memory.
-    pub(super) cached: Option<Box<PendingMessage>>,
+    pub(super) cached: Option<Box<ParsedHalf>>,
 }
 
 impl OpenHalf {
@@ -56,7 +56,7 @@ impl OpenHalf {
             check_back_due,
             fingerprint: None,
             is_copy: false,
-            is_inherited: false,
+            is_replayed: false,
             cached: None,
         }
     }
@@ -106,7 +106,7 @@ impl OpenHalfTable {
 
     /// Prepares a message for caching, or returns `None` if it does not fit. The body is copied, because a request body
     /// keeps its whole network read buffer alive.
-    pub(super) fn to_cached(&self, mut pending: Box<PendingMessage>) -> Option<Box<PendingMessage>> {
+    pub(super) fn to_cached(&self, mut pending: Box<ParsedHalf>) -> Option<Box<ParsedHalf>> {
         let fits = memory_size(&pending) <= CACHED_MESSAGE_BYTES_MAX && self.cached_bytes < CACHE_BYTES_MAX;
         fits.then(|| {
             pending.message.body = Bytes::copy_from_slice(&pending.message.body);
@@ -115,7 +115,7 @@ impl OpenHalfTable {
     }
 
     /// Removes and returns the cached message. Later requests must read it from the store.
-    pub(super) fn take_cached(&mut self, offset: QueueOffset) -> Option<Box<PendingMessage>> {
+    pub(super) fn take_cached(&mut self, offset: QueueOffset) -> Option<Box<ParsedHalf>> {
         let cached = self.open.get_mut(&offset)?.cached.take()?;
         self.cached_bytes -= memory_size(&cached);
         Some(cached)
@@ -148,6 +148,6 @@ impl OpenHalfTable {
     }
 }
 
-fn memory_size(PendingMessage { message, .. }: &PendingMessage) -> usize {
-    size_of::<PendingMessage>() + message.body.len() + message.properties.len()
+fn memory_size(ParsedHalf { message, .. }: &ParsedHalf) -> usize {
+    size_of::<ParsedHalf>() + message.body.len() + message.properties.len()
 }

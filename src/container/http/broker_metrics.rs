@@ -7,14 +7,14 @@
 //!
 //! In a snapshot, `incoming` counts stored messages by topic, and `outgoing` counts delivered messages by topic and
 //! group. Only a limited number of topics and groups get series of their own, and the rest are summed under the label
-//! value `OTHERS`. Held pulls are suspended long polls.
+//! value `OVERFLOW_LABEL`. Held pulls are suspended long polls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broker::Snapshot;
 use crate::broker::metrics::snapshot::{
-    CREATION_MILLIS_BOUNDS, CreationKind, GroupCounts, GroupLag, OTHERS, PAIR_SERIES_MAX, SIZE_BOUNDS, TopicCounts,
+    CREATION_MILLIS_BOUNDS, CreationKind, GroupCounts, GroupLag, OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX, SIZE_BOUNDS, TopicCounts,
 };
 use crate::broker::transactions::COMMIT_MILLIS_BOUNDS;
 use crate::observe::catalogue::{self as series, Family};
@@ -184,7 +184,7 @@ fn add_outgoing(out: &mut Exposition, owner: &OwnerLabels, pairs: &[GroupCounts]
 
 fn add_transactions(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     for (topic, counts) in &snapshot.transactions {
-        let labels = [topic.as_deref().unwrap_or(OTHERS)];
+        let labels = [topic.as_deref().unwrap_or(OVERFLOW_LABEL)];
         out.add(&series::HALF_MESSAGES, Some(owner), &labels, to_sample(counts.open));
         out.add(&series::COMMIT_MESSAGES, Some(owner), &labels, to_sample(counts.commit_latency_buckets.iter().sum()));
         out.add(&series::ROLLBACK_MESSAGES, Some(owner), &labels, to_sample(counts.rollbacks));
@@ -242,9 +242,9 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
             ConsumeType::ConsumePassively => "push",
             ConsumeType::ConsumePop => "pop",
         };
-        let has_own_series = consumer_connections.len() < PAIR_SERIES_MAX;
+        let has_own_series = consumer_connections.len() < TOPIC_GROUP_SERIES_MAX;
         let (group, is_system) =
-            if has_own_series { (&*consumers.group, consumers.is_system) } else { (OTHERS, false) };
+            if has_own_series { (&*consumers.group, consumers.is_system) } else { (OVERFLOW_LABEL, false) };
         *consumer_connections.entry((group, client_labels, mode, is_system)).or_default() += consumers.connections;
     }
     for ((group, (language, version), mode, is_system), connections) in consumer_connections {

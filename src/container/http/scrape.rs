@@ -102,11 +102,11 @@ impl Scraper {
         for (broker, snapshot) in collect_snapshots(&self.supervisor, &self.env).await {
             let owner = owner_labels(&broker);
             if let Some(snapshot) = &snapshot {
-                aggregated_series += snapshot.aggregated_key_count;
+                aggregated_series += snapshot.aggregated_series_count;
                 sources.extend(broker_metrics::sources(&owner, snapshot));
             }
             let is_serving = broker.state.is_ready() && !broker.state.is_stalled(now);
-            let is_up = is_serving && snapshot.as_ref().is_none_or(|snapshot| snapshot.is_up);
+            let is_up = is_serving && snapshot.as_ref().is_none_or(|snapshot| snapshot.fulfills_role);
             // Until a serving broker has provided a snapshot, it is unknown whether it accepts messages, so the
             // writable gauge is omitted.
             let accepts_messages =

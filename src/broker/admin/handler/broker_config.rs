@@ -10,7 +10,7 @@ use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::metadata::broker_config_file::Remarks;
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::config::{Change, Errors};
 use crate::env::Computation;
 use crate::protocol::command::Command;
@@ -100,7 +100,7 @@ pub(crate) fn all_consumer_offsets(consumer_state: &ConsumerState) -> Computatio
 }
 
 /// Handles GET_ALL_DELAY_OFFSET, which a Java slave uses to replicate the progress of the delay levels.
-pub(crate) fn all_delay_offsets(schedule: &Schedule) -> Command {
+pub(crate) fn all_delay_offsets(schedule: &ScheduledMessages) -> Command {
     Command { body: schedule.delays.to_json().into(), ..ok() }
 }
 

@@ -25,27 +25,27 @@ pub struct GroupTopics {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ReportedTopic {
     pub(super) topic: Arc<str>,
-    pub(super) queues: i32,
+    pub(super) queue_count: i32,
     pub(super) consume_tps: f64,
 }
 
 impl GroupTopics {
     pub(super) fn queue_count(&self) -> usize {
-        self.topics.iter().map(|topic| usize::try_from(topic.queues).unwrap_or(0)).sum()
+        self.topics.iter().map(|topic| usize::try_from(topic.queue_count).unwrap_or(0)).sum()
     }
 }
 
 /// A broker's identity and its consumer offsets at the time of a request.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ProgressSource {
+pub struct ConsumeStatsReader {
     offsets: Arc<ConsumerOffsets>,
     broker_name: String,
     broker_address: String,
 }
 
-impl ProgressSource {
-    pub(super) fn new(offsets: &ConsumerOffsets, context: &BrokerContext) -> ProgressSource {
-        ProgressSource {
+impl ConsumeStatsReader {
+    pub(super) fn new(offsets: &ConsumerOffsets, context: &BrokerContext) -> ConsumeStatsReader {
+        ConsumeStatsReader {
             offsets: Arc::new(offsets.snapshot()),
             broker_name: context.identity.name.clone(),
             broker_address: context.store_host().to_string(),
@@ -90,8 +90,8 @@ impl ProgressSource {
         read_mode: ReadMode,
     ) -> Result<ConsumeStats, ReadError> {
         let mut progress = ConsumeStats::default();
-        for ReportedTopic { topic, queues, consume_tps } in topics {
-            for queue_id in 0..*queues {
+        for ReportedTopic { topic, queue_count, consume_tps } in topics {
+            for queue_id in 0..*queue_count {
                 let queue = MessageQueue { broker_name: self.broker_name.clone(), queue_id, topic: topic.to_string() };
                 let consumer_offset = self.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
                 let pull_offset = self.offsets.pull_offset(topic, group, QueueId(queue_id)).unwrap_or_default();

@@ -73,7 +73,7 @@ pub enum Query {
 }
 
 /// Decodes a lookup request into the query that a reader task will run.
-pub(crate) fn query(context: &BrokerContext, command: &Command) -> Result<Query, Error> {
+pub(crate) fn decode_query(context: &BrokerContext, command: &Command) -> Result<Query, Error> {
     let ext = &command.ext;
     let query = match command.code {
         request::VIEW_MESSAGE_BY_ID => {

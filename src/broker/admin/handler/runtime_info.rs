@@ -12,7 +12,7 @@ use super::query_message::Query;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::{PUT_MILLIS_BOUNDS, PutLatency, Totals};
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::levels::queue_of;
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::topic_name;
@@ -33,7 +33,7 @@ impl RuntimeInfoTable {
 
 /// Collects the runtime statistics. One value, the store time of the oldest message, may have to be read from disk, so
 /// the result is a `Query` that adds this value and then builds the response.
-pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, context: &BrokerContext) -> Query {
+pub(crate) fn runtime_info(schedule: &ScheduledMessages, stats: &Stats, context: &BrokerContext) -> Query {
     let mut table = RuntimeInfoTable::default();
     add_identity_keys(context, &mut table);
     add_counter_keys(stats, context, &mut table);
@@ -62,11 +62,11 @@ fn add_counter_keys(stats: &Stats, context: &BrokerContext, table: &mut RuntimeI
     let latency = stats.put_latency_last_minute();
     table.insert("msgPutTotalYesterdayMorning", daily_totals.put_at_start_of_yesterday);
     table.insert("msgPutTotalTodayMorning", daily_totals.put_at_start_of_today);
-    table.insert("msgPutTotalTodayNow", stats.put.total());
+    table.insert("msgPutTotalTodayNow", stats.stored.total());
     table.insert("msgGetTotalYesterdayMorning", daily_totals.delivered_at_start_of_yesterday);
     table.insert("msgGetTotalTodayMorning", daily_totals.delivered_at_start_of_today);
     table.insert("msgGetTotalTodayNow", stats.delivered.total());
-    table.insert("putTps", format_rates(stats.rates(now, |totals: &Totals| totals.put)));
+    table.insert("putTps", format_rates(stats.rates(now, |totals: &Totals| totals.stored)));
     table.insert("getFoundTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found)));
     table.insert("getMissTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_missed)));
     table.insert(
@@ -74,10 +74,10 @@ fn add_counter_keys(stats: &Stats, context: &BrokerContext, table: &mut RuntimeI
         format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found + totals.pulls_missed)),
     );
     table.insert("getTransferredTps", format_rates(stats.rates(now, |totals: &Totals| totals.delivered)));
-    table.insert("putMessageTimesTotal", stats.put.total());
+    table.insert("putMessageTimesTotal", stats.stored.total());
     table.insert("putMessageFailedTimes", stats.put_failed);
     table.insert("putMessageSizeTotal", stats.put_bytes);
-    table.insert("putMessageAverageSize", format_double(average(stats.put_bytes, stats.put.total())));
+    table.insert("putMessageAverageSize", format_double(average(stats.put_bytes, stats.stored.total())));
     table.insert("putMessageEntireTimeMax", stats.put_latency().max_millis);
     table.insert("putMessageDistributeTime", format_distribution(latency));
     table.insert("putLatency99", format_args!("{:.2}", latency.quantile(0.99)));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
-use crate::broker::clients::registry::{Member, Members};
+use crate::broker::clients::registry::{Member, ClientsByConnection};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
@@ -29,7 +29,7 @@ use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::store::{ReadError, ReadMode, View};
 
-use super::consume_progress::{GroupTopics, ProgressSource, ReportedTopic};
+use super::consume_progress::{GroupTopics, ConsumeStatsReader, ReportedTopic};
 use super::consume_queue::ConsumeQueueQuery;
 use super::query_message::Query;
 use crate::broker::engine::request::ok_json;
@@ -40,9 +40,9 @@ pub enum StatsQuery {
     /// GET_TOPIC_STATS_INFO, which needs the store time of each queue's last message.
     Topic(TopicStatsTable),
     /// GET_CONSUME_STATS, which needs the store time of the last consumed message in each queue.
-    Group(ProgressSource, GroupTopics),
+    Group(ConsumeStatsReader, GroupTopics),
     /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
-    AllGroups(ProgressSource, Vec<GroupTopics>),
+    AllGroups(ConsumeStatsReader, Vec<GroupTopics>),
     /// QUERY_CONSUME_TIME_SPAN.
     TimeSpan {
         /// The time of the request.
@@ -176,7 +176,7 @@ pub(crate) fn consume_stats(
         Some(reported_topic(stats, group, topic, config.read_queue_nums))
     });
     let group = GroupTopics { group: group.into(), topics: topics.collect() };
-    Ok(Query::Stats(StatsQuery::Group(ProgressSource::new(&consumer_state.offsets, context), group)))
+    Ok(Query::Stats(StatsQuery::Group(ConsumeStatsReader::new(&consumer_state.offsets, context), group)))
 }
 
 fn topics_to_report(
@@ -222,12 +222,12 @@ pub(crate) fn broker_consume_stats(
         });
         GroupTopics { group: Arc::clone(group), topics: topics.collect() }
     });
-    Ok(Query::Stats(StatsQuery::AllGroups(ProgressSource::new(&consumer_state.offsets, context), groups.collect())))
+    Ok(Query::Stats(StatsQuery::AllGroups(ConsumeStatsReader::new(&consumer_state.offsets, context), groups.collect())))
 }
 
-fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queues: i32) -> ReportedTopic {
+fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queue_count: i32) -> ReportedTopic {
     let consume_tps = tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
-    ReportedTopic { topic, queues, consume_tps }
+    ReportedTopic { topic, queue_count, consume_tps }
 }
 
 /// Handles QUERY_CONSUME_TIME_SPAN.
@@ -308,7 +308,7 @@ fn tps_over_last_minute(stats: &Stats, series: &str, key: &str) -> f64 {
     stats.find(series, key).map_or(0.0, |series| series.read().stats_minute.tps)
 }
 
-fn connections(members: &Members) -> Vec<Connection> {
+fn connections(members: &ClientsByConnection) -> Vec<Connection> {
     let connection = |member: &Member| Connection {
         client_addr: member.remote.to_string(),
         client_id: member.client_id.to_string(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::unregister_client;
 use crate::auth::ACCESS_KEY_FIELD;
-use crate::broker::clients::heartbeat::{DecodedHeartbeat, DeferredClientRequests, Heartbeat, LargeHeartbeat};
+use crate::broker::clients::heartbeat::{DecodedHeartbeat, DeferredClientRequests, Heartbeat, OffloadedHeartbeat};
 use crate::broker::clients::registry::{GroupHeartbeat, Member};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::BrokerContext;
@@ -42,14 +42,14 @@ pub(in crate::broker) fn handle(
         return Ok(register(core, client, command, Heartbeat::decode(command)?).into());
     }
     core.clients.deferred_requests.insert(client.connection, DeferredClientRequests::default());
-    let request = LargeHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
+    let request = OffloadedHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
     actions.push(Action::Compute(request.decode()));
     Ok(Outcome::Deferred)
 }
 
 /// Finishes a large heartbeat once it has been decoded, and then handles the requests that have waited for it.
 pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, actions: &mut Vec<Action>) {
-    let LargeHeartbeat { request_id, client, command } = decoded.request;
+    let OffloadedHeartbeat { request_id, client, command } = decoded.request;
     let mut deferred = core.clients.deferred_requests.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
         Ok(heartbeat) if !deferred.is_connection_closed => register(core, &client, &command, heartbeat),
@@ -64,7 +64,7 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
             // Even a small heartbeat is decoded outside the actor here, because many may be waiting, and together they
             // could exceed a turn's limit on JSON parsing.
             core.clients.deferred_requests.insert(client.connection, deferred);
-            return actions.push(Action::Compute(LargeHeartbeat { request_id, client, command }.decode()));
+            return actions.push(Action::Compute(OffloadedHeartbeat { request_id, client, command }.decode()));
         }
         let response = match deferred.is_connection_closed {
             true => Ok(ok()),

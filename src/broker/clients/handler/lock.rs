@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use crate::broker::clients::Clients;
 use crate::broker::clients::lock_quorum::VoteOutcome;
-use crate::broker::clients::locks::LockedQueue;
 use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
+use crate::protocol::body::MessageQueue;
 use crate::protocol::body::lock::{LockRequest, LockResponse};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -65,7 +65,7 @@ pub(in crate::broker) fn on_vote_response(
 ) {
     let response = response.ok().filter(|response| response.code == response::SUCCESS);
     let granted = response.and_then(|response| json::from_java::<LockResponse>(&response.body.to_bytes()).ok());
-    let granted: BTreeSet<LockedQueue> = granted.unwrap_or_default().locked;
+    let granted: BTreeSet<MessageQueue> = granted.unwrap_or_default().locked;
     if let Some(outcome) = clients.lock_votes.record_response(request_id, granted) {
         finish_vote(clients, ha, context, request_id, outcome, actions);
     }

@@ -124,13 +124,13 @@ fn ha_status_and_metrics_report_slave_progress() {
     assert_eq!(ha_status(&mut broker), (log_end.0, 0, initial_end.0, false));
     report_offset(&mut broker, 1, log_end);
     assert_eq!(ha_status(&mut broker), (log_end.0, 1, log_end.0, true));
-    let snapshot = broker.snapshot();
+    let snapshot = broker.metrics_snapshot();
     assert_eq!((snapshot.replicas_in_sync, snapshot.replica_lags), (1, [("1".to_owned(), 0)].into()));
 }
 
 /// Returns the expected number of followers and the lag of each.
 fn replica_lags(broker: &mut TestBroker) -> (usize, Vec<(String, i64)>) {
-    let snapshot = broker.snapshot();
+    let snapshot = broker.metrics_snapshot();
     (snapshot.replicas_expected, snapshot.replica_lags.into_iter().collect())
 }
 

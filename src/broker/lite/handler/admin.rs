@@ -36,7 +36,7 @@ pub(in crate::broker) fn check_reset(lookup: &ResetLookup, has_queue_id: bool) -
 }
 
 /// Returns the action that starts the offset reset of a group that consumes lite topics.
-pub(in crate::broker) fn reset_scan(lookup: ResetLookup) -> Action {
+pub(in crate::broker) fn offset_reset_action(lookup: ResetLookup) -> Action {
     Action::Scan(Arc::new(ResetScan(lookup)))
 }
 

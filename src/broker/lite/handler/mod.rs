@@ -51,7 +51,7 @@ pub(super) fn lite_and_context<'a>(
     let ConsumerState { offsets, recent_changes, .. } = consumer_state;
     let mut context = LiteContext { broker, metadata, offsets, recent_changes, stats, effects: actions };
     if lite.is_serving != is_serving {
-        lite.begin_generation(&mut context, is_serving);
+        lite.reset_for_serving_change(&mut context, is_serving);
     }
     (lite, context)
 }
@@ -70,7 +70,7 @@ pub(in crate::broker) fn is_lite_request(command: &Command) -> bool {
 }
 
 /// Handles a request that `is_lite_request` has accepted.
-pub(in crate::broker) fn request(
+pub(in crate::broker) fn handle_request(
     core: &mut Core,
     request_id: RequestId,
     connection: ConnectionId,
@@ -215,14 +215,14 @@ pub(in crate::broker) fn on_read_result(
                 .extend(reset_result.err().map(|error| LiteEffect::Reply { to: request_id, response: error.to_response() }));
         }
         // Ignore the result if the broker has started or stopped serving consumers since the read began.
-        ReadOutcome::Expired(generation, _)
-        | ReadOutcome::Replayed(generation, _)
-        | ReadOutcome::Listed(generation, ..)
+        ReadOutcome::ExpiredQueues(generation, _)
+        | ReadOutcome::JournalBatch(generation, _)
+        | ReadOutcome::WildcardQueues(generation, ..)
             if generation != lite.generation => {}
-        ReadOutcome::Expired(_, queues) => lite.journal_expired_queues(context, queues),
-        ReadOutcome::Replayed(_, result) => lite.on_replay_batch(context, result),
-        ReadOutcome::Listed(_, wildcard, queues) => {
-            lite.running_listings -= 1;
+        ReadOutcome::ExpiredQueues(_, queues) => lite.append_expiries_to_journal(context, queues),
+        ReadOutcome::JournalBatch(_, result) => lite.on_replay_batch(context, result),
+        ReadOutcome::WildcardQueues(_, wildcard, queues) => {
+            lite.wildcard_lookups_in_flight -= 1;
             lite.subscriptions.on_wildcard_listed(&wildcard, queues);
         }
     }
@@ -261,7 +261,7 @@ pub(in crate::broker) fn on_connection_closed(
     actions: &mut Vec<Action>,
 ) {
     let (lite, context) = &mut lite_and_context(core, actions);
-    lite.release_requests(context, connection);
+    lite.respond_to_waiting_requests(context, connection);
 }
 
 /// Converts a handler's result, in which `None` means that the response is sent later.

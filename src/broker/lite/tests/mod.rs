@@ -15,7 +15,7 @@ use std::ops::{Deref, DerefMut};
 
 use super::handler::lite_and_context;
 use super::journal;
-use super::pop::EXAMINED_PER_TURN_MAX;
+use super::pop::QUEUES_EXAMINED_PER_TURN_MAX;
 use crate::broker::FetchedTable;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::{Core, LoadedMetadata};
@@ -53,7 +53,7 @@ impl DerefMut for LiteFixture {
 }
 
 /// Broker settings with which lite topics are deleted as soon as their time to live has passed.
-const EXPIRING: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 1";
+const PROMPT_EXPIRY_CONFIG: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 1";
 /// A group attribute, as a JSON fragment, that allows only one subscriber per lite topic.
 const EXCLUSIVE: &str = r#","+lite.sub.model":"Exclusive""#;
 /// A group attribute, as a JSON fragment, that subscribes the group to all lite topics.
@@ -306,7 +306,7 @@ fn lite_offsets_are_consecutive_despite_a_delay_or_a_client_supplied_offset() {
 
 #[test]
 fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
-    let broker = &mut lite_fixture(EXPIRING, "");
+    let broker = &mut lite_fixture(PROMPT_EXPIRY_CONFIG, "");
     // Returns the lite topics in the store, and the number of queues in which the group has offsets.
     let remaining = |broker: &TestBroker| {
         (stored_lite_topics(broker), broker.machine.core.consumer_state.offsets.topics_of("g").count())
@@ -329,12 +329,12 @@ fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
 
 /// Returns how many lite topic queues the broker checks for messages when each client subscribes and polls once.
 fn count_examined_queues(broker: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
-    let before = broker.machine.core.lite.examined_queues;
+    let before = broker.machine.core.lite.queue_check_count;
     for client in clients {
         subscribe(broker, client, "COMPLETE_ADD", names, "");
         assert_eq!(pop(broker, client, &[]), POLLING_TIMEOUT);
     }
-    broker.machine.core.lite.examined_queues - before
+    broker.machine.core.lite.queue_check_count - before
 }
 
 #[test]
@@ -345,7 +345,7 @@ fn an_unchanged_subscription_examines_no_queue() {
 
 #[test]
 fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
-    let (lite_fixture, count) = (&mut lite_fixture("", WILDCARD), EXAMINED_PER_TURN_MAX + 100);
+    let (lite_fixture, count) = (&mut lite_fixture("", WILDCARD), QUEUES_EXAMINED_PER_TURN_MAX + 100);
     lite_fixture.store_jobs_enabled = false;
     let send_request = |number| {
         let properties = format!("__LITE_TOPIC\u{1}{number}");
@@ -358,12 +358,12 @@ fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
     subscribe(lite_fixture, "one", "COMPLETE_ADD", "", "");
     let first_poll = poll(lite_fixture, "one", &[]);
     assert_eq!(
-        (lite_fixture.machine.core.lite.examined_queues, lite_fixture.take_response(first_poll)),
-        (EXAMINED_PER_TURN_MAX, None)
+        (lite_fixture.machine.core.lite.queue_check_count, lite_fixture.take_response(first_poll)),
+        (QUEUES_EXAMINED_PER_TURN_MAX, None)
     );
     lite_fixture.advance_millis(0);
     assert_eq!(
-        (lite_fixture.machine.core.lite.examined_queues, take_and_describe_response(lite_fixture, first_poll)),
+        (lite_fixture.machine.core.lite.queue_check_count, take_and_describe_response(lite_fixture, first_poll)),
         (count, POLLING_TIMEOUT.to_owned())
     );
     assert_eq!(count_examined_queues(lite_fixture, &["one", "two", "three", "one"], ""), 0);

@@ -77,7 +77,7 @@ const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
 #[test]
 fn a_receipt_handle_has_no_effect_once_its_delivery_is_over() {
     for (number, (attributes, end_delivery, next_client)) in DELIVERY_END_CASES.into_iter().enumerate() {
-        let broker = &mut lite_fixture(EXPIRING, attributes);
+        let broker = &mut lite_fixture(PROMPT_EXPIRY_CONFIG, attributes);
         subscribe(broker, "one", "PARTIAL_ADD", "a", "");
         send(broker, "a");
         pop(broker, "one", &[]);
@@ -105,7 +105,7 @@ fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
     // Pops a message, calls `before_ack`, and acknowledges with the old handle. Returns the ack's response code and the
     // result of the next pop.
     let run = |attributes, before_ack: fn(&mut LiteFixture)| {
-        let broker = &mut lite_fixture(EXPIRING, attributes);
+        let broker = &mut lite_fixture(PROMPT_EXPIRY_CONFIG, attributes);
         subscribe(broker, "one", "PARTIAL_ADD", "a", "");
         send(broker, "a");
         pop(broker, "one", &[]);

@@ -4,13 +4,13 @@
 //! Each letter is a lite topic: `send(_, "aab")` sends two messages to `a` and one to `b`, and `a1` is the message at
 //! offset 1 of `a`. `one` is a client ID.
 //!
-//! `consume` polls once and acknowledges the messages. With `EXPIRING`, a lite topic expires a minute after its last
+//! `consume` polls once and acknowledges the messages. With `PROMPT_EXPIRY_CONFIG`, a lite topic expires a minute after its last
 //! message. `%LMQ%$t$a` is the queue of lite topic `a`.
 
 use super::*;
 
 fn new_slave() -> LiteFixture {
-    let mut slave = lite_fixture(EXPIRING, "");
+    let mut slave = lite_fixture(PROMPT_EXPIRY_CONFIG, "");
     slave.machine.core.context.set_role(Role::Slave, BrokerId(1));
     slave.machine.store.follow_master();
     slave
@@ -36,7 +36,7 @@ fn promote(slave: &mut TestBroker) {
 
 #[test]
 fn slave_expires_lite_topics_by_master_journal_not_by_own_clock() {
-    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut new_slave());
+    let (master, slave) = (&mut lite_fixture(PROMPT_EXPIRY_CONFIG, ""), &mut new_slave());
     send(master, "aab");
     replicate_log(master, slave);
     slave.advance_millis(600_000);
@@ -50,7 +50,7 @@ fn slave_expires_lite_topics_by_master_journal_not_by_own_clock() {
 
 #[test]
 fn stale_consumer_offsets_skip_no_message_of_a_recreated_lite_topic_after_failover_or_crash() {
-    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut new_slave());
+    let (master, slave) = (&mut lite_fixture(PROMPT_EXPIRY_CONFIG, ""), &mut new_slave());
     subscribe(master, "one", "PARTIAL_ADD", "ab", "");
     send(master, "aab");
     assert_eq!(consume(master, "one"), "a0 a1 b0");

@@ -37,7 +37,7 @@ use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::broker::pop::request_modes::RequestModes;
-use crate::broker::retry::handler::admin::possible_owners;
+use crate::broker::retry::handler::admin::possible_group_topic_pairs;
 use crate::broker::runtime::startup::StartError;
 use crate::broker::scheduled::delay::levels::Delays;
 
@@ -299,7 +299,7 @@ fn restore_groups(metadata: &mut Metadata, consumer_state: &ConsumerState, conte
 fn is_pop_retry_topic(offsets: &ConsumerOffsets, name: &str) -> bool {
     let has_offsets =
         |group: &str, topic: &str| offsets.contains(&TopicGroup { topic: topic.into(), group: group.into() });
-    possible_owners(name).any(|(group, topic)| has_offsets(group, topic) || has_offsets(group, name))
+    possible_group_topic_pairs(name).any(|(group, topic)| has_offsets(group, topic) || has_offsets(group, name))
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ impl Core {
         // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
         // if the requested topic must stay because two groups share it. For example, `%RETRY%a_b` is both the pull
         // retry topic of group `a_b` and the POP retry topic of group `a` for topic `b`.
-        let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
+        let topics = RetryTopics::new(self).prepare_topics_to_delete(&name.into());
         let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
         let needs_tombstone = self.ha.dledger_member().is_none() && !requested_topics.is_empty();
         remove_topics(self, now, requested_topics, actions);

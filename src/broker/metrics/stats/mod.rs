@@ -65,7 +65,7 @@ const RECENT_SAMPLES_MAX: usize = 62;
 /// one set of series.
 pub const TOPIC_SERIES_MAX: usize = 1_000;
 /// Maximum number of topic-group pairs with their own series. All other pairs share one set of series.
-pub const PAIR_SERIES_MAX: usize = 2_000;
+pub const TOPIC_GROUP_SERIES_MAX: usize = 2_000;
 /// The windows of a key are dropped after this long without activity.
 const IDLE_EXPIRY_MILLIS: i64 = 2 * 24 * HOUR_MILLIS;
 
@@ -141,7 +141,7 @@ pub struct Stats {
     /// Combined totals of the topic-group pairs without their own series.
     other_pairs: GroupTotals,
     /// Messages stored.
-    pub put: WindowedCounter,
+    pub stored: WindowedCounter,
     /// Messages delivered.
     pub delivered: WindowedCounter,
     /// Pulls that found messages.
@@ -172,7 +172,7 @@ pub struct Stats {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Messages stored.
-    pub put: u64,
+    pub stored: u64,
     /// Messages delivered.
     pub delivered: u64,
     /// Pulls that found messages.
@@ -234,7 +234,7 @@ impl Stats {
     /// Counts one put of `messages` messages (at least one) with a total size of `bytes`. If `kind` is `None`, the put
     /// is left out of the metrics by message type.
     pub fn record_put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
-        self.put.add(now, messages);
+        self.stored.add(now, messages);
         self.put_bytes += bytes;
         let stats = self.topics.entry(stats_key_name(topic)).or_insert_with_key(|name| {
             self.topic_names.insert(Arc::clone(name));
@@ -317,7 +317,7 @@ impl Stats {
 
     /// Like `preregister_topic`, for a topic and a group that consumes it.
     pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
-        if self.pair_slots_used < PAIR_SERIES_MAX && !self.pairs.contains_key(pair) && is_likely_used() {
+        if self.pair_slots_used < TOPIC_GROUP_SERIES_MAX && !self.pairs.contains_key(pair) && is_likely_used() {
             self.pairs_by_group.insert(group_topic_key(pair));
             self.pairs.insert(pair.clone(), new_pair_stats(&mut self.pair_slots_used));
         }
@@ -325,7 +325,7 @@ impl Stats {
 
     /// Returns the number of topics and topic-group pairs without their own series.
     #[must_use]
-    pub fn aggregated_key_count(&self) -> usize {
+    pub fn aggregated_series_count(&self) -> usize {
         self.topics.len() + self.pairs.len() - self.topic_slots.len() - self.pair_slots_used
     }
 
@@ -378,7 +378,7 @@ impl Stats {
             name::GROUP_GET_NUMS => group().map(|stats| &stats.get_nums),
             name::GROUP_GET_SIZE => group().map(|stats| &stats.get_size),
             name::SNDBCK_PUT_NUMS => group().map(|stats| &stats.send_back),
-            name::BROKER_PUT_NUMS => return Some(&self.put),
+            name::BROKER_PUT_NUMS => return Some(&self.stored),
             name::BROKER_GET_NUMS => return Some(&self.delivered),
             name::GROUP_CK_NUMS => group().map(|stats| &stats.checkpoints),
             name::GROUP_ACK_NUMS => group().map(|stats| &stats.acks),
@@ -445,7 +445,7 @@ impl Stats {
     /// Returns the broker's rates over the last 10 to 20 seconds.
     #[must_use]
     pub fn recent_rates(&self, now: Moment) -> MessageRates {
-        MessageRates { stored: self.put.recent_rate(now), delivered: self.delivered.recent_rate(now) }
+        MessageRates { stored: self.stored.recent_rate(now), delivered: self.delivered.recent_rate(now) }
     }
 
     /// Returns the broker's rates in each 10-second interval of the last ten minutes, oldest first.
@@ -453,7 +453,7 @@ impl Stats {
     pub fn rate_history(&self) -> Vec<MessageRates> {
         let intervals = self.recent_totals.iter().zip(self.recent_totals.iter().skip(1));
         let rates = intervals.map(|((start, before), (end, after))| MessageRates {
-            stored: series::per_second(after.put - before.put, end.since(*start)),
+            stored: series::per_second(after.stored - before.stored, end.since(*start)),
             delivered: series::per_second(after.delivered - before.delivered, end.since(*start)),
         });
         rates.collect()
@@ -461,7 +461,7 @@ impl Stats {
 
     fn totals(&self) -> Totals {
         Totals {
-            put: self.put.total(),
+            stored: self.stored.total(),
             delivered: self.delivered.total(),
             pulls_found: self.pulls_found.total(),
             pulls_missed: self.pulls_missed.total(),
@@ -510,7 +510,7 @@ impl Stats {
             self.day_window_sampled_at = Some(now);
         }
         let totals = [
-            &mut self.put,
+            &mut self.stored,
             &mut self.delivered,
             &mut self.pulls_found,
             &mut self.pulls_missed,
@@ -537,7 +537,7 @@ impl Stats {
         } else if self.daily_totals.day != day {
             self.daily_totals = DailyTotals {
                 put_at_start_of_yesterday: self.daily_totals.put_at_start_of_today,
-                put_at_start_of_today: self.put.total(),
+                put_at_start_of_today: self.stored.total(),
                 delivered_at_start_of_yesterday: self.daily_totals.delivered_at_start_of_today,
                 delivered_at_start_of_today: self.delivered.total(),
                 day,
@@ -564,7 +564,7 @@ fn new_topic_stats(slots: &mut BTreeSet<Arc<str>>, topic: &Arc<str>) -> Box<Topi
 
 /// Creates a pair's counts, and takes a series slot if one is free.
 fn new_pair_stats(slots_used: &mut usize) -> GroupStats {
-    let has_own_series = *slots_used < PAIR_SERIES_MAX;
+    let has_own_series = *slots_used < TOPIC_GROUP_SERIES_MAX;
     *slots_used += usize::from(has_own_series);
     GroupStats { has_own_series, ..GroupStats::default() }
 }
@@ -620,9 +620,9 @@ mod tests {
     fn daily_totals_roll_over_at_midnight() {
         let mut stats = Stats::default();
         run_maintenance(&mut stats, 0, 10);
-        stats.put.add(Moment(1), 5);
+        stats.stored.add(Moment(1), 5);
         run_maintenance(&mut stats, 2, 11);
-        stats.put.add(Moment(3), 2);
+        stats.stored.add(Moment(3), 2);
         run_maintenance(&mut stats, 4, 12);
         let daily_totals = stats.daily_totals();
         assert_eq!((daily_totals.put_at_start_of_yesterday, daily_totals.put_at_start_of_today), (5, 7));
@@ -658,13 +658,13 @@ mod tests {
     fn aggregated_pair_totals_never_decrease() {
         let (mut stats, topic) = (Stats::default(), Arc::<str>::from("t"));
         let group = |number: usize| Arc::<str>::from(format!("g{number}"));
-        for number in 0..PAIR_SERIES_MAX + 2 {
+        for number in 0..TOPIC_GROUP_SERIES_MAX + 2 {
             stats.record_delivery(Moment(1), &topic, &group(number), 3, 30);
         }
-        stats.record_send_back(Moment(1), &topic, &group(PAIR_SERIES_MAX), true);
+        stats.record_send_back(Moment(1), &topic, &group(TOPIC_GROUP_SERIES_MAX), true);
         let others = GroupTotals { messages: 6, bytes: 60, sent_back: 1, dead_lettered: 1, ..GroupTotals::default() };
         assert_eq!(stats.other_pairs(), others);
-        stats.remove_group(&group(PAIR_SERIES_MAX));
+        stats.remove_group(&group(TOPIC_GROUP_SERIES_MAX));
         assert_eq!(stats.other_pairs(), others);
     }
 

@@ -3,7 +3,7 @@
 //!
 //! The POP service tracks in-flight messages, and gets a new id each time it starts. Success is reported only if the
 //! service that applied the operation is still running, because a stopped one may not have written its records. The
-//! service's *journal* writes its checkpoints and acks to the revive topic.
+//! service's *write buffer* writes its checkpoints and acks to the revive topic.
 
 use super::durable_offset_for;
 use super::respond_with_durability;
@@ -13,7 +13,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::pop::admin_responses::{ExpectedResponse, HeldResponse};
+use crate::broker::pop::admin_responses::{PendingAdminRequest, HeldResponse};
 use crate::broker::pop::revive_log_reader::ReviveLog;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -27,7 +27,7 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// # Errors
 /// [`Error::Busy`] if there may be popped, unacknowledged messages whose redelivery this master cannot cancel
 /// now. That is the case while the master is pre-online, or while Controller mode forbids it to write (it is fenced).
-pub fn register_admin_request(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
+pub fn hold_response_until_durable(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
     if !core.ha.performs_master_duties(&core.context) {
         if !core.context.is_slave()
             && ReviveLog::new(&core.context).has_unfinished_records(&core.context.view, &core.consumer_state.offsets)
@@ -38,28 +38,28 @@ pub fn register_admin_request(core: &mut Core, request_id: RequestId) -> Result<
         return Ok(());
     }
     // The id of the running POP service, or of the one that starts next.
-    let service_id = core.pop.services_started + u64::from(core.pop.service.is_none());
+    let run_id = core.pop.runs_started + u64::from(core.pop.service.is_none());
     // The files that must be saved before the response. A DLedger group records these changes in its log instead.
-    let files = match core.ha.dledger_member() {
+    let unsaved_files = match core.ha.dledger_member() {
         Some(_) => Vec::new(),
         None => vec![MetadataFile::offsets(&core.context.config.store), MetadataFile::Topics],
     };
-    core.pop.admin_responses.expect(request_id, ExpectedResponse { service_id, files });
+    core.pop.admin_responses.add_pending(request_id, PendingAdminRequest { run_id, unsaved_files });
     // Save the offsets now, so that they are written together with the other tables.
     core.responses.metadata_writes.make_offsets_due(core.context.time.steady, &core.context.config);
     Ok(())
 }
 
-/// Holds the response to a request that `register_admin_request` registered, instead of letting the broker send it
+/// Holds the response to a request that `hold_response_until_durable` registered, instead of letting the broker send it
 /// now. Returns the response if it should be sent at once, because it is an error or the request was not registered.
 pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) -> Option<Command> {
-    let expected = core.pop.admin_responses.take_expected(request_id).filter(|_| response.code == response::SUCCESS);
-    let Some(ExpectedResponse { service_id, mut files }) = expected else { return Some(response) };
+    let pending = core.pop.admin_responses.take_pending(request_id).filter(|_| response.code == response::SUCCESS);
+    let Some(PendingAdminRequest { run_id, mut unsaved_files }) = pending else { return Some(response) };
     // Wait for one unsaved file at a time. After that file is written, the response passes through this function again.
-    while let Some(file) = files.pop() {
+    while let Some(file) = unsaved_files.pop() {
         if !core.is_saved(file) {
             core.responses.metadata_writes.respond_after_next_write(file, request_id, response);
-            core.pop.admin_responses.expect(request_id, ExpectedResponse { service_id, files });
+            core.pop.admin_responses.add_pending(request_id, PendingAdminRequest { run_id, unsaved_files });
             return None;
         }
     }
@@ -69,7 +69,7 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
     core.pop.admin_responses.hold(HeldResponse {
         request_id,
         response,
-        service_id,
+        run_id,
         held_since: now,
         offsets_mark: core.consumer_state.offsets.commit_log_change_mark(),
         recheck_at: now,
@@ -82,13 +82,13 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
         let are_offsets_logged = core.consumer_state.offsets.is_logged(held.offsets_mark);
-        let service = core.pop.service.as_ref().filter(|service| service.id == held.service_id && service.is_loaded);
+        let service = core.pop.service.as_ref().filter(|service| service.id == held.run_id && service.is_replay_complete);
         // The operation's records are in the log once the service has applied all queued admin changes and the changed
         // consumer offsets are logged.
         let service_if_applied = service.filter(|_| core.pop.admin_changes.is_empty() && are_offsets_logged);
         let deadline = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
-        match service_if_applied.map(|service| service.journal.end) {
-            Some(journal_end) => respond_when_durable(core, held, journal_end, actions),
+        match service_if_applied.map(|service| service.write_buffer.end) {
+            Some(pop_records_end) => respond_when_durable(core, held, pop_records_end, actions),
             None if core.context.time.steady < deadline => {
                 core.pop.admin_responses.hold(HeldResponse { recheck_at: deadline, ..held })
             }
@@ -100,11 +100,11 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     }
 }
 
-/// Sends a held response once its records are durable. The POP records end at `journal_end`. A DLedger member does not
+/// Sends a held response once its records are durable. The POP records end at `pop_records_end`. A DLedger member does not
 /// track where its consumer offset records end, so it waits for the whole log.
-fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: PhysicalOffset, actions: &mut Vec<Action>) {
+fn respond_when_durable(core: &mut Core, held: HeldResponse, pop_records_end: PhysicalOffset, actions: &mut Vec<Action>) {
     let (mut durability, log_end) = (response_durability(core), core.context.view.log_range().1);
-    let operation_end = journal_end.max(core.metadata.pending_tombstones.latest_end().min(log_end));
+    let operation_end = pop_records_end.max(core.metadata.pending_tombstones.latest_end().min(log_end));
     let required_end = if core.ha.dledger_member().is_some() { log_end } else { operation_end };
     // Flush even with ASYNC_FLUSH. The changed tables are already on disk, and a crash that lost only the log records
     // would bring back the old checkpoints and undo the operation.

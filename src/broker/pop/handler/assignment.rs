@@ -2,7 +2,7 @@
 //! `QueryAssignmentProcessor`).
 //!
 //! ```text
-//! group members and request mode --> ClientAssignment --+--> the client's queues on all brokers
+//! group members and request mode --> AssignmentPlan ----+--> the client's queues on all brokers
 //! topic route, from a NameServer -----------------------'
 //! ```
 
@@ -36,7 +36,7 @@ const QUEUES_MAX: usize = 1 << 16;
 
 /// The rule that selects a client's queues of a topic. It is applied once the topic's route is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientAssignment {
+pub struct AssignmentPlan {
     /// The topic whose queues are assigned.
     pub topic: String,
     mode: MessageRequestMode,
@@ -81,7 +81,7 @@ impl Strategy {
     }
 }
 
-impl ClientAssignment {
+impl AssignmentPlan {
     /// Builds the response for a light message queue, which has no route. As in Java, only this broker's queue is
     /// assigned. Returns `None` if `self.topic` is an ordinary topic.
     #[must_use]
@@ -149,7 +149,7 @@ pub(crate) fn query_assignment(
     consumer_state: &ConsumerState,
     context: &BrokerContext,
     command: &Command,
-) -> Result<ClientAssignment, Error> {
+) -> Result<AssignmentPlan, Error> {
     let (query, options): (QueryAssignmentRequest, _) = (decode_body(command)?, &context.config.pop);
     let (mode, share_queue_num) = match consumer_state.request_modes.get(&query.topic, &query.consumer_group) {
         Some(configured) => (configured.mode, configured.pop_share_queue_num),
@@ -169,7 +169,7 @@ pub(crate) fn query_assignment(
             (mode == MessageRequestMode::Pop).then(|| usize::try_from(share_queue_num).unwrap_or(0)),
         ),
     };
-    Ok(ClientAssignment { topic: query.topic, mode, rule })
+    Ok(AssignmentPlan { topic: query.topic, mode, rule })
 }
 
 /// Returns the allocation rule for a clustering consumer. `share_queue_num` is the number of other members whose queues

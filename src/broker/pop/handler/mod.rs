@@ -1,7 +1,7 @@
 //! The interface between POP and the rest of the broker. The broker's role decides whether the POP service runs, and
 //! POP responses wait for durability like other responses.
 //!
-//! A *scan* is a store read that runs outside the broker's actor. The service's `journal` collects a turn's responses
+//! A *scan* is a store read that runs outside the broker's actor. The service's `write_buffer` collects a turn's responses
 //! and revive records (checkpoints and acks). Each start of the service is a new *run* with its own id, and the service
 //! is *loaded* once it has replayed the revive topic. A *lease* is the record of one in-flight message.
 
@@ -50,7 +50,7 @@ pub fn handle_request(
     }
     let (pop, mut cx) = split_core(core, actions);
     match &mut pop.service {
-        Some(service) if service.is_loaded => {
+        Some(service) if service.is_replay_complete => {
             // An acting master may already have handed its POP state over to the returning master. This request may
             // change that state, so the handover no longer counts as complete.
             service.is_handed_over = false;
@@ -73,7 +73,7 @@ pub fn handle_request(
 /// Passes the result of a store scan to the run of the POP service that started it.
 pub fn on_scan_result(core: &mut Core, result: PopScanResult, actions: &mut Vec<Action>) {
     let (pop, mut cx) = split_core(core, actions);
-    if let Some(service) = pop.service_by_id(result.service_id) {
+    if let Some(service) = pop.service_by_id(result.run_id) {
         service.on_scan_result(result.output, &mut cx);
     }
 }
@@ -86,11 +86,11 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     if let Some(service) = &mut pop.service {
         service.read_revive_log(&mut cx);
         // The order info is the state of ordered pops in Java's format (`consumerOrderInfo.json`).
-        if let Some(content) = pop.order_info_to_import.take_if(|_| service.is_loaded) {
+        if let Some(content) = pop.order_info_to_import.take_if(|_| service.is_replay_complete) {
             service.import_order_info(&content, &cx);
         }
         // Apply the POP records that acting masters have handed over to this master.
-        if service.is_loaded && !pop.handovers.is_empty() {
+        if service.is_replay_complete && !pop.handovers.is_empty() {
             std::mem::take(&mut pop.handovers)
                 .into_values()
                 .flatten()
@@ -101,7 +101,7 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     if pop
         .service
         .as_ref()
-        .is_none_or(|service| !service.is_loaded || service.is_idle() && pop.admin_changes.is_empty())
+        .is_none_or(|service| !service.is_replay_complete || service.is_idle() && pop.admin_changes.is_empty())
     {
         return;
     }
@@ -109,11 +109,11 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     let (PopState { service: Some(service), admin_changes, .. }, mut cx) = split_core(core, actions) else {
         return;
     };
-    service.run_maintenance(admin_changes, broker_progress, &mut cx);
+    service.finish_turn(admin_changes, broker_progress, &mut cx);
     // Even responses without a record of their own wait until the earlier POP records are durable. For example, a
     // duplicate ack writes no record, but must not succeed before the record of the first ack is durable.
     let (responses, is_already_durable) =
-        (std::mem::take(&mut service.journal.responses), service.journal.end <= broker_progress.respondable_end);
+        (std::mem::take(&mut service.write_buffer.responses), service.write_buffer.end <= broker_progress.respondable_end);
     // The responses are held until the commit log is durable up to `end`, so 0 releases them at once.
     let end = if is_already_durable { PhysicalOffset(0) } else { core.context.view.log_range().1 };
     respond_after_durable(core, responses, end, actions);
@@ -124,15 +124,15 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
 /// Handles the result of an append that the POP service requested.
 pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, Error>, actions: &mut Vec<Action>) {
     let (pop, mut cx) = split_core(core, actions);
-    match (tag.purpose, pop.service_by_id(tag.service_id), result) {
-        (AppendPurpose::Record { queue, responses }, Some(service), Ok(appended)) => {
+    match (tag.purpose, pop.service_by_id(tag.run_id), result) {
+        (AppendPurpose::ReviveRecord { queue, responses }, Some(service), Ok(appended)) => {
             if let Some(queue) = queue {
                 service.revive_log.on_appended(queue, appended.queue_offset);
             }
-            service.journal.on_appended(appended.end, &responses);
+            service.write_buffer.on_appended(appended.end, &responses);
             respond_after_durable(core, responses, appended.end, actions);
         }
-        (AppendPurpose::Record { responses, .. }, service, result) => {
+        (AppendPurpose::ReviveRecord { responses, .. }, service, result) => {
             let error = result.err().unwrap_or_else(not_loaded_error);
             if service.is_some() {
                 tracing::warn!(broker = %cx.broker.identity, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
@@ -155,7 +155,7 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
 
 /// Returns the lowest commit log offset that retention must keep for in-flight messages.
 pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
-    let Some(service) = core.pop.service.as_ref().filter(|service| service.is_loaded) else {
+    let Some(service) = core.pop.service.as_ref().filter(|service| service.is_replay_complete) else {
         // Without a loaded POP service, this broker does not know which messages are in flight. A slave that follows a
         // master need not keep any files, because the master copies in-flight messages to the end of the log before
         // their file expires. Any other broker may serve consumers next, so it keeps the whole log while the revive

@@ -53,7 +53,7 @@ impl OffsetCommits {
         cursor: &mut Cursor,
         offsets: &mut ConsumerOffsets,
     ) {
-        let can_commit_now = !cursor.relies_on_log() && self.rounds_finished >= cursor.durable_in_round;
+        let can_commit_now = !cursor.has_unpinned_leases() && self.rounds_finished >= cursor.copies_durable_after_round;
         let is_committed = can_commit_now && commit(now, queue, cursor.committable_offset(), cursor, offsets);
         if !is_committed && !self.moved_queues.contains(queue) {
             self.moved_queues.insert(queue.clone());
@@ -63,14 +63,14 @@ impl OffsetCommits {
     /// Keeps the message at `message_offset` available until the next round has finished: the cursor's offset is not
     /// committed before then, and retention keeps the commit log from that message on. For example, a message that was
     /// copied to a retry topic is needed until the copy is durable.
-    pub fn retain_until_next_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
-        cursor.durable_in_round = self.rounds_started + 1;
+    pub fn retain_until_next_commit_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
+        cursor.copies_durable_after_round = self.rounds_started + 1;
         self.oldest_retained_offset = Some(self.oldest_retained_offset.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
     /// offset.
-    pub fn forget(&mut self, queue: &GroupQueue) {
+    pub fn discard_pending_offset(&mut self, queue: &GroupQueue) {
         if let Some(round) = &mut self.round {
             round.offsets.remove(queue);
         }
@@ -104,7 +104,7 @@ impl OffsetCommits {
     /// Starts a round with the current offsets of the cursors that moved, plus the offsets of any round in progress,
     /// which it replaces. The caller must append the checkpoints and acks of these cursors before the next
     /// [`OffsetCommits::finish_if_durable`].
-    pub fn begin(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
+    pub fn begin_round(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
         let oldest_retained_offset = self.retention_pin();
         let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
         let moved_queues = std::mem::take(&mut self.moved_queues).into_iter();

@@ -90,7 +90,7 @@ impl RecordBuilder<'_> {
 
     /// Builds a checkpoint's twin: a record in Java's format, to be sent through a timer.
     #[must_use]
-    pub fn timed_checkpoint(&self, checkpoint: &Checkpoint) -> NewMessage {
+    pub fn checkpoint_for_timer(&self, checkpoint: &Checkpoint) -> NewMessage {
         let due_at = checkpoint.key.visible_at().plus(-ACK_DELAY_MILLIS);
         self.message(checkpoint.key.revive_queue, tag::CHECKPOINT, &self.checkpoint_body(checkpoint), due_at)
     }
@@ -113,7 +113,7 @@ impl RecordBuilder<'_> {
     /// Builds an ack to be sent through a timer. It is always due after the checkpoint's timer, even if that timer is
     /// already overdue.
     #[must_use]
-    pub fn timed_ack(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
+    pub fn ack_for_timer(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
         self.ack_at(key, offsets, key.visible_at().max(self.now.plus(ACK_DELAY_MILLIS)))
     }
 

@@ -22,7 +22,7 @@ pub struct Cursor {
     /// The number of the commit round that must finish before this queue's offset may be committed outside a round. It
     /// is set when a message is copied, for example to a retry topic. The committed offset must not pass that message
     /// until the copy is durable, which is certain once the round has finished.
-    pub(super) durable_in_round: u64,
+    pub(super) copies_durable_after_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,
     /// The in-flight messages that the next pop redelivers.
@@ -61,7 +61,7 @@ impl Cursor {
 
     /// Returns whether some lease is not pinned. The committed offset may pass such a message, so after a restart only
     /// its checkpoint in the commit log can cause it to be redelivered.
-    pub(super) fn relies_on_log(&self) -> bool {
+    pub(super) fn has_unpinned_leases(&self) -> bool {
         self.pinned.len() < self.leases.len()
     }
 

@@ -1,8 +1,7 @@
 //! Tests of admin operations while messages are in flight or wait for their next attempt.
 //!
 //! Expected results list message bodies, and each apostrophe marks one earlier delivery: `a''` is the third delivery of
-//! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets_if` says whether the saved consumer
-//! offsets survive.
+//! `a`. A reset to time -1 skips to the end.
 //!
 //! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`.
 //! `reset_consumer_offset` resets the offset of group `g` in that queue.
@@ -87,7 +86,7 @@ fn broker_with_pending_work(config_lines: &str) -> TestBroker {
 /// Lets all invisible times end, then pops and acknowledges the available messages. Returns their sorted bodies, with
 /// an apostrophe for each earlier delivery.
 fn drain(broker: &mut TestBroker) -> String {
-    wait(broker, 2 * INVISIBLE_MILLIS);
+    advance_in_steps(broker, 2 * INVISIBLE_MILLIS);
     let mut popped = pop(broker, &[]);
     popped.iter().for_each(|popped| ack(broker, popped));
     popped.sort_by(|one, other| (&one.body, one.earlier_deliveries).cmp(&(&other.body, other.earlier_deliveries)));
@@ -103,8 +102,8 @@ fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[("order", "true"), ("maxMsgNums", "2")])), "a' b'");
     test_broker.advance_millis(INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED)), "a'' b'' new");
-    restart_keeping_offsets_if(test_broker, true);
-    wait(test_broker, 2 * INVISIBLE_MILLIS);
+    restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
     let popped = pop(test_broker, ORDERED);
     assert_eq!(bodies_with_retry_marks(&popped), "a''' b''' new'");
     popped.iter().for_each(|popped| ack(test_broker, popped));
@@ -123,7 +122,7 @@ fn a_reset_to_the_end_discards_retries_and_a_backward_reset_keeps_them() {
             let broker = &mut broker_with_pending_work(config_lines);
             reset_to_time(broker, time, &[]);
             if restarts {
-                restart_keeping_offsets_if(broker, true);
+                restart(broker, Offsets::Kept);
             }
             assert_eq!(drain(broker), expected, "to {time}, {config_lines}, restart: {restarts}");
         }
@@ -140,7 +139,7 @@ fn repeated_backward_reset_keeps_older_messages_in_flight() {
         reset_consumer_offset(test_broker, "2");
         reset_consumer_offset(test_broker, "2");
         if restarts {
-            restart_keeping_offsets_if(test_broker, true);
+            restart(test_broker, Offsets::Kept);
         }
         ack(test_broker, &popped[0]);
         ack(test_broker, &popped[2]);
@@ -184,7 +183,7 @@ fn cloning_older_offsets_acts_as_a_backward_reset() {
 fn skipped_retries_do_not_count_as_lag_and_later_ones_are_delivered() {
     let broker = &mut broker_with_pending_work("");
     skip_to_end(broker);
-    assert_eq!(broker.snapshot().lags.iter().map(|lag| lag.lag_messages).collect::<Vec<_>>(), [0, 0]);
+    assert_eq!(broker.metrics_snapshot().lags.iter().map(|lag| lag.lag_messages).collect::<Vec<_>>(), [0, 0]);
     broker.produce("t", 0, "later", "");
     pop(broker, &[]);
     assert_eq!(drain(broker), "later'");
@@ -222,7 +221,7 @@ fn ordered_messages_are_redelivered_from_a_removed_queue() {
 fn cloned_offsets_replace_the_pending_work_of_the_target_group() {
     let broker = &mut broker_with_pending_work("");
     pop(broker, &[("consumerGroup", "done")]);
-    wait(broker, 2 * INVISIBLE_MILLIS);
+    advance_in_steps(broker, 2 * INVISIBLE_MILLIS);
     call_ok(broker, request::CLONE_GROUP_OFFSET, &[("srcGroup", "done"), ("destGroup", "g"), ("offline", "true")]);
     assert_eq!(drain(broker), "");
 }
@@ -253,7 +252,7 @@ fn retries_are_deleted_with_their_topic_or_group() {
         operation(broker);
         assert!(broker.machine.core.metadata.topics.get("%RETRY%g_t").is_none());
         broker.create_topic("t");
-        restart_keeping_offsets_if(broker, true);
+        restart(broker, Offsets::Kept);
         assert_eq!(drain(broker), expected);
     }
 }
@@ -262,7 +261,7 @@ fn retries_are_deleted_with_their_topic_or_group() {
 fn a_group_that_is_deleted_without_its_offsets_loses_no_message() {
     let broker = &mut broker_with_pending_work("");
     delete_group(broker, "g", false);
-    restart_keeping_offsets_if(broker, true);
+    restart(broker, Offsets::Kept);
     assert_eq!(drain(broker), "hidden' retried'' waits''");
 }
 
@@ -289,7 +288,7 @@ fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
             // 208 is NO_MESSAGE, which rejects a stale receipt handle.
             assert_eq!(change_invisible_time(test_broker, &popped_before[0], 1_000_000, &[]), 208);
             ack(test_broker, &popped_before[0]);
-            wait(test_broker, 2 * INVISIBLE_MILLIS);
+            advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
             assert_eq!(pop(test_broker, &[("order", order)]).len(), 1, "operation {index}, order {order}");
         }
     }
@@ -311,7 +310,7 @@ fn reset_response_waits_until_its_records_are_flushed() {
 #[test]
 fn a_reset_in_the_first_turn_after_a_restart_applies_to_the_checkpoints_in_the_log() {
     let broker = &mut broker_with_pending_work("");
-    restart_paused_keeping_offsets_if(broker, true);
+    restart_before_first_turn(broker, Offsets::Kept);
     reset_consumer_offset(broker, "0");
     assert_eq!(drain(broker), "hidden' retried retried'' waits waits''");
 }

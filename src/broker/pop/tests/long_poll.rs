@@ -1,6 +1,6 @@
 //! Tests of POP long polling, notifications and peeks.
 //!
-//! `broker(config, bodies)` starts a broker and sends the bodies to topic `t`. `poll` starts a long poll that times out
+//! `broker(config, bodies)` starts a broker and sends the bodies to topic `t`. A long poll times out
 //! after twice `INVISIBLE_MILLIS`, and `poll_result` returns the bodies that the poll received (an empty string if it
 //! ended without any), or `None` while it waits. Each apostrophe after a body, as in `a'`, marks one earlier delivery
 //! of that message. The field `exp` is the filter expression. Response codes: 19 is PULL_NOT_FOUND, 23
@@ -13,7 +13,7 @@ use crate::remoting::ConnectionId;
 #[test]
 fn a_message_wakes_one_matching_poll() {
     let test_broker = &mut broker("", &[]);
-    let polls = [("queueId", "1"), ("exp", "B"), ("exp", "A"), ("exp", "A")].map(|field| poll(test_broker, &[field]));
+    let polls = [("queueId", "1"), ("exp", "B"), ("exp", "A"), ("exp", "A")].map(|field| start_long_poll(test_broker, &[field]));
     // The count excludes the first poll, which waits for a specific queue.
     assert_eq!(call(test_broker, request::POLLING_INFO, &[]).ext.get("pollingNum"), Some("3"));
     test_broker.produce("t", 0, "c", "TAGS\u{1}C");
@@ -30,7 +30,7 @@ fn a_message_wakes_one_matching_poll() {
 #[test]
 fn a_poll_with_a_sql_filter_receives_only_matching_messages() {
     let test_broker = &mut broker("enablePropertyFilter = true", &["none"; 100]);
-    let waiting_poll = poll(test_broker, &[("expType", "SQL92"), ("exp", "price > 5")]);
+    let waiting_poll = start_long_poll(test_broker, &[("expType", "SQL92"), ("exp", "price > 5")]);
     test_broker.produce("t", 0, "cheap", "price\u{1}5");
     assert_eq!((poll_result(test_broker, waiting_poll), consumer_offset(test_broker)), (None, Some(101)));
     test_broker.produce("t", 0, "dear", "price\u{1}6");
@@ -54,7 +54,7 @@ fn notifications_and_peeks_do_not_consume_messages() {
 #[test]
 fn polls_are_limited_and_end_with_their_connection() {
     let test_broker = &mut broker("popPollingSize = 1", &[]);
-    let [first, second] = [(); 2].map(|()| poll(test_broker, &[]));
+    let [first, second] = [(); 2].map(|()| start_long_poll(test_broker, &[]));
     let rejection = test_broker.take_response(second).unwrap();
     assert_eq!(rejection.code, 209);
     assert!(rejection.remark.unwrap().ends_with("1 for one group and queue (popPollingSize)"));
@@ -71,7 +71,7 @@ fn a_group_over_its_in_flight_limit_gets_more_after_an_ack() {
     let test_broker =
         &mut broker("enablePopMessageThreshold = true\npopInflightMessageThreshold = 1", &["a", "b", "c"]);
     let popped = pop(test_broker, &[("maxMsgNums", "2")]);
-    let waiting_poll = poll(test_broker, &[]);
+    let waiting_poll = start_long_poll(test_broker, &[]);
     assert_eq!(poll_result(test_broker, waiting_poll), None);
     ack(test_broker, &popped[0]);
     assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("c"));

@@ -64,7 +64,7 @@ fn call(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) -> Command 
 }
 
 /// Sends a pop with a poll time of 20 s.
-fn poll(broker: &mut TestBroker, fields: &[(&str, &str)]) -> RequestId {
+fn start_long_poll(broker: &mut TestBroker, fields: &[(&str, &str)]) -> RequestId {
     broker.send(build_request(request::POP_MESSAGE, &[&[("pollTime", "20000")], fields].concat()))
 }
 
@@ -143,7 +143,7 @@ fn consumer_offset(broker: &TestBroker) -> Option<i64> {
 
 /// Returns the numbers of checkpoints and of acks that the POP metrics report for topic `t`.
 fn checkpoint_and_ack_counts(broker: &mut TestBroker) -> (u64, u64) {
-    let totals = broker.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
+    let totals = broker.metrics_snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
     (totals.checkpoints, totals.acks)
 }
 
@@ -154,24 +154,31 @@ fn reset_consumer_offset(broker: &mut TestBroker, offset: &str) {
 }
 
 /// Advances time in steps of 250 ms, to imitate a broker that wakes up for its deadlines.
-fn wait(broker: &mut TestBroker, millis: i64) {
+fn advance_in_steps(broker: &mut TestBroker, millis: i64) {
     (0..millis / 250).for_each(|_| broker.advance_millis(250));
 }
 
-/// Restarts the broker with only its commit log and metadata tables. If `keeps_offsets` is false, the consumer offsets
-/// are lost as if they had never been saved.
-fn restart_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: bool) {
-    restart_paused_keeping_offsets_if(broker, keeps_offsets);
+/// What happens to the consumer offsets in a restart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Offsets {
+    Kept,
+    /// As if they had never been saved.
+    Lost,
+}
+
+/// Restarts the broker with only its commit log and metadata tables.
+fn restart(broker: &mut TestBroker, offsets: Offsets) {
+    restart_before_first_turn(broker, offsets);
     broker.advance_millis(1);
 }
 
-/// Restarts the broker like `restart_keeping_offsets_if`, but does not let it run its first turn.
-fn restart_paused_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: bool) {
+/// Restarts the broker like `restart`, but does not let it run its first turn.
+fn restart_before_first_turn(broker: &mut TestBroker, offsets: Offsets) {
     let core = &broker.machine.core;
     let loaded = LoadedMetadata {
         topics: Some(core.metadata.topics.to_json()),
         groups: Some(core.metadata.groups.to_json()),
-        consumer_offsets: keeps_offsets.then(|| core.consumer_state.offsets.to_json()),
+        consumer_offsets: (offsets == Offsets::Kept).then(|| core.consumer_state.offsets.to_json()),
         ..LoadedMetadata::default()
     };
     let seed = 8;

@@ -1,8 +1,8 @@
 //! Tests of ordered POP consumption.
 //!
 //! Expected results list message bodies, with one apostrophe per earlier delivery: `b' c` is the second delivery of `b`
-//! and the first of `c`. The boolean argument of `restart_keeping_offsets_if` says whether the saved consumer offsets
-//! survive. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
+//! and the first of `c`.
+//! Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn a_queue_unblocks_when_all_earlier_messages_are_acked() {
     let popped = pop(test_broker, ORDERED_MAX_TWO);
     test_broker.produce("t", 1, "other", "");
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "other");
-    let waiting_poll = poll(test_broker, ORDERED_MAX_TWO);
+    let waiting_poll = start_long_poll(test_broker, ORDERED_MAX_TWO);
     ack(test_broker, &popped[1]);
     assert_eq!((poll_result(test_broker, waiting_poll), consumer_offset(test_broker)), (None, Some(0)));
     ack(test_broker, &popped[0]);
@@ -28,15 +28,15 @@ fn unacked_message_is_redelivered_first_and_its_old_handle_is_stale() {
     let popped = pop(test_broker, ORDERED_MAX_TWO);
     ack(test_broker, &popped[0]);
     assert_eq!(change_invisible_time(test_broker, &popped[1], 15_000, &[]), 0);
-    let waiting_poll = poll(test_broker, ORDERED_MAX_TWO);
+    let waiting_poll = start_long_poll(test_broker, ORDERED_MAX_TWO);
     test_broker.advance_millis(14_999);
     assert_eq!(poll_result(test_broker, waiting_poll), None);
     test_broker.advance_millis(1);
     assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("b' c"));
     ack(test_broker, &popped[1]);
-    restart_keeping_offsets_if(test_broker, false);
+    restart(test_broker, Offsets::Lost);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "");
-    wait(test_broker, INVISIBLE_MILLIS + 250);
+    advance_in_steps(test_broker, INVISIBLE_MILLIS + 250);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "b'' c'");
 }
 
@@ -45,7 +45,7 @@ fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
     for (reset_offset, expected) in [("0", "a b"), ("3", "d")] {
         let test_broker = &mut broker("", &["a", "b", "c", "d"]);
         let popped = pop(test_broker, ORDERED_MAX_TWO);
-        let waiting_poll = poll(test_broker, ORDERED_MAX_TWO);
+        let waiting_poll = start_long_poll(test_broker, ORDERED_MAX_TWO);
         test_broker.advance_millis(1);
         reset_consumer_offset(test_broker, reset_offset);
         assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some(expected));
@@ -82,10 +82,10 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
     for restarts in [false, true] {
         let (broker, _) = &mut broker_with_unacked_head();
         if restarts {
-            restart_keeping_offsets_if(broker, true);
+            restart(broker, Offsets::Kept);
         }
         assert_eq!(bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), "");
-        wait(broker, INVISIBLE_MILLIS + 250);
+        advance_in_steps(broker, INVISIBLE_MILLIS + 250);
         let redelivered = pop(broker, ORDERED_ALL);
         assert_eq!((&*bodies_with_retry_marks(&redelivered), consumer_offset(broker)), ("a' b' c'", Some(0)));
         ack(broker, &redelivered[0]);
@@ -100,9 +100,9 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
 #[test]
 fn out_of_order_acks_apply_once_the_head_is_acked_even_after_a_restart() {
     let (broker, popped) = &mut broker_with_unacked_head();
-    restart_keeping_offsets_if(broker, false);
+    restart(broker, Offsets::Lost);
     ack(broker, &popped[0]);
-    wait(broker, 3 * INVISIBLE_MILLIS);
+    advance_in_steps(broker, 3 * INVISIBLE_MILLIS);
     assert_eq!((&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), consumer_offset(broker)), ("d", Some(3)));
 }
 
@@ -111,7 +111,7 @@ fn expired_message_is_redelivered_once_the_rest_of_its_batch_is_acked() {
     let test_broker = &mut broker("", &["a", "b"]);
     let popped = pop(test_broker, ORDERED_ALL);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 0);
-    let waiting_poll = poll(test_broker, ORDERED_ALL);
+    let waiting_poll = start_long_poll(test_broker, ORDERED_ALL);
     assert_eq!(poll_result(test_broker, waiting_poll), None);
     ack(test_broker, &popped[1]);
     assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("a' b'"));
@@ -120,7 +120,7 @@ fn expired_message_is_redelivered_once_the_rest_of_its_batch_is_acked() {
 #[test]
 fn expired_batch_is_redelivered_in_order_to_single_message_pops() {
     let (broker, _) = &mut broker_with_unacked_head();
-    wait(broker, INVISIBLE_MILLIS);
+    advance_in_steps(broker, INVISIBLE_MILLIS);
     for expected in ["a'", "b'", "c'", "d"] {
         let popped = pop(broker, ORDERED_MAX_ONE);
         assert_eq!(bodies_with_retry_marks(&popped), expected);
@@ -132,7 +132,7 @@ fn expired_batch_is_redelivered_in_order_to_single_message_pops() {
 fn batch_handles_are_stale_once_the_first_message_is_redelivered() {
     let test_broker = &mut broker("", &["a", "b"]);
     let first = pop(test_broker, ORDERED_ALL);
-    wait(test_broker, INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, INVISIBLE_MILLIS);
     let second = pop(test_broker, ORDERED_MAX_ONE);
     assert_eq!(change_invisible_time(test_broker, &first[1], 60_000, &[]), 208);
     [&first[1], &second[0]].iter().for_each(|popped| ack(test_broker, popped));
@@ -160,7 +160,7 @@ fn the_order_file_keeps_deferred_acks() {
     importing_broker.machine.core.pop = crate::broker::pop::PopState::new(Some(file));
     importing_broker.advance_millis(1);
     assert_eq!(bodies_with_retry_marks(&pop(importing_broker, ORDERED_ALL)), "");
-    wait(importing_broker, INVISIBLE_MILLIS);
+    advance_in_steps(importing_broker, INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(importing_broker, ORDERED_ALL)), "a' b' c'");
     ack(importing_broker, &popped[0]);
     assert_eq!(consumer_offset(importing_broker), Some(0));

@@ -1,8 +1,8 @@
 //! Tests of POP durability and recovery after a restart.
 //!
 //! Expected results list message bodies, and each apostrophe marks one earlier delivery. Bodies are named after what
-//! happens to the message; `left` is never acknowledged. The flag of `restart_keeping_offsets_if` says whether the
-//! saved consumer offsets survive. While `store_jobs_enabled` is false, the commit log is not flushed.
+//! happens to the message; `left` is never acknowledged.
+//! While `store_jobs_enabled` is false, the commit log is not flushed.
 
 use super::*;
 use crate::broker::engine::action::Action;
@@ -13,7 +13,7 @@ use crate::store::ReadMode;
 
 #[test]
 fn restart_restores_acks_invisible_messages_and_valid_handles() {
-    for keeps_offsets in [false, true] {
+    for offsets in [Offsets::Lost, Offsets::Kept] {
         let test_broker = &mut broker("", &["acked", "extended", "left", "revived", "new"]);
         let popped = pop(test_broker, &[("maxMsgNums", "4")]);
         ack(test_broker, &popped[0]);
@@ -24,13 +24,13 @@ fn restart_restores_acks_invisible_messages_and_valid_handles() {
             ],
             [0, 0]
         );
-        wait(test_broker, 1_000);
-        restart_keeping_offsets_if(test_broker, keeps_offsets);
+        advance_in_steps(test_broker, 1_000);
+        restart(test_broker, offsets);
         let mut rest = pop(test_broker, &[]);
         rest.sort_by_key(|popped| popped.earlier_deliveries);
         assert_eq!(bodies_with_retry_marks(&rest), "new revived'");
         rest.iter().chain([&popped[1]]).for_each(|popped| ack(test_broker, popped));
-        wait(test_broker, 2 * INVISIBLE_MILLIS);
+        advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
         assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "left'");
     }
 }
@@ -39,7 +39,7 @@ fn restart_restores_acks_invisible_messages_and_valid_handles() {
 fn a_message_is_revived_once_wherever_the_log_is_truncated() {
     let master = &mut broker("", &["a"]);
     assert_eq!(bodies_with_retry_marks(&pop(master, &[])), "a");
-    wait(master, INVISIBLE_MILLIS + 500);
+    advance_in_steps(master, INVISIBLE_MILLIS + 500);
     // The commit log holds the message, its checkpoint, and the three records of the revive: a marker that announces
     // the copy, the message's copy in the retry topic, and the ack of the original. If the log ends after the copy, the
     // marker counts as the ack. A new master takes over with only the first `record_count` of these five.
@@ -54,8 +54,8 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
         new_master.advance_millis(1);
         assert!(new_master.machine.store.try_promote());
         new_master.produce("t", 1, "b", "");
-        restart_keeping_offsets_if(new_master, false);
-        wait(new_master, 3 * INVISIBLE_MILLIS);
+        restart(new_master, Offsets::Lost);
+        advance_in_steps(new_master, 3 * INVISIBLE_MILLIS);
         assert_eq!(new_master.machine.store.view().queue_range("%RETRY%g_t", QueueId(0)).max.0, 1, "the retry topic must have one copy if {record_count} records survive");
     }
 }
@@ -65,10 +65,10 @@ fn the_consumer_offset_advances_only_after_the_pop_checkpoint_is_on_disk() {
     let test_broker = &mut broker("", &["a"]);
     test_broker.store_jobs_enabled = false;
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a");
-    wait(test_broker, 2 * INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
     assert_eq!(consumer_offset(test_broker), Some(0));
     test_broker.store_jobs_enabled = true;
-    wait(test_broker, 3 * INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, 3 * INVISIBLE_MILLIS);
     assert_eq!(consumer_offset(test_broker), Some(1));
 }
 
@@ -76,7 +76,7 @@ fn the_consumer_offset_advances_only_after_the_pop_checkpoint_is_on_disk() {
 fn with_sync_flush_a_pop_response_waits_until_its_checkpoint_is_flushed() {
     let test_broker = &mut broker("flushDiskType = \"SYNC_FLUSH\"", &["a"]);
     test_broker.store_jobs_enabled = false;
-    let poll_id = poll(test_broker, &[]);
+    let poll_id = start_long_poll(test_broker, &[]);
     assert_eq!(poll_result(test_broker, poll_id), None);
     let is_charge = |action: &Action| matches!(action, Action::ChargeResponse { to, bytes: 1.. } if *to == poll_id);
     assert!(
@@ -93,13 +93,13 @@ fn replayed_checkpoints_do_not_undo_an_offset_reset_or_a_topic_deletion() {
     let test_broker = &mut broker("", &["a", "b"]);
     pop(test_broker, &[]).iter().for_each(|popped| ack(test_broker, popped));
     reset_consumer_offset(test_broker, "1");
-    restart_keeping_offsets_if(test_broker, true);
+    restart(test_broker, Offsets::Kept);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "b");
     assert_eq!(call(test_broker, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);
     test_broker.create_topic("t");
     ["x", "y", "z"].iter().for_each(|body| drop(test_broker.produce("t", 0, body, "")));
-    restart_keeping_offsets_if(test_broker, true);
-    wait(test_broker, 2 * INVISIBLE_MILLIS);
+    restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "x y z");
 }
 
@@ -111,14 +111,14 @@ fn one_long_invisible_time_does_not_force_a_full_replay_at_startup() {
     (0..REPLAY_RECORDS_BASE / 2 + 10)
         .for_each(|_| assert_eq!(change_invisible_time(test_broker, &popped[1], INVISIBLE_MILLIS, &[]), 0));
     ack(test_broker, &popped[1]);
-    wait(test_broker, 3 * INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, 3 * INVISIBLE_MILLIS);
     assert!(
         test_broker.machine.core.consumer_state.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0
             > REPLAY_RECORDS_BASE,
         "the offset at which a replay starts must advance although `slow` is still in flight"
     );
-    restart_keeping_offsets_if(test_broker, true);
-    wait(test_broker, 8 * INVISIBLE_MILLIS);
+    restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, 8 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "slow'");
 }
 
@@ -126,7 +126,7 @@ fn one_long_invisible_time_does_not_force_a_full_replay_at_startup() {
 fn a_flush_timeout_does_not_count_as_a_delivery_attempt() {
     let test_broker = &mut broker("flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 1000", &["a"]);
     test_broker.store_jobs_enabled = false;
-    let poll_id = poll(test_broker, &[]);
+    let poll_id = start_long_poll(test_broker, &[]);
     test_broker.advance_millis(1_000);
     assert_eq!(poll_result(test_broker, poll_id).as_deref(), Some("a"));
 }
@@ -152,7 +152,7 @@ fn java_receipt_handles_work_while_their_checkpoint_is_a_pending_timer_message()
         0
     );
     for (millis, expected) in [(8_750, ""), (3_000, "left'"), (4_000, "extended'")] {
-        wait(test_broker, millis);
+        advance_in_steps(test_broker, millis);
         assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), expected);
     }
 }

@@ -67,7 +67,7 @@ fn a_shared_retry_topic_delivers_and_deletes_each_groups_retries_separately() {
         let broker = &mut broker_with_shared_retry_topic();
         operation(broker);
         let pulled = pull(broker, "a_b_d", SHARED_RETRY_TOPIC);
-        restart_keeping_offsets_if(broker, true);
+        restart(broker, Offsets::Kept);
         assert_eq!([pop_as(broker, "a", "b_d"), pop_as(broker, "a_b", "d"), pulled], expected);
     }
 }
@@ -104,8 +104,8 @@ fn too_long_retry_topic_name_causes_redelivery_from_the_original_queue() {
         test_broker.produce(&topic, 0, "a", "");
         for expected in ["a", "a'", "a''"] {
             assert_eq!(pop_as(test_broker, &group, &topic), expected);
-            restart_keeping_offsets_if(test_broker, true);
-            wait(test_broker, 2 * INVISIBLE_MILLIS);
+            restart(test_broker, Offsets::Kept);
+            advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
         }
         assert!(test_broker.machine.core.metadata.topics.names().all(|name| name.len() <= 255));
     }

@@ -36,15 +36,15 @@ fn acting_master_serves_pops_and_the_master_redelivers_only_unacked_ones() {
     let log_range_before = test_broker.machine.store.view().log_range();
     become_slave(test_broker, &[1]);
     ack(test_broker, &popped[1]);
-    wait(test_broker, INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, INVISIBLE_MILLIS);
     let popped_at_slave = pop(test_broker, &[]);
     assert_eq!(bodies_with_retry_marks(&popped_at_slave), "expires' new left");
     popped_at_slave[..2].iter().for_each(|popped| ack(test_broker, popped));
-    wait(test_broker, 500);
+    advance_in_steps(test_broker, 500);
     assert_eq!(test_broker.machine.store.view().log_range(), log_range_before);
 
-    restart_keeping_offsets_if(test_broker, true);
-    wait(test_broker, 2 * INVISIBLE_MILLIS);
+    restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "left");
 }
 
@@ -59,7 +59,7 @@ fn master_returns(broker: &mut TestBroker) {
 fn master_returns_without_serving(broker: &mut TestBroker) {
     let handover = broker.call(own::STEP_DOWN, &[], "").body.to_bytes();
     assert_eq!(call(broker, request::POP_MESSAGE, &[]).code, 14);
-    restart_paused_keeping_offsets_if(broker, true);
+    restart_before_first_turn(broker, Offsets::Kept);
     let Core { pop: pop_state, context, consumer_state, .. } = &mut broker.machine.core;
     pop_state.receive_handover("slave", &handover, context).unwrap();
     pop_state.record_slave_offsets("slave", &consumer_state.offsets);
@@ -73,22 +73,22 @@ fn messages_acked_at_a_slave_are_not_redelivered_by_its_master() {
     let popped_at_master = pop(test_broker, &[("maxMsgNums", "2")]);
     become_slave(test_broker, &[1]);
     ack(test_broker, &popped_at_master[0]);
-    wait(test_broker, INVISIBLE_MILLIS + 1_000);
+    advance_in_steps(test_broker, INVISIBLE_MILLIS + 1_000);
     let popped_at_slave = pop(test_broker, &[("maxMsgNums", "4")]);
     assert_eq!(bodies_with_retry_marks(&popped_at_slave), "old again' held acked acked later");
     [0, 2].iter().for_each(|index| ack(test_broker, &popped_at_slave[*index]));
-    let long_poll = poll(test_broker, &[("queueId", "1")]);
+    let long_poll = start_long_poll(test_broker, &[("queueId", "1")]);
 
     master_returns(test_broker);
     // Stepping down has ended the long poll without messages.
     assert_eq!(poll_result(test_broker, long_poll), Some(String::new()));
     ack(test_broker, &popped_at_slave[3]);
     // By now the master has written all handed-over state to its commit log.
-    restart_keeping_offsets_if(test_broker, true);
+    restart(test_broker, Offsets::Kept);
     let new = pop(test_broker, &[]);
     assert_eq!(bodies_with_retry_marks(&new), "new");
     ack(test_broker, &new[0]);
-    wait(test_broker, 3 * INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, 3 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "held' old'");
 }
 
@@ -112,7 +112,7 @@ fn an_unacked_ordered_message_holds_back_the_offset_after_an_out_of_order_handov
     // This gives "a" a newer checkpoint, so it is handed over after "b".
     assert_eq!(change_invisible_time(test_broker, &popped_at_slave[0], INVISIBLE_MILLIS, &[]), 0);
     master_returns(test_broker);
-    wait(test_broker, 2 * INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
     assert_eq!(consumer_offset(test_broker), Some(0));
 }
 
@@ -136,9 +136,9 @@ fn a_stepped_down_slave_resumes_with_its_pop_state_if_the_master_does_not_return
     ack(test_broker, &popped_at_slave[1]);
     assert_eq!(test_broker.call(own::STEP_DOWN, &[], "").code, 0);
     // The slave waits 10 s for its master to register.
-    wait(test_broker, 9_000);
+    advance_in_steps(test_broker, 9_000);
     assert_eq!(call(test_broker, request::POP_MESSAGE, &[]).code, 14);
-    wait(test_broker, 1_000);
+    advance_in_steps(test_broker, 1_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "new");
 }
 

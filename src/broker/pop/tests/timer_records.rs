@@ -6,7 +6,7 @@
 //! In expected results, a body is followed by one apostrophe per earlier delivery, so `a'` is the first redelivery of
 //! `a`. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 //!
-//! The boolean argument of `restart_keeping_offsets_if` says whether the saved consumer offsets survive. A slot of the
+//! A slot of the
 //! timer wheel is congested if it has more timers than `timerCongestNumEachSlot` allows.
 
 use super::*;
@@ -38,22 +38,22 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     send_timers(test_broker, 4_200, LONG_INVISIBLE_MILLIS - 1_000);
     let popped = pop_with_long_invisible_time(test_broker);
     ack(test_broker, &popped[0]);
-    wait(test_broker, 2_000);
+    advance_in_steps(test_broker, 2_000);
     test_broker.now = test_broker.now.plus(LONG_INVISIBLE_MILLIS);
-    restart_keeping_offsets_if(test_broker, true);
-    wait(test_broker, 3_000);
+    restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, 3_000);
     let redelivered = pop(test_broker, &[]);
     assert_eq!(bodies_with_retry_marks(&redelivered), "unacked'");
     ack(test_broker, &redelivered[0]);
-    wait(test_broker, 3 * INVISIBLE_MILLIS);
+    advance_in_steps(test_broker, 3 * INVISIBLE_MILLIS);
     let revive_offset = test_broker.machine.core.consumer_state.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0));
     assert_eq!(
         revive_offset,
         Some(test_broker.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max + -1),
         "the revive offset reaches the last record, so no ack still waits for its checkpoint"
     );
-    restart_keeping_offsets_if(test_broker, false);
-    wait(test_broker, 3_000);
+    restart(test_broker, Offsets::Lost);
+    advance_in_steps(test_broker, 3_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
 }
 
@@ -61,14 +61,14 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
 fn a_congested_slot_accepts_the_ack_of_a_timer_checkpoint() {
     let test_broker = &mut broker("timerCongestNumEachSlot = 10", &["a"]);
     send_timers(test_broker, 30, LONG_INVISIBLE_MILLIS + 5_000);
-    wait(test_broker, 5_000);
+    advance_in_steps(test_broker, 5_000);
     assert!(!test_broker.machine.store.view().timer_metrics().unwrap().congested_slots.is_empty());
     let popped = pop_with_long_invisible_time(test_broker);
     ack(test_broker, &popped[0]);
     test_broker.advance_millis(1);
-    restart_keeping_offsets_if(test_broker, true);
+    restart(test_broker, Offsets::Kept);
     test_broker.advance_millis(LONG_INVISIBLE_MILLIS - 1_000);
-    wait(test_broker, 5_000);
+    advance_in_steps(test_broker, 5_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
 }
 
@@ -81,7 +81,7 @@ fn a_timer_checkpoint_does_not_put_an_acked_message_in_flight_again() {
     test_broker.advance_millis(LONG_INVISIBLE_MILLIS - 500);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
     ack(test_broker, &popped[0]);
-    wait(test_broker, 5_000);
+    advance_in_steps(test_broker, 5_000);
     assert_eq!(
         (&*bodies_with_retry_marks(&pop(test_broker, &[])), checkpoint_and_ack_counts(test_broker)),
         ("", (1, 1))
@@ -95,8 +95,8 @@ fn an_ack_from_before_a_restart_is_final_while_other_timers_wait() {
     let popped = pop(test_broker, &[]);
     ack(test_broker, &popped[0]);
     test_broker.advance_millis(1);
-    restart_keeping_offsets_if(test_broker, true);
-    wait(test_broker, 5_000);
+    restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, 5_000);
     let log_range_before = test_broker.machine.store.view().log_range();
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
     ack(test_broker, &popped[0]);
@@ -109,7 +109,7 @@ fn an_ack_after_a_restart_is_final_and_counts_once() {
     let test_broker = &mut broker("", &["a"]);
     let popped = pop_with_long_invisible_time(test_broker);
     test_broker.advance_millis(1);
-    restart_keeping_offsets_if(test_broker, true);
+    restart(test_broker, Offsets::Kept);
     ack(test_broker, &popped[0]);
     let log_range_before = test_broker.machine.store.view().log_range();
     ack(test_broker, &popped[0]);
@@ -122,11 +122,11 @@ fn a_handle_from_before_a_restart_does_not_undo_a_reset() {
     let test_broker = &mut broker("", &["a"]);
     let popped = pop_with_long_invisible_time(test_broker);
     test_broker.advance_millis(1);
-    restart_keeping_offsets_if(test_broker, true);
+    restart(test_broker, Offsets::Kept);
     // Reset the consumer offset to 1, which skips the popped message.
     reset_consumer_offset(test_broker, "1");
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
-    wait(test_broker, 5_000);
+    advance_in_steps(test_broker, 5_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
 }
 
@@ -135,11 +135,11 @@ fn a_timer_checkpoint_from_before_a_restart_does_not_undo_an_ack() {
     let test_broker = &mut broker("", &["a"]);
     let popped = pop_with_long_invisible_time(test_broker);
     test_broker.advance_millis(1);
-    restart_keeping_offsets_if(test_broker, true);
+    restart(test_broker, Offsets::Kept);
     ack(test_broker, &popped[0]);
     // The checkpoint's timer has fired, but the timer of its ack has not.
     test_broker.advance_millis(LONG_INVISIBLE_MILLIS - 500);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
-    wait(test_broker, 5_000);
+    advance_in_steps(test_broker, 5_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
 }

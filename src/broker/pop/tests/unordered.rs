@@ -64,12 +64,12 @@ fn a_pop_with_the_same_attempt_id_gets_the_same_messages_after_a_restart() {
         let test_broker = &mut broker("", &["a", "b", "c"]);
         let attempt_id = |id| [("attemptId", id), ("maxMsgNums", "2"), ("order", order)];
         let first = pop(test_broker, &attempt_id("1"));
-        restart_keeping_offsets_if(test_broker, false);
+        restart(test_broker, Offsets::Lost);
         let second = pop(test_broker, &attempt_id("1"));
         assert_eq!([bodies_with_retry_marks(&first), bodies_with_retry_marks(&second)], ["a b", "a b"]);
         ack(test_broker, &first[0]);
         ack(test_broker, &second[1]);
-        wait(test_broker, 2 * INVISIBLE_MILLIS);
+        advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
         assert_eq!(bodies_with_retry_marks(&pop(test_broker, &attempt_id("2"))), "c");
     }
 }
@@ -138,7 +138,7 @@ fn extreme_invisible_and_poll_times_do_not_overflow() {
     let test_broker = &mut broker("", &["a"]);
     let longest = i64::MAX.to_string();
     let popped = pop(test_broker, &[("invisibleTime", &longest), ("pollTime", &longest)]);
-    restart_keeping_offsets_if(test_broker, true);
+    restart(test_broker, Offsets::Kept);
     assert_eq!([i64::MAX, i64::MIN].map(|millis| change_invisible_time(test_broker, &popped[0], millis, &[])), [0, 0]);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a'");
 }
@@ -148,7 +148,7 @@ fn lag_includes_in_flight_messages_until_they_are_acked() {
     let test_broker = &mut broker("", &["a", "b", "c"]);
     // Returns (is retry topic, lag, in-flight messages) for each topic of the group.
     let lag = |test_broker: &mut TestBroker| {
-        let lags = test_broker.snapshot().lags;
+        let lags = test_broker.metrics_snapshot().lags;
         lags.iter().map(|lag| (lag.is_retry, lag.lag_messages, lag.inflight_messages)).collect::<Vec<_>>()
     };
     let popped = pop(test_broker, &[("maxMsgNums", "2")]);
@@ -158,7 +158,7 @@ fn lag_includes_in_flight_messages_until_they_are_acked() {
     assert_eq!(lag(test_broker), [(true, 1, 0), (false, 1, 0)]);
     pop(test_broker, &[]).iter().for_each(|popped| ack(test_broker, popped));
     assert_eq!(lag(test_broker), [(true, 0, 0), (false, 0, 0)]);
-    let totals = test_broker.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
+    let totals = test_broker.metrics_snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
     assert_eq!((totals.messages, totals.checkpoints, totals.acks, totals.revived), (3, 2, 2, 1));
 }
 
@@ -209,11 +209,11 @@ fn the_v1_retry_topic_is_drained_after_a_switch_to_v2_only_if_configured() {
     for (reads_v1, expected) in [(true, ["a'", "a''"]), (false, ["", ""])] {
         let test_broker = &mut broker("", &["a"]);
         pop(test_broker, &[]);
-        wait(test_broker, 2 * INVISIBLE_MILLIS);
+        advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
         let config_lines = format!("enableRetryTopicV2 = true\nretrieveMessageFromPopRetryTopicV1 = {reads_v1}");
         let config = &mut test_broker.machine.core.context.config;
         *config = crate::broker::testing::broker_config(&config.store.root, &config_lines);
-        restart_keeping_offsets_if(test_broker, true);
+        restart(test_broker, Offsets::Kept);
         for expected in expected {
             assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), expected);
             test_broker.advance_millis(INVISIBLE_MILLIS);

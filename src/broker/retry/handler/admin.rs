@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
-use crate::broker::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, has_pull_group};
+use crate::broker::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, may_hold_pull_retries};
 use crate::broker::metadata::Metadata;
 use crate::broker::offsets::reset_plan;
 use crate::broker::offsets::reset_plan::{QueueReset, ResetTarget};
@@ -41,7 +41,7 @@ use crate::protocol::topic_name::{self, RETRY_PREFIX};
 const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
 
 /// Returns every pair of group and topic whose POP retry topic would have this name.
-pub(crate) fn possible_owners(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn possible_group_topic_pairs(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
     let rest = retry_topic.strip_prefix(RETRY_PREFIX).unwrap_or_default();
     rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
 }
@@ -126,8 +126,8 @@ impl<'a> RetryTopics<'a> {
 
     /// Prepares for the deletion of a topic. Returns the topics to delete, usually the topic itself and its POP retry
     /// topics. Returns none if the topic is a group's pull retry topic that also holds another group's POP retries.
-    pub fn before_topic_deletion(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
-        if has_pull_group(self.metadata, self.offsets, topic) && self.has_pop_consumers(topic) {
+    pub fn prepare_topics_to_delete(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
+        if may_hold_pull_retries(self.metadata, self.offsets, topic) && self.has_pop_consumers(topic) {
             tracing::info!(broker = %self.context.identity, %topic,
                 "retry topic not deleted, because it also holds the POP retries of another group; its pull retries \
                  are discarded");
@@ -151,7 +151,7 @@ impl<'a> RetryTopics<'a> {
         self.pop.on_group_deleted(group, keeps_offsets);
         let pull_retry_topic: Arc<str> = topic_name::retry_topic(group).into();
         // `mqadmin deleteSubGroup` deletes `%RETRY%group` next. If another group has POP retries in that topic, this
-        // attribute makes `before_topic_deletion` keep it.
+        // attribute makes `prepare_topics_to_delete` keep it.
         if self.has_pop_consumers(&pull_retry_topic) {
             self.update_topic(&pull_retry_topic, |config| {
                 drop(config.attributes.insert(PULL_GROUP_DELETED.to_owned(), "true".to_owned()))
@@ -178,7 +178,7 @@ impl<'a> RetryTopics<'a> {
         is_wanted: impl Fn((&str, &str)) -> bool,
     ) -> BTreeSet<TopicGroup> {
         let names = self.metadata.topics.names_from(prefix.into()).take_while(|name| name.starts_with(prefix));
-        let owners = names.flat_map(|name| possible_owners(name));
+        let owners = names.flat_map(|name| possible_group_topic_pairs(name));
         owners.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
     }
 
@@ -203,13 +203,13 @@ impl<'a> RetryTopics<'a> {
             self.metadata.topics.get(&other.topic).is_some()
                 && (self.metadata.groups.get(&other.group).is_some() || self.offsets.contains(&other))
         };
-        has_pull_group(self.metadata, self.offsets, retry_topic)
-            || possible_owners(retry_topic).map(to_topic_group).filter(|other| other != topic_group).any(may_pop)
+        may_hold_pull_retries(self.metadata, self.offsets, retry_topic)
+            || possible_group_topic_pairs(retry_topic).map(to_topic_group).filter(|other| other != topic_group).any(may_pop)
     }
 
     /// Returns whether `retry_topic` is the POP retry topic of any pair of group and topic that has consumer offsets.
     fn has_pop_consumers(&self, retry_topic: &str) -> bool {
-        possible_owners(retry_topic).any(|owner| self.offsets.contains(&to_topic_group(owner)))
+        possible_group_topic_pairs(retry_topic).any(|owner| self.offsets.contains(&to_topic_group(owner)))
     }
 
     /// Returns the existing POP retry topics of a topic and group, in both the v1 and v2 naming. A topic that a crash

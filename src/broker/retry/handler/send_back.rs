@@ -25,7 +25,7 @@ use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::pop::inflight::LeaseTable;
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::escape_action;
 use crate::broker::send::handler::apply_delay_level;
 use crate::broker::send::property_limit;
@@ -159,7 +159,7 @@ fn retry_topic(metadata: &mut Metadata, context: &BrokerContext, send_back: &Sen
 /// Continues a send-back once its message has been read, and writes the copy to the retry or dead letter topic.
 pub(in crate::broker) fn on_send_back_record(
     metadata: &mut Metadata,
-    schedule: &Schedule,
+    schedule: &ScheduledMessages,
     ha: &HaState,
     context: &BrokerContext,
     send_back: &SendBack,

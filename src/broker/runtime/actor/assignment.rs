@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ActorHost;
 use crate::broker::engine::request::RequestId;
-use crate::broker::pop::handler::assignment::ClientAssignment;
+use crate::broker::pop::handler::assignment::AssignmentPlan;
 use crate::env::TaskKind;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
@@ -19,7 +19,7 @@ const ROUTE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ActorHost {
     /// Fetches the topic's current route and responds with the queues assigned to the consumer.
-    pub(super) fn query_assignment(&mut self, request_id: RequestId, assignment: ClientAssignment) {
+    pub(super) fn query_assignment(&mut self, request_id: RequestId, assignment: AssignmentPlan) {
         let Some(reply_slot) = self.reply_slots.remove(&request_id) else { return };
         let (client, servers) = (self.resources.namesrv_and_controller_client.clone(), (self.resources.name_servers)());
         let task = async move {

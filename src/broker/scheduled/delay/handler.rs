@@ -30,7 +30,7 @@ use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::retry::handler::send_back;
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::send::property_limit;
 use crate::broker::transactions::Transactions;
 
@@ -142,7 +142,7 @@ fn is_discarded_retry(metadata: &Metadata, target: &str, message: &RecordView<'_
 
 /// Records that a message is missing locally, if another broker may still have it. The saved delay offset then does not
 /// pass the message, so that the other broker can deliver it later.
-fn record_missing(schedule: &mut Schedule, ha: &HaState, context: &BrokerContext, level: usize, offset: QueueOffset) {
+fn record_missing(schedule: &mut ScheduledMessages, ha: &HaState, context: &BrokerContext, level: usize, offset: QueueOffset) {
     if ha.others_may_have_more_messages(context) {
         schedule.delays.mark_missing(level, offset);
     }
@@ -207,7 +207,7 @@ pub(crate) fn escape_action(metadata: &Metadata, message: NewMessage, then: Afte
 /// Handles the result of forwarding a message to another master.
 pub(crate) fn on_escaped(
     transactions: &mut Transactions,
-    schedule: &mut Schedule,
+    schedule: &mut ScheduledMessages,
     stats: &mut Stats,
     context: &BrokerContext,
     then: AfterEscape,
@@ -252,7 +252,7 @@ pub(crate) fn on_escaped(
 /// topic, including retry topics (`ScheduleMessageService.PutResultProcess.onSuccess`).
 pub(crate) fn count_delivery(
     metadata: &Metadata,
-    schedule: &Schedule,
+    schedule: &ScheduledMessages,
     stats: &mut Stats,
     context: &BrokerContext,
     topic: &Arc<str>,

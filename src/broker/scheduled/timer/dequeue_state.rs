@@ -93,7 +93,7 @@ impl TimerDelivery {
 
     /// Returns the messages to forward now, or none while delivery is paused. The caller must call
     /// [`TimerDelivery::on_escaped`] for each.
-    pub fn take_unsent(&mut self, now: Moment) -> Vec<NewMessage> {
+    pub fn take_messages_to_escape(&mut self, now: Moment) -> Vec<NewMessage> {
         self.paused_until.take_if(|until| *until <= now);
         if self.paused_until.is_some() {
             return Vec::new();

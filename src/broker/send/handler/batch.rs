@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::broker::metrics::stats::{MessageKind, Stats};
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::enqueue;
 use crate::broker::send::{handler, light_queues, resend};
 use crate::protocol::body::topic::TopicConfig;
@@ -21,11 +21,11 @@ pub(super) fn can_store_unchanged(properties: &[u8]) -> bool {
     let text = String::from_utf8_lossy(properties);
     let directives = Directives::parse(&text);
     let targets_lmqs = text.contains(key::LITE_TOPIC) || text.contains(key::INNER_MULTI_DISPATCH);
-    !(is_deferred(&directives) || directives.has_broker_properties || targets_lmqs)
+    !(is_delayed_or_transactional(&directives) || directives.has_broker_properties || targets_lmqs)
 }
 
 /// Returns whether delivery is deferred by a transaction, a timer or a delay level.
-pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
+pub(crate) fn is_delayed_or_transactional(directives: &Directives<'_>) -> bool {
     directives.prepares_transaction || directives.timed || directives.delay_level > 0
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
 /// Fails if the message's delay, lite topic or light message queues are invalid, or if it begins a transaction, because
 /// a batch response cannot carry a transaction id.
 pub(crate) fn prepare_for_store(
-    schedule: &Schedule,
+    schedule: &ScheduledMessages,
     context: &BrokerContext,
     header: &SendRequest<'_>,
     topic_config: &TopicConfig,
@@ -54,7 +54,7 @@ pub(crate) fn prepare_for_store(
         return Err(Error::MessageIllegal { reason: "a batch cannot contain a transactional message".to_owned() });
     }
     let delay_level = directives.delay_level;
-    crate::broker::lite::attributes::set_dispatch_queue(context, topic_config, &mut properties)?;
+    crate::broker::lite::attributes::set_lite_queue_property(context, topic_config, &mut properties)?;
     light_queues::check_dispatch_list(context, header.topic, &properties)?;
     handler::apply_delay_level(schedule, delay_level, &mut message.topic, &mut message.queue, &mut properties);
     message.properties = properties.into();

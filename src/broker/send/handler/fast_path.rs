@@ -25,7 +25,7 @@ use crate::broker::requests::check_requirements;
 use crate::broker::responses::waiters::Durability;
 use crate::broker::send::handler;
 use crate::broker::send::result::{AppendResponseFields, SendResponseDraft};
-use crate::broker::send::unique_ids::UniqueIds;
+use crate::broker::send::unique_ids::UniqueKeyGenerator;
 use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::request;
@@ -129,7 +129,7 @@ impl FastPathSend {
     }
 
     /// Adds the broker's properties to a single (non-batch) message, and a unique key if it has none.
-    fn add_broker_properties_and_unique_key(&mut self, topic: &str, context: &BrokerContext, unique_ids: &mut UniqueIds) {
+    fn add_broker_properties_and_unique_key(&mut self, topic: &str, context: &BrokerContext, unique_ids: &mut UniqueKeyGenerator) {
         self.messages.add_properties(context.added_properties());
         if self.response_draft.unique_key.is_none() {
             let unique_key = unique_ids.next(context.time.wall);
@@ -140,8 +140,8 @@ impl FastPathSend {
 }
 
 fn needs_no_special_handling(directives: &Directives<'_>, client_properties: &str) -> bool {
-    let is_deferred = super::batch::is_deferred(directives);
-    !(is_deferred
+    let is_delayed_or_transactional = super::batch::is_delayed_or_transactional(directives);
+    !(is_delayed_or_transactional
         || directives.has_broker_properties
         || client_properties.contains(key::PRIORITY)
         || client_properties.contains(key::LITE_TOPIC))
@@ -218,7 +218,7 @@ impl Core {
     ) {
         let appended = match self.ha.check_still_leader(&self.context, result) {
             Ok(appended) => appended,
-            Err(error) => return actions.push(handler::count_and_report_store_failure(&mut self.stats, request_id, &error)),
+            Err(error) => return actions.push(handler::count_failed_append_and_reply(&mut self.stats, request_id, &error)),
         };
         self.stats.record_append(self.context.time.steady, &topic, Some(send.kind), &appended);
         if durability.is_immediate() {

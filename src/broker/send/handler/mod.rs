@@ -29,9 +29,9 @@ use crate::broker::metadata::Metadata;
 use crate::broker::metadata::topics::NewTopic;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::enqueue;
-use crate::broker::send::unique_ids::UniqueIds;
+use crate::broker::send::unique_ids::UniqueKeyGenerator;
 use crate::broker::send::{light_queues, property_limit};
 use crate::broker::transactions::PreparedHalf;
 use crate::protocol::body::topic::TopicConfig;
@@ -115,7 +115,7 @@ impl Core {
         let mut reported_queue =
             if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = copy_with_room_for_broker_properties(&self.context, client_properties);
-        crate::broker::lite::attributes::set_dispatch_queue(&self.context, config, &mut properties)?;
+        crate::broker::lite::attributes::set_lite_queue_property(&self.context, config, &mut properties)?;
         light_queues::check_dispatch_list(&self.context, header.topic, &properties)?;
         let dead_letter_queue = redirect_to_dead_letter_queue(
             &mut self.metadata,
@@ -218,7 +218,7 @@ impl Core {
             return Err(Error::MessageIllegal { reason: "the batch is empty".to_owned() });
         }
         let batch_directives = Directives::parse(header.properties.unwrap_or_default());
-        if batch::is_deferred(&batch_directives) {
+        if batch::is_delayed_or_transactional(&batch_directives) {
             let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
             return Err(Error::MessageIllegal { reason: reason.to_owned() });
         }
@@ -262,7 +262,7 @@ impl Core {
                         &error,
                     );
                 }
-                return actions.push(count_and_report_store_failure(&mut self.stats, request_id, &error));
+                return actions.push(count_failed_append_and_reply(&mut self.stats, request_id, &error));
             }
         };
         if let Some(half) = pending.half.take() {
@@ -391,7 +391,7 @@ fn copy_with_room_for_broker_properties(context: &BrokerContext, client_properti
 /// Removes client-supplied properties that only a broker may set, then adds this broker's own. Returns the message's
 /// unique key, generating one if necessary.
 fn complete_properties(
-    unique_ids: &mut UniqueIds,
+    unique_ids: &mut UniqueKeyGenerator,
     context: &BrokerContext,
     now: Millis,
     directives: &Directives<'_>,
@@ -442,7 +442,7 @@ fn redirect_to_dead_letter_queue(
 
 /// Redirects a message with a delay level to the schedule topic (Java: `HookUtils.transformDelayLevelMessage`).
 pub(in crate::broker) fn apply_delay_level(
-    schedule: &Schedule,
+    schedule: &ScheduledMessages,
     level: i32,
     topic: &mut Arc<str>,
     queue: &mut QueueId,
@@ -458,7 +458,7 @@ pub(in crate::broker) fn apply_delay_level(
 }
 
 /// Counts a failed append and builds the error response.
-pub(super) fn count_and_report_store_failure(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
+pub(super) fn count_failed_append_and_reply(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
     stats.put_failed += 1;
     Action::Reply { to, response: error.to_response() }
 }

@@ -35,7 +35,7 @@ fn each_message_of_a_batch_waits_for_its_own_delay() {
         bodies(&broker, "t")
     });
     assert_eq!(delivered, ["bd", "bdc", "bdca"]);
-    let metrics = broker.snapshot();
+    let metrics = broker.metrics_snapshot();
     let incoming_counts = metrics.incoming.iter().filter(|counts| &*counts.topic == "t").map(|counts| counts.messages);
     assert_eq!(incoming_counts.sum::<u64>(), 4);
 }

@@ -214,7 +214,7 @@ fn a_delayed_message_is_counted_in_the_stats_of_its_real_topic_on_delivery() {
     let schedule_consumer_totals = ["GROUP_GET_NUMS", "GROUP_GET_SIZE"]
         .map(|name| stat_total(&mut broker, name, "SCHEDULE_TOPIC_XXXX@SCHEDULE_CONSUMER"));
     assert_eq!(schedule_consumer_totals, [1, delivered_bytes]);
-    let snapshot = broker.snapshot();
+    let snapshot = broker.metrics_snapshot();
     let incoming: Vec<_> = snapshot
         .incoming
         .iter()
@@ -279,7 +279,7 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
     assert_eq!(response_parts(&send_back(&mut broker, "7", "0", "16")).0, 1);
     let stats = broker.call(VIEW_BROKER_STATS_DATA, &[("statsName", "SNDBCK_PUT_NUMS"), ("statsKey", "t@g")], "");
     assert_eq!(stats.code, 0);
-    let snapshot = broker.snapshot();
+    let snapshot = broker.metrics_snapshot();
     let group_counts: Vec<_> = snapshot
         .outgoing
         .iter()
@@ -368,7 +368,7 @@ fn batches_are_split_into_messages() {
     assert_eq!(max_offset(&broker, "t", 1), 2);
     let id = broker.send(command(SEND_BATCH_MESSAGE, &fields, "nonsense"));
     assert_eq!(broker.take_response(id).unwrap().code, 13);
-    let snapshot = broker.snapshot();
+    let snapshot = broker.metrics_snapshot();
     let counts: Vec<_> = snapshot
         .incoming
         .iter()

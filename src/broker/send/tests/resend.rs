@@ -3,7 +3,7 @@
 
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, send};
 use crate::broker::testing::{TestBroker, send_fields};
-use crate::broker::transactions::tests::{COMMIT, end as end_transaction, prepare as send_half_message};
+use crate::broker::transactions::tests::{COMMIT, end_transaction, send_half_message};
 use crate::protocol::codes::request;
 use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name::TRANSACTION_HALF;

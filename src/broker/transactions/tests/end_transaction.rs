@@ -4,7 +4,7 @@
 //! check-backs. To *resume* it is to restart its check-backs with RESUME_CHECK_HALF_MESSAGE. A *decision* is a commit
 //! or rollback. `bodies` concatenates the message bodies of a topic.
 
-use super::{CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume_checks};
+use super::{CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end_transaction, end_request, send_half_message, resume_checks};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::testing::messages::{bodies, broker_with_topic, expire_first_file};
@@ -32,7 +32,7 @@ const STATES: [(&str, StateSetup); 5] = [
     ("given up", give_up),
     ("resumed", |broker, half| {
         let half = give_up(broker, half);
-        assert_eq!(resume_checks(broker, half.physical), 0);
+        assert_eq!(resume_checks(broker, half.commit_log_offset), 0);
         half
     }),
 ];
@@ -45,10 +45,10 @@ fn a_decision_is_final_in_every_state() {
         STATES.iter().flat_map(|state| decisions.map(|d| (state, d)))
     {
         let mut broker = broker_with_topic("transactionCheckMax = 1");
-        let original = prepare(&mut broker, "a", &[]);
+        let original = send_half_message(&mut broker, "a", &[]);
         let half = set_up(&mut broker, original.clone());
-        assert_eq!(end(&mut broker, &half, decision), 0, "{state}");
-        let counts = broker.snapshot().transactions[0].1;
+        assert_eq!(end_transaction(&mut broker, &half, decision), 0, "{state}");
+        let counts = broker.metrics_snapshot().transactions[0].1;
         assert_eq!(
             (counts.open, counts.commit_latency_buckets.iter().sum::<u64>() + counts.rollbacks),
             (0, 1),
@@ -58,17 +58,17 @@ fn a_decision_is_final_in_every_state() {
             if should_restart {
                 broker = broker.crash_and_reopen();
             }
-            let before = (broker.machine.store.written(), broker.snapshot().transactions);
+            let before = (broker.machine.store.written(), broker.metrics_snapshot().transactions);
             for half in [&original, &half] {
                 let codes = [
-                    end(&mut broker, half, decision),
-                    end(&mut broker, half, opposite),
-                    resume_checks(&mut broker, half.physical),
+                    end_transaction(&mut broker, half, decision),
+                    end_transaction(&mut broker, half, opposite),
+                    resume_checks(&mut broker, half.commit_log_offset),
                 ];
                 assert_eq!(codes, [0, ILLEGAL_OPERATION, ILLEGAL_OPERATION], "{decision} when {state}");
             }
             assert!(collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).is_empty(), "{decision} when {state}");
-            assert_eq!((broker.machine.store.written(), broker.snapshot().transactions), before, "{state}");
+            assert_eq!((broker.machine.store.written(), broker.metrics_snapshot().transactions), before, "{state}");
             assert_eq!(bodies(&broker, "t"), expected, "{state}");
         }
     }
@@ -84,7 +84,7 @@ fn decision_racing_with_a_check_round_is_final() {
         (0..3).flat_map(move |order| decisions.map(|decision| (checks_max, order, decision)))
     }) {
         let mut broker = broker_with_topic(&format!("transactionCheckMax = {checks_max}"));
-        prepare(&mut broker, "a", &[]);
+        send_half_message(&mut broker, "a", &[]);
         let half = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).remove(0);
         broker.now = broker.now.plus(CHECK_INTERVAL_MILLIS);
         let round_events = broker.single_turn(Vec::new());
@@ -103,7 +103,7 @@ fn decision_racing_with_a_check_round_is_final() {
         broker.advance_millis(0);
         let case = format!("{decision} with {checks_max} checks, order {order}");
         assert_eq!(broker.take_response(RequestId(u64::MAX)).unwrap().code, 0, "{case}");
-        assert_eq!(end(&mut broker, &half, opposite), ILLEGAL_OPERATION, "{case}");
+        assert_eq!(end_transaction(&mut broker, &half, opposite), ILLEGAL_OPERATION, "{case}");
         broker.recorded_actions.clear();
         assert_eq!(
             (collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), &*bodies(&broker, "t")),
@@ -116,19 +116,19 @@ fn decision_racing_with_a_check_round_is_final() {
 #[test]
 fn rollback_is_final_for_a_half_message_copied_before_its_file_expired() {
     let mut broker = broker_with_topic("transactionCheckInterval = 100000");
-    prepare(&mut broker, "a", &[]);
+    send_half_message(&mut broker, "a", &[]);
     // The broker copies the half message before retention deletes its file.
     expire_first_file(&mut broker);
     let copy = collect_checks(&mut broker, 10_000).remove(0);
-    assert_eq!(end(&mut broker, &copy, ROLLBACK), 0);
+    assert_eq!(end_transaction(&mut broker, &copy, ROLLBACK), 0);
     let mut broker = broker.crash_and_reopen();
-    assert_eq!([end(&mut broker, &copy, COMMIT), resume_checks(&mut broker, copy.physical)], [ILLEGAL_OPERATION; 2]);
+    assert_eq!([end_transaction(&mut broker, &copy, COMMIT), resume_checks(&mut broker, copy.commit_log_offset)], [ILLEGAL_OPERATION; 2]);
 }
 
 #[test]
 fn a_repeated_decision_gets_no_response_before_the_first_is_on_disk() {
     let mut broker = broker_with_topic("flushDiskType = \"SYNC_FLUSH\"");
-    let half = prepare(&mut broker, "a", &[]);
+    let half = send_half_message(&mut broker, "a", &[]);
     // Without store jobs, no fsync runs.
     broker.store_jobs_enabled = false;
     let use_fast_path = true;
@@ -137,5 +137,5 @@ fn a_repeated_decision_gets_no_response_before_the_first_is_on_disk() {
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);
     assert_eq!(broker.replies.drain(..).map(|(_, response)| response.code).collect::<Vec<_>>(), [0, 0]);
-    assert_eq!((end(&mut broker, &half, COMMIT), &*bodies(&broker, "t")), (0, "a"));
+    assert_eq!((end_transaction(&mut broker, &half, COMMIT), &*bodies(&broker, "t")), (0, "a"));
 }

@@ -1,6 +1,6 @@
 //! Tests of commits, rollbacks, check-backs and commit log replay.
 //!
-//! Each transaction's id and body is one letter, and `ids` and `bodies` concatenate them: `"ab"` means transactions `a`
+//! Each transaction's id and body is one letter, and `transaction_ids` and `bodies` concatenate them: `"ab"` means transactions `a`
 //! and `b`. The body of an op record lists the offsets of finished half messages, such as `"1,0,"`. A `sys_flag` of 8
 //! marks a committed message. An *escape* forwards a half message from a slave acting as master to another master.
 //!
@@ -41,12 +41,12 @@ pub(crate) const ACTING_MASTER_CONFIG: &str =
 pub(crate) struct HalfReceipt {
     pub(crate) id: String,
     /// The queue offset in the half message topic.
-    pub(crate) offset: String,
-    pub(crate) physical: PhysicalOffset,
+    pub(crate) queue_offset: String,
+    pub(crate) commit_log_offset: PhysicalOffset,
 }
 
 /// Sends a half message whose body and `UNIQ_KEY` are both `id`, with the further properties in `extra`.
-pub(crate) fn prepare(broker: &mut TestBroker, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
+pub(crate) fn send_half_message(broker: &mut TestBroker, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
     let props =
         properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(extra.iter().copied()));
     let mut send = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &props), id.to_owned());
@@ -55,17 +55,17 @@ pub(crate) fn prepare(broker: &mut TestBroker, id: &str, extra: &[(&str, &str)])
     let request_id = broker.send(send);
     let response = broker.take_response(request_id).unwrap();
     assert_eq!(response.code, 0, "{:?}", response.remark);
-    let physical = message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1;
-    HalfReceipt { id: id.to_owned(), offset: response.ext.get("queueOffset").unwrap().to_owned(), physical }
+    let commit_log_offset = message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1;
+    HalfReceipt { id: id.to_owned(), queue_offset: response.ext.get("queueOffset").unwrap().to_owned(), commit_log_offset }
 }
 
 /// Builds an END_TRANSACTION request. The header fields in `extra` override the defaults.
 pub(crate) fn end_request(half: &HalfReceipt, decision: &str, extra: &[(&str, &str)]) -> Command {
-    let physical = half.physical.to_string();
+    let commit_log_offset = half.commit_log_offset.to_string();
     let fields = [
         ("producerGroup", "p"),
-        ("tranStateTableOffset", &half.offset),
-        ("commitLogOffset", &physical),
+        ("tranStateTableOffset", &half.queue_offset),
+        ("commitLogOffset", &commit_log_offset),
         ("commitOrRollback", decision),
         ("msgId", &half.id),
         ("transactionId", &half.id),
@@ -79,7 +79,7 @@ fn response_code(broker: &mut TestBroker, request: Command) -> i32 {
 }
 
 /// Commits or rolls back a transaction and returns the response code.
-pub(crate) fn end(broker: &mut TestBroker, half: &HalfReceipt, decision: &str) -> i32 {
+pub(crate) fn end_transaction(broker: &mut TestBroker, half: &HalfReceipt, decision: &str) -> i32 {
     response_code(broker, end_request(half, decision, &[]))
 }
 
@@ -100,8 +100,8 @@ pub(crate) fn collect_checks(broker: &mut TestBroker, millis: i64) -> Vec<HalfRe
             assert_eq!((record.topic, record.physical_offset.to_string()), ("t", field("commitLogOffset")));
             Some(HalfReceipt {
                 id: field("transactionId"),
-                offset: field("tranStateTableOffset"),
-                physical: record.physical_offset,
+                queue_offset: field("tranStateTableOffset"),
+                commit_log_offset: record.physical_offset,
             })
         }
         _ => None,
@@ -109,7 +109,7 @@ pub(crate) fn collect_checks(broker: &mut TestBroker, millis: i64) -> Vec<HalfRe
     broker.recorded_actions.drain(..).filter_map(check).collect()
 }
 
-pub(crate) fn ids(halves: &[HalfReceipt]) -> String {
+pub(crate) fn transaction_ids(halves: &[HalfReceipt]) -> String {
     halves.iter().map(|half| half.id.as_str()).collect()
 }
 
@@ -144,19 +144,19 @@ fn with_property(message: &NewMessage, name: &str, value: &str) -> NewMessage {
 #[test]
 fn message_is_visible_once_and_only_after_commit() {
     let mut broker = broker_with_topic("");
-    let [a, b] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
-    assert_eq!((end(&mut broker, &a, "0"), bodies(&broker, "t")), (0, String::new()));
-    assert_eq!([COMMIT, COMMIT, ROLLBACK].map(|decision| end(&mut broker, &b, decision)), [0, 0, 604]);
-    assert_eq!([ROLLBACK, ROLLBACK, COMMIT].map(|decision| end(&mut broker, &a, decision)), [0, 0, 604]);
+    let [a, b] = ["a", "b"].map(|id| send_half_message(&mut broker, id, &[]));
+    assert_eq!((end_transaction(&mut broker, &a, "0"), bodies(&broker, "t")), (0, String::new()));
+    assert_eq!([COMMIT, COMMIT, ROLLBACK].map(|decision| end_transaction(&mut broker, &b, decision)), [0, 0, 604]);
+    assert_eq!([ROLLBACK, ROLLBACK, COMMIT].map(|decision| end_transaction(&mut broker, &a, decision)), [0, 0, 604]);
     assert_eq!(
         ["t", OP_TOPIC].map(|topic| bodies(&broker, topic)),
         ["b", "1,0,"],
         "a repeated decision appends nothing"
     );
     let message = &messages(&broker, "t")[0];
-    assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.physical));
-    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "");
-    let (_, counts) = broker.snapshot().transactions[0];
+    assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.commit_log_offset));
+    assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "");
+    let (_, counts) = broker.metrics_snapshot().transactions[0];
     assert_eq!((counts.open, counts.commit_latency_buckets[0], counts.rollbacks), (0, 1, 1));
 }
 
@@ -164,7 +164,7 @@ fn message_is_visible_once_and_only_after_commit() {
 fn mismatched_end_request_changes_nothing() {
     let mut broker = broker_with_topic("");
     broker.produce("t", 1, "no half message", "");
-    let a = prepare(&mut broker, "a", &[]);
+    let a = send_half_message(&mut broker, "a", &[]);
     let wrong_fields: [&[(&str, &str)]; 6] = [
         &[("producerGroup", "other")],
         &[("tranStateTableOffset", "1")],
@@ -179,7 +179,7 @@ fn mismatched_end_request_changes_nothing() {
     );
     assert_eq!(resume_checks(&mut broker, PhysicalOffset(0)), 1);
     assert_eq!(
-        (ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), bodies(&broker, "t")),
+        (transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), bodies(&broker, "t")),
         ("a".to_owned(), String::new())
     );
 }
@@ -195,12 +195,12 @@ fn disabling_transactions_rejects_half_messages_but_not_retries() {
 fn commit_may_refer_to_the_half_message_or_any_check_back_copy() {
     for first_committed_copy in 0..3 {
         let mut broker = broker_with_topic("");
-        let mut copies = vec![prepare(&mut broker, "a", &[])];
+        let mut copies = vec![send_half_message(&mut broker, "a", &[])];
         (0..2).for_each(|_| copies.extend(collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)));
-        assert_eq!(ids(&copies), "aaa");
+        assert_eq!(transaction_ids(&copies), "aaa");
         copies.rotate_left(first_committed_copy);
         for copy in &copies {
-            assert_eq!((end(&mut broker, copy, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
+            assert_eq!((end_transaction(&mut broker, copy, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
         }
         assert_eq!(
             (collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), &bodies(&broker, OP_TOPIC)[..6]),
@@ -212,13 +212,13 @@ fn commit_may_refer_to_the_half_message_or_any_check_back_copy() {
 #[test]
 fn no_check_back_before_the_timeout_or_during_immunity() {
     let mut broker = broker_with_topic("transactionCheckInterval = 1000\ntransactionCheckMax = 1");
-    prepare(&mut broker, "a", &[]);
+    send_half_message(&mut broker, "a", &[]);
     let [b, _, d] = [("b", "9"), ("c", "2"), ("d", "60")]
-        .map(|(id, seconds)| prepare(&mut broker, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]));
-    let checked_each_second: Vec<_> = (0..10).map(|_| ids(&collect_checks(&mut broker, 1_000))).collect();
+        .map(|(id, seconds)| send_half_message(&mut broker, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]));
+    let checked_each_second: Vec<_> = (0..10).map(|_| transaction_ids(&collect_checks(&mut broker, 1_000))).collect();
     assert_eq!(checked_each_second, ["", "", "c", "", "", "a", "", "", "", "b"]);
     // Once its immunity time has passed, `b` can be committed only in response to a check-back.
-    assert_eq!([&b, &d].map(|half| end(&mut broker, half, COMMIT)), [604, 0]);
+    assert_eq!([&b, &d].map(|half| end_transaction(&mut broker, half, COMMIT)), [604, 0]);
     assert_eq!(response_code(&mut broker, end_request(&b, COMMIT, &[("fromTransactionCheck", "true")])), 0);
     assert_eq!(bodies(&broker, "t"), "db");
 }
@@ -226,16 +226,16 @@ fn no_check_back_before_the_timeout_or_during_immunity() {
 #[test]
 fn transaction_past_the_check_limit_can_be_resumed_or_committed_late() {
     let mut broker = broker_with_topic("transactionCheckMax = 2");
-    let [a, b] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
-    assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS))), ["ab", "ab", "", ""]);
+    let [a, b] = ["a", "b"].map(|id| send_half_message(&mut broker, id, &[]));
+    assert_eq!([(); 4].map(|()| transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS))), ["ab", "ab", "", ""]);
     assert_eq!(bodies(&broker, GIVEN_UP_TOPIC), "ab");
     assert!(broker.machine.core.metadata.topics.get(GIVEN_UP_TOPIC).is_some());
-    assert_eq!([(); 2].map(|()| resume_checks(&mut broker, a.physical)), [0, 0]);
-    assert_eq!([(); 2].map(|()| end(&mut broker, &b, COMMIT)), [0, 0]);
+    assert_eq!([(); 2].map(|()| resume_checks(&mut broker, a.commit_log_offset)), [0, 0]);
+    assert_eq!([(); 2].map(|()| end_transaction(&mut broker, &b, COMMIT)), [0, 0]);
     let resumed_checks = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS);
-    assert_eq!((ids(&resumed_checks), end(&mut broker, &resumed_checks[0], COMMIT)), ("a".to_owned(), 0));
+    assert_eq!((transaction_ids(&resumed_checks), end_transaction(&mut broker, &resumed_checks[0], COMMIT)), ("a".to_owned(), 0));
     restart(&mut broker, Vec::new(), 0);
-    assert_eq!((resume_checks(&mut broker, a.physical), end(&mut broker, &b, COMMIT)), (604, 0));
+    assert_eq!((resume_checks(&mut broker, a.commit_log_offset), end_transaction(&mut broker, &b, COMMIT)), (604, 0));
     assert_eq!((collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), bodies(&broker, "t")), (0, "ba".to_owned()));
 }
 
@@ -243,7 +243,7 @@ fn transaction_past_the_check_limit_can_be_resumed_or_committed_late() {
 fn check_round_proceeds_in_batches() {
     let mut broker = broker_with_topic("");
     for number in 0..150 {
-        prepare(&mut broker, &number.to_string(), &[]);
+        send_half_message(&mut broker, &number.to_string(), &[]);
     }
     assert_eq!(
         [CHECK_INTERVAL_MILLIS, 10, 10, 10].map(|millis| collect_checks(&mut broker, millis).len()),
@@ -254,24 +254,24 @@ fn check_round_proceeds_in_batches() {
 #[test]
 fn replay_ends_a_transaction_that_has_a_committed_message_but_no_op_record() {
     let mut broker = broker_with_topic("messageIndexEnable = false");
-    let [_, b, c] = ["a", "b", "c"].map(|id| prepare(&mut broker, id, &[]));
+    let [_, b, c] = ["a", "b", "c"].map(|id| send_half_message(&mut broker, id, &[]));
     let half = messages(&broker, HALF_TOPIC).remove(1);
     restart(
         &mut broker,
-        vec![NewMessage { topic: "t".into(), sys_flag: 8, prepared_transaction_offset: b.physical, ..half }],
+        vec![NewMessage { topic: "t".into(), sys_flag: 8, prepared_transaction_offset: b.commit_log_offset, ..half }],
         0,
     );
-    assert_eq!(end(&mut broker, &c, COMMIT), 0, "the request waits for the replay");
+    assert_eq!(end_transaction(&mut broker, &c, COMMIT), 0, "the request waits for the replay");
     assert_eq!(bodies(&broker, OP_TOPIC), "1,2,");
-    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a");
+    assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a");
 }
 
 #[test]
 fn half_message_copies_made_by_java_are_not_checked_once_the_original_has_ended() {
     for replay_offset in [0, 4] {
         let mut broker = broker_with_topic("");
-        let [.., c, d] = ["a", "b", "c", "d"].map(|id| prepare(&mut broker, id, &[]));
-        assert_eq!((end(&mut broker, &c, COMMIT), end(&mut broker, &d, ROLLBACK)), (0, 0));
+        let [.., c, d] = ["a", "b", "c", "d"].map(|id| send_half_message(&mut broker, id, &[]));
+        assert_eq!((end_transaction(&mut broker, &c, COMMIT), end_transaction(&mut broker, &d, ROLLBACK)), (0, 0));
         let halves = messages(&broker, HALF_TOPIC);
         // Java's copies of `a`, `b` and `c`, and an op record for the original of `b`. The copies begin at offset 4.
         let added_messages = vec![
@@ -281,16 +281,16 @@ fn half_message_copies_made_by_java_are_not_checked_once_the_original_has_ended(
             NewMessage { body: "1".into(), ..messages(&broker, OP_TOPIC).remove(0) },
         ];
         restart(&mut broker, added_messages, replay_offset);
-        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a", "replay from offset {replay_offset}");
+        assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a", "replay from offset {replay_offset}");
     }
 }
 
 #[test]
 fn checkpoint_advances_past_a_transaction_only_once_its_end_is_on_disk() {
     let mut broker = broker_with_topic("");
-    let [a, _] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
+    let [a, _] = ["a", "b"].map(|id| send_half_message(&mut broker, id, &[]));
     broker.store_jobs_enabled = false;
-    end(&mut broker, &a, COMMIT);
+    end_transaction(&mut broker, &a, COMMIT);
     (0..3).for_each(|_| broker.advance_millis(1_000));
     assert!(checkpoint_offset(&broker) <= Some(0));
     broker.store_jobs_enabled = true;
@@ -299,14 +299,14 @@ fn checkpoint_advances_past_a_transaction_only_once_its_end_is_on_disk() {
     restart(&mut broker, Vec::new(), 9);
     broker.advance_millis(0);
     assert_eq!(checkpoint_offset(&broker), Some(0), "a checkpoint beyond the queue's end is reset at once");
-    assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "b");
+    assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "b");
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
 fn open_transaction_survives_the_deletion_of_its_commit_log_file() {
     let mut broker = broker_with_topic("transactionCheckInterval = 100000");
-    prepare(&mut broker, "a", &[]);
+    send_half_message(&mut broker, "a", &[]);
     while broker.machine.store.written().0 < 1_100_000 {
         broker.produce("t", 1, &"x".repeat(2_000), "");
     }
@@ -314,18 +314,18 @@ fn open_transaction_survives_the_deletion_of_its_commit_log_file() {
     std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     for _ in 0..90 {
         broker.call(request::DELETE_EXPIRED_COMMITLOG, &[], "");
-        assert_eq!(ids(&collect_checks(&mut broker, 1_000)), "");
+        assert_eq!(transaction_ids(&collect_checks(&mut broker, 1_000)), "");
     }
     assert!(!file.exists());
     let check = collect_checks(&mut broker, 10_000).remove(0);
-    assert_eq!((end(&mut broker, &check, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
+    assert_eq!((end_transaction(&mut broker, &check, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
 }
 
 #[test]
 fn acting_master_forwards_an_open_transaction_until_the_first_success() {
     let mut master = broker_with_topic("");
-    let [a, _] = ["a", "b"].map(|id| prepare(&mut master, id, &[]));
-    end(&mut master, &a, ROLLBACK);
+    let [a, _] = ["a", "b"].map(|id| send_half_message(&mut master, id, &[]));
+    end_transaction(&mut master, &a, ROLLBACK);
     let mut slave = TestBroker::with_config(ACTING_MASTER_CONFIG);
     [HALF_TOPIC, OP_TOPIC]
         .iter()
@@ -354,7 +354,7 @@ fn acting_master_forwards_an_open_transaction_until_the_first_success() {
 #[test]
 fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
     let mut master = broker_with_topic("");
-    ["a", "b"].into_iter().for_each(|id| drop(prepare(&mut master, id, &[])));
+    ["a", "b"].into_iter().for_each(|id| drop(send_half_message(&mut master, id, &[])));
     let mut slave = TestBroker::with_config(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
     messages(&master, HALF_TOPIC).into_iter().for_each(|message| slave.append_as_replicated(message));
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
@@ -371,9 +371,9 @@ fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
 #[test]
 fn acting_master_forwards_transactions_in_offset_order() {
     let mut master = broker_with_topic("");
-    prepare(&mut master, "a", &[]);
+    send_half_message(&mut master, "a", &[]);
     for id in ["b", "c"] {
-        prepare(&mut master, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, "1")]);
+        send_half_message(&mut master, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, "1")]);
     }
     let mut slave = TestBroker::with_config(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
     messages(&master, HALF_TOPIC).into_iter().for_each(|message| slave.append_as_replicated(message));
@@ -404,11 +404,11 @@ fn committed_message_is_the_same_from_cache_or_log() {
     for extra in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale_properties] {
         let [cached, from_log] = [false, true].map(|restarts| {
             let mut broker = broker_with_topic("");
-            let half = prepare(&mut broker, "a", extra);
+            let half = send_half_message(&mut broker, "a", extra);
             if restarts {
                 restart(&mut broker, Vec::new(), 0);
             }
-            assert_eq!(end(&mut broker, &half, COMMIT), 0);
+            assert_eq!(end_transaction(&mut broker, &half, COMMIT), 0);
             messages(&broker, "t").remove(0)
         });
         assert_eq!(format!("{cached:?}"), format!("{from_log:?}"));

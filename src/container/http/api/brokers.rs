@@ -164,7 +164,7 @@ fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(Health, String
     Some((health, description))
 }
 
-/// Returns the most severe problem that a broker's metrics show. `Snapshot::is_up` means that a master accepts
+/// Returns the most severe problem that a broker's metrics show. `Snapshot::fulfills_role` means that a master accepts
 /// messages, a DLedger follower knows its leader, or a slave can serve reads.
 fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
     let (disk_state, percent) = (disk_health(snapshot), disk_used_ratio(snapshot) * 100.0);
@@ -177,10 +177,10 @@ fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
         Some((Health::Error, format!("the store has failed: {failure}")))
     } else if disk_state == Health::Error {
         Some((disk_state, format!("the disk is {percent:.0} % full, so new messages are rejected")))
-    } else if !snapshot.is_up && is_master {
+    } else if !snapshot.fulfills_role && is_master {
         let cause = replica_shortage.map(|replicas| format!(": {replicas}")).unwrap_or_default();
         Some((Health::Error, format!("does not accept messages{cause}")))
-    } else if !snapshot.is_up {
+    } else if !snapshot.fulfills_role {
         Some((Health::Error, "follows no master or leader".to_owned()))
     } else if disk_state == Health::Warning {
         Some((disk_state, format!("the disk is {percent:.0} % full, so messages are deleted before they expire")))

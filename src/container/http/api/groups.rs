@@ -1,7 +1,7 @@
 //! `/api/v1/groups`: the consumer groups, with their lag summed over the container's brokers.
 //!
 //! A `Snapshot` holds one broker's metrics. It lists a limited number of groups and sums the rest under the name
-//! `OTHERS`. If that name appears, the response is marked as incomplete.
+//! `OVERFLOW_LABEL`. If that name appears, the response is marked as incomplete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::list::{Row, Rows, SortOrder};
 use super::{round_rate, truncate_name};
 use crate::admin::is_system_group;
 use crate::broker::Snapshot;
-use crate::broker::metrics::snapshot::OTHERS;
+use crate::broker::metrics::snapshot::OVERFLOW_LABEL;
 use crate::env::let_others_run;
 use crate::protocol::body::heartbeat::ConsumeType;
 
@@ -81,7 +81,7 @@ pub(super) async fn rows(snapshots: Vec<&Snapshot>) -> Rows<GroupRow> {
         add_snapshot(&mut sums, snapshot);
         let_others_run().await;
     }
-    let is_complete = sums.keys().all(|name| &***name != OTHERS);
+    let is_complete = sums.keys().all(|name| &***name != OVERFLOW_LABEL);
     Rows { rows: sums.into_iter().map(|(name, sum)| sum.finish(name)).collect(), is_complete }
 }
 

@@ -38,7 +38,7 @@ impl Sample {
                 continue;
             };
             cost.entries += snapshot.incoming.len() + snapshot.outgoing.len() + snapshot.lags.len();
-            cost.entries += snapshot.aggregated_key_count;
+            cost.entries += snapshot.aggregated_series_count;
             snapshots.insert(broker.identity, snapshot);
         }
         let mut groups = groups::rows(snapshots.values().map(Arc::as_ref).collect()).await;

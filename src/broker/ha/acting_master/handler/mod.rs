@@ -18,7 +18,7 @@ use crate::broker::ha::HaState;
 use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::offsets::ConsumerOffsets;
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
 use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
 use crate::protocol::body::oversized;
@@ -325,7 +325,7 @@ pub fn may_truncate(context: &BrokerContext) -> bool {
 
 /// Runs the next step of the pre-online phase. Once the broker is online, only reports changes of divergence.
 pub(in crate::broker) fn advance_pre_online(
-    schedule: &mut Schedule,
+    schedule: &mut ScheduledMessages,
     ha: &mut HaState,
     context: &BrokerContext,
     actions: &mut Vec<Action>,
@@ -453,7 +453,7 @@ impl HaState {
 /// Handles the list of live members that the NameServers reported.
 pub(crate) fn on_live_members_reported(
     consumer_state: &mut ConsumerState,
-    schedule: &mut Schedule,
+    schedule: &mut ScheduledMessages,
     ha: &mut HaState,
     context: &BrokerContext,
     members: Members,
@@ -473,7 +473,7 @@ pub(crate) fn on_live_members_reported(
 }
 
 /// Makes this slave the acting master, or ends that role, depending on which members are alive.
-fn update_acting_master(schedule: &mut Schedule, ha: &mut HaState, context: &BrokerContext) {
+fn update_acting_master(schedule: &mut ScheduledMessages, ha: &mut HaState, context: &BrokerContext) {
     let own_id = context.identity.id;
     let has_smaller_id = |Members(members): &Members| members.keys().any(|id| *id < own_id);
     let should_act = context.config.group.acting_master
@@ -495,7 +495,7 @@ fn update_acting_master(schedule: &mut Schedule, ha: &mut HaState, context: &Bro
 
 /// Resumes the delivery of delayed messages. The delay offsets may come from another broker with longer queues, so they
 /// are checked against the local queue ranges.
-pub(crate) fn resume_delays(schedule: &mut Schedule, ha: &HaState, context: &BrokerContext) {
+pub(crate) fn resume_delays(schedule: &mut ScheduledMessages, ha: &HaState, context: &BrokerContext) {
     let (view, others_may_have_more_messages) = (&context.view, ha.others_may_have_more_messages(context));
     schedule.delays.resume(context.time, others_may_have_more_messages, |queue| {
         let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);

@@ -37,7 +37,7 @@ impl Core {
         let first_request_at = stepped_down.map_or(now, |earlier| earlier.since);
         *stepped_down = Some(SteppedDown { since: first_request_at, until: now.plus(STEP_DOWN_TIMEOUT_MILLIS) });
         self.pause_while_stepped_down(actions);
-        let is_settled = self.schedule.is_settled() && self.transactions.is_settled();
+        let is_settled = self.schedule.is_idle() && self.transactions.is_checker_idle();
         if self.ha.group.is_acting() && !is_settled && now.since(first_request_at) < DRAIN_TIMEOUT_MILLIS {
             return Err(Error::Busy { reason: "this slave is still forwarding messages to other masters".to_owned() });
         }
@@ -50,7 +50,7 @@ impl Core {
         self.ha.group.stepped_down.take_if(|stepped_down| stepped_down.until <= now);
         if self.ha.group.stepped_down.is_some() && self.ha.performs_master_duties(&self.context) {
             self.schedule.timers.pause(now);
-            self.transactions.cancel_round(&self.context);
+            self.transactions.cancel_check_round(&self.context);
             self.pop.cancel_polls(&self.context, actions);
         }
     }

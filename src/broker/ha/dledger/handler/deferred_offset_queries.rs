@@ -40,7 +40,7 @@ impl Core {
 
     fn reset_lookup_action(&self, lookup: ResetLookup) -> Action {
         match lite::handler::admin::consumes_lite_topics(&self.metadata, &lookup.group, &lookup.topic) {
-            true => lite::handler::admin::reset_scan(lookup),
+            true => lite::handler::admin::offset_reset_action(lookup),
             false => Action::FindResetOffsets { lookup: Box::new(lookup) },
         }
     }

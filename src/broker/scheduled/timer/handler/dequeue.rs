@@ -17,7 +17,7 @@ use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::{MessageKind, Stats};
-use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::{UndeliveredReason, due_message, escape_action};
 use crate::broker::send::property_limit;
 use crate::protocol::codes::{request, response};
@@ -92,7 +92,7 @@ impl Core {
 
 /// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot
 /// start a batch now.
-pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, context: &BrokerContext) -> Option<DeliveryMode> {
+pub(crate) fn update_delivery_mode(schedule: &mut ScheduledMessages, ha: &HaState, context: &BrokerContext) -> Option<DeliveryMode> {
     let mode = ha
         .performs_master_duties(context)
         .then(|| if context.is_slave() { DeliveryMode::Escape } else { DeliveryMode::Append });
@@ -103,7 +103,7 @@ pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, contex
 /// slave also queries its master's timer checkpoint, because a Java master writes no progress records.
 pub(crate) fn maintain_timers(
     metadata: &Metadata,
-    schedule: &mut Schedule,
+    schedule: &mut ScheduledMessages,
     ha: &HaState,
     context: &BrokerContext,
     actions: &mut Vec<Action>,
@@ -118,13 +118,13 @@ pub(crate) fn maintain_timers(
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
         actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });
     }
-    for message in schedule.timers.take_unsent(context.time.steady) {
+    for message in schedule.timers.take_messages_to_escape(context.time.steady) {
         actions.push(escape_action(metadata, message.clone(), AfterEscape::Timer(Box::new(message))));
     }
 }
 
 /// Handles another member's response to GET_TIMER_CHECK_POINT (60).
-pub(crate) fn on_checkpoint_response(schedule: &mut Schedule, response: &Command) {
+pub(crate) fn on_checkpoint_response(schedule: &mut ScheduledMessages, response: &Command) {
     if response.code == response::SUCCESS
         && let Some(progress) = ExternalProgress::decode(&response.body.to_bytes())
     {
@@ -134,7 +134,7 @@ pub(crate) fn on_checkpoint_response(schedule: &mut Schedule, response: &Command
 
 /// Handles the result of appending one message or progress record of a batch.
 pub(crate) fn on_timer_appended(
-    schedule: &mut Schedule,
+    schedule: &mut ScheduledMessages,
     stats: &mut Stats,
     context: &BrokerContext,
     topic: &Arc<str>,

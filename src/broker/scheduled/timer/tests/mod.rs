@@ -178,6 +178,6 @@ fn timer_counts_by_topic_are_collected_in_chunks() {
     (0..3).for_each(|_| slave.advance_millis(10_000));
     // Starting a metrics snapshot collects no timer counts. Later steps add them, `CHUNK_SIZE_MAX` topics at a time.
     assert!(slave.machine.core.begin_metrics_snapshot(slave.now).0.timers_by_topic.is_empty());
-    let reported: Vec<String> = slave.snapshot().timers_by_topic.iter().map(|(topic, _)| topic.to_string()).collect();
+    let reported: Vec<String> = slave.metrics_snapshot().timers_by_topic.iter().map(|(topic, _)| topic.to_string()).collect();
     assert_eq!(reported, topics);
 }
