@@ -1,7 +1,7 @@
 //! Counters per topic and per topic-group pair. A "put" is one write of a message or of a batch of messages. A "series"
 //! is an exported Prometheus time series.
 
-use super::series::WindowedCounter;
+use super::windowed_counter::WindowedCounter;
 use crate::protocol::ids::Moment;
 
 /// `message_type` of the metrics (Java: `TopicMessageType`).

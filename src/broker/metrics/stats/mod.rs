@@ -12,7 +12,7 @@
 
 mod counts;
 mod sampling;
-pub mod series;
+pub mod windowed_counter;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -28,7 +28,7 @@ use crate::store::Appended;
 use crate::broker::offsets::TopicGroup;
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
 use sampling::SamplingRound;
-use series::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, WindowedCounter};
+use windowed_counter::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, WindowedCounter};
 
 /// Names of the counters that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
 pub mod name {
@@ -453,8 +453,8 @@ impl Stats {
     pub fn rate_history(&self) -> Vec<MessageRates> {
         let intervals = self.recent_totals.iter().zip(self.recent_totals.iter().skip(1));
         let rates = intervals.map(|((start, before), (end, after))| MessageRates {
-            stored: series::per_second(after.stored - before.stored, end.since(*start)),
-            delivered: series::per_second(after.delivered - before.delivered, end.since(*start)),
+            stored: windowed_counter::per_second(after.stored - before.stored, end.since(*start)),
+            delivered: windowed_counter::per_second(after.delivered - before.delivered, end.since(*start)),
         });
         rates.collect()
     }

@@ -8,7 +8,7 @@
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use super::series::{DueWindows, WindowedCounter};
+use super::windowed_counter::{DueWindows, WindowedCounter};
 use super::{IDLE_EXPIRY_MILLIS, Stats};
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::Moment;

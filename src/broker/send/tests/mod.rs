@@ -12,7 +12,7 @@ mod resend;
 
 use std::time::Duration;
 
-use crate::broker::metrics::stats::series::WindowedCounter;
+use crate::broker::metrics::stats::windowed_counter::WindowedCounter;
 use crate::broker::testing::{START, TestBroker, command, response_parts, send_fields, topic_fields};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::codes::request::*;
