@@ -275,7 +275,7 @@ pub(super) fn malformed_response_error(server: &impl Display, reason: impl Displ
 }
 
 pub(super) fn decode_body<T: DeserializeOwned>(server: &impl Display, response: &Command) -> Result<T, Error> {
-    let body = oversized::body_of(response).map_err(|error| malformed_response_error(server, error))?;
+    let body = oversized::decompressed_body(response).map_err(|error| malformed_response_error(server, error))?;
     json::from_java(&body).map_err(|error| malformed_response_error(server, error))
 }
 

@@ -54,7 +54,7 @@ impl RecordScope {
     #[must_use]
     pub fn new(command: &Command, topic: Option<&str>) -> RecordScope {
         let topic = super::rights::non_blank(topic).filter(|_| RecordScope::is_bound_to_named_topic(command));
-        RecordScope(topic.map(|topic| lite::topic_of(topic).into()))
+        RecordScope(topic.map(|topic| lite::parent_or_self(topic).into()))
     }
 
     /// Returns whether the request may reach the messages of a topic.

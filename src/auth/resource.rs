@@ -182,7 +182,7 @@ impl<'a> Resource<'a> {
     pub fn topic(name: &'a str) -> Resource<'a> {
         match name.strip_prefix(topic_name::RETRY_PREFIX) {
             Some(group) => Resource::group(group),
-            None => Resource { kind: ResourceKind::Topic, name: Some(lite::topic_of(name).into()) },
+            None => Resource { kind: ResourceKind::Topic, name: Some(lite::parent_or_self(name).into()) },
         }
     }
 
@@ -260,8 +260,8 @@ impl<'a> Right<'a> {
     /// messages into every light message queue.
     pub fn publish_to_light_queues(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
         // For some topics, such as retry topics, the broker ignores the list, so no rights are needed.
-        let may_dispatch = lmq::topic_feeds_light_queues(topic);
-        lmq::split_list(list).filter(move |name| may_dispatch && lmq::is_light_queue(name)).map(Right::publish)
+        let may_dispatch = lmq::topic_feeds_non_lite_lmqs(topic);
+        lmq::split_list(list).filter(move |name| may_dispatch && lmq::is_non_lite_lmq(name)).map(Right::publish)
     }
 
     /// Returns the right to query a topic's route through a Proxy's remoting port.

@@ -82,7 +82,7 @@ const JAVA_CLASSES: [(&str, &[&str]); 6] = [
 ];
 
 /// Returns the key that enables ACL 1.0 in `section`.
-pub(super) fn acl_v1_switch(section: Section) -> &'static str {
+pub(super) fn acl_v1_enable_key(section: Section) -> &'static str {
     if section == Section::Proxy { "enableACL" } else { "aclEnable" }
 }
 
@@ -127,7 +127,7 @@ pub(super) fn check(values: &Values, diagnostics: &mut Diagnostics) {
 
 /// Checks the keys that turn authentication, authorization and ACL 1.0 on, and the quotas that depend on them.
 fn check_enable_keys(values: &Values, diagnostics: &mut Diagnostics) {
-    let v1_key = acl_v1_switch(values.section);
+    let v1_key = acl_v1_enable_key(values.section);
     let [authenticates, authorizes, uses_v1] =
         ["authenticationEnabled", "authorizationEnabled", v1_key].map(|key| values.bool(key));
     let contradiction =

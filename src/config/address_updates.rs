@@ -8,7 +8,7 @@ use std::path::Path;
 use super::checked::{Broker, Config};
 use super::error::{Error, Errors};
 use super::properties::read_properties;
-use super::rules::{normalize, process_port_numbers};
+use super::rules::{normalize_path, process_port_numbers};
 use super::update::Change;
 
 /// The configuration keys that set an address or port for requests or replication.
@@ -49,7 +49,7 @@ impl Config {
         let ports = process_port_numbers(self);
         let proxy_has_own_name_servers = self.proxy.as_ref().is_some_and(|proxy| !proxy.namesrv_addrs.is_empty());
         // `origin` is the path of the broker's `.conf` file.
-        let file_of = |broker: &Broker| Some(normalize(&self.current_dir.join(broker.origin.as_ref()?)));
+        let file_of = |broker: &Broker| Some(normalize_path(&self.current_dir.join(broker.origin.as_ref()?)));
         let files: Vec<_> = self.brokers.iter().map(file_of).collect();
         for (broker, file) in self.brokers.iter_mut().zip(&files) {
             let shares_file = file.is_some() && files.iter().filter(|other| *other == file).count() > 1;
@@ -94,7 +94,7 @@ impl Broker {
     /// Copies the ports on which the `running` broker listens into `self`, the updated options, so that a new
     /// `listenPort` is only advertised. Also reports invalid address changes in `errors`. For a change that must not be
     /// saved, it clears `Change::file`, the file to which the change would be written.
-    pub(super) fn keep_sockets_of(&mut self, running: &Broker, changes: &mut [Change], errors: &mut Errors) {
+    pub(super) fn keep_ports_and_check_addresses(&mut self, running: &Broker, changes: &mut [Change], errors: &mut Errors) {
         let listen_port: u16 = self.values.number("listenPort");
         self.advertised_port = (listen_port != running.ports.main).then_some(listen_port);
         // `fast` is the VIP port.

@@ -9,7 +9,7 @@ use super::error::SourceLocation;
 use super::host_env::HostEnv;
 use super::java_server::JavaOptions;
 use super::raw::{Document, RawTable};
-use super::rules::normalize;
+use super::rules::normalize_path;
 use super::{BUILT_IN_NAME, Config};
 use crate::protocol::ids::BrokerIdentity;
 
@@ -48,7 +48,7 @@ pub(super) struct BrokerDeclaration {
 impl BrokerDeclarations {
     pub(super) fn new(file_start: &SourceLocation, document: &Document) -> BrokerDeclarations {
         let container = document.container.as_ref();
-        let is_java = container.is_some_and(|table| table.entries.iter().any(|entry| entry.java_format_info.is_some()));
+        let is_java = container.is_some_and(|table| table.entries.iter().any(|entry| entry.properties_info.is_some()));
         let last_paths_entry =
             |table: &RawTable| table.entries.iter().rev().find(|entry| entry.key == CONFIG_PATHS_KEY).cloned();
         let config_paths_location = container.and_then(last_paths_entry).map(|entry| entry.location);
@@ -189,7 +189,7 @@ impl Config {
 
     /// Compares two paths lexically, without accessing the file system.
     fn is_same_path(&self, path_a: &Path, path_b: &Path) -> bool {
-        let [path_a, path_b] = [path_a, path_b].map(|path| normalize(&self.current_dir.join(path)));
+        let [path_a, path_b] = [path_a, path_b].map(|path| normalize_path(&self.current_dir.join(path)));
         path_a == path_b
     }
 }

@@ -17,7 +17,7 @@ const OPEN_NAMESRV_WARNING: &str = "not set although access control is on, so an
 
 impl Config {
     /// Adds warnings for the ports that listen beyond loopback without authentication.
-    pub fn warn_open_ports(&self, warnings: &mut Warnings) {
+    pub fn warn_unauthenticated_ports(&self, warnings: &mut Warnings) {
         for broker in &self.brokers {
             self.warn_if_broker_unprotected(broker, warnings);
         }
@@ -68,8 +68,7 @@ impl Config {
             ("http", &security.http, self.http.as_ref().map(|settings| (settings.listen.ip(), &settings.values))),
         ];
         let open_ports = ports.into_iter().filter_map(|(name, access, listener)| {
-            let requires_credentials = access.is_required;
-            let (_, values) = listener.filter(|(ip, _)| is_exposed(*ip) && !requires_credentials)?;
+            let (_, values) = listener.filter(|(ip, _)| is_exposed(*ip) && !access.requires_credentials)?;
             Some((name, values.location("bindAddress")))
         });
         open_ports.collect()

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::error::Error;
 use super::keys::Section;
-use super::load::STANDALONE_CONTAINER_KEYS;
+use super::load::STANDALONE_BROKER_CONTAINER_KEYS;
 use super::raw::RawTable;
 
 /// Returns whether a file is TOML, judging by its extension or a table header. A table header is a reliable sign,
@@ -42,9 +42,9 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
         }
     }
     let has_key = |key: &str| key_names().any(|name| name == key);
-    // `STANDALONE_CONTAINER_KEYS` are the container keys that a standalone broker's file may also have.
+    // `STANDALONE_BROKER_CONTAINER_KEYS` are the container keys that a standalone broker's file may also have.
     let has_container_only_key =
-        key_names().any(|name| is_exclusive_to(Section::Container, name) && !STANDALONE_CONTAINER_KEYS.contains(&name));
+        key_names().any(|name| is_exclusive_to(Section::Container, name) && !STANDALONE_BROKER_CONTAINER_KEYS.contains(&name));
     match CANDIDATE_SECTIONS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
         // A container's file into which a broker's setting was put by mistake.

@@ -16,7 +16,7 @@ use super::load::{build, document_for_section};
 use super::properties::read_properties;
 use super::raw::{Document, RawEntry, RawTable, RawValue};
 use super::resolve::Diagnostics;
-use super::tls::java_entry;
+use super::tls::properties_entry;
 use super::{controller, proxy, tls};
 
 /// Shown in place of the file name in errors and warnings if the command was given no file.
@@ -78,7 +78,7 @@ impl Config {
         });
         let config = diagnostics.errors.into_result(config)?;
         config.warn_unregistered(&mut diagnostics.warnings);
-        config.warn_open_ports(&mut diagnostics.warnings);
+        config.warn_unauthenticated_ports(&mut diagnostics.warnings);
         Ok((config, diagnostics.warnings))
     }
 }
@@ -94,9 +94,9 @@ fn read_document(options: &JavaOptions, host_env: &HostEnv, errors: &mut Errors)
         JavaServer::Container => document_for_section(Section::Container, table),
         JavaServer::Broker => broker_document(table, &options.host_name, options),
         JavaServer::Proxy if proxy::is_local_mode(&table) => {
-            proxy::add_to(local_broker_document(&table, options, host_env, errors)?, table)
+            proxy::add_to_document(local_broker_document(&table, options, host_env, errors)?, table)
         }
-        JavaServer::Proxy => proxy::add_to(Document::default(), table),
+        JavaServer::Proxy => proxy::add_to_document(Document::default(), table),
     })
 }
 
@@ -114,7 +114,7 @@ fn local_broker_document(
     // `namesrvAddr`, or else from the environment variable NAMESRV_ADDR.
     let from_environment = (host_env.var)("NAMESRV_ADDR").filter(|addresses| !addresses.trim().is_empty());
     let from_environment =
-        from_environment.map(|addresses| java_entry(NAMESRV_ADDR_KEY, &addresses, non_file_location("NAMESRV_ADDR")));
+        from_environment.map(|addresses| properties_entry(NAMESRV_ADDR_KEY, &addresses, non_file_location("NAMESRV_ADDR")));
     let from_proxy = proxy_table.entries.iter().find(|entry| entry.key == NAMESRV_ADDR_KEY).cloned();
     table.entries.extend(from_proxy.or(from_environment));
     let default_name = if file.is_some() { options.host_name.as_str() } else { STOCK_BROKER_NAME };
@@ -123,7 +123,7 @@ fn local_broker_document(
 
 fn broker_document(mut table: RawTable, default_name: &str, options: &JavaOptions) -> Document {
     if table.entries.iter().all(|entry| entry.key != "brokerName") {
-        table.entries.push(java_entry("brokerName", default_name, table.location.clone()));
+        table.entries.push(properties_entry("brokerName", default_name, table.location.clone()));
     }
     apply_overrides(&options.broker_overrides, &mut table);
     document_for_section(Section::Broker, table)
@@ -151,7 +151,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
 fn apply_overrides(overrides: &[Override], table: &mut RawTable) {
     for Override { key, value, source } in overrides {
         table.entries.retain(|entry| entry.key != *key);
-        table.entries.push(java_entry(key, value, non_file_location(source)));
+        table.entries.push(properties_entry(key, value, non_file_location(source)));
     }
 }
 
@@ -164,7 +164,7 @@ fn take_http_table(document: &mut Document, host_env: &HostEnv) -> Option<RawTab
     let tables = [standalone_broker, proxy, container, namesrv, controller].into_iter().flatten();
     let from_files: Vec<RawEntry> = tables.filter_map(|table| take_exporter_address(table, bind.as_deref())).collect();
     let from_environment = (host_env.var)(HTTP_VARIABLE).filter(|address| !address.is_empty());
-    let from_environment = from_environment.map(|it| java_entry("listen", &it, non_file_location(HTTP_VARIABLE)));
+    let from_environment = from_environment.map(|it| properties_entry("listen", &it, non_file_location(HTTP_VARIABLE)));
     let listen = from_environment.or_else(|| from_files.into_iter().next())?;
     Some(RawTable { location: listen.location.clone(), entries: vec![listen] })
 }
@@ -193,7 +193,7 @@ fn take_exporter_address(table: &mut RawTable, bind: Option<&str>) -> Option<Raw
         (Ok(ip), Ok(port)) => SocketAddr::new(ip, port).to_string(),
         _ => format!("{host}:{port}"),
     };
-    Some(java_entry("listen", &address, location))
+    Some(properties_entry("listen", &address, location))
 }
 
 fn start_of_file(file: Option<&Path>) -> SourceLocation {

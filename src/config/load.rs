@@ -21,7 +21,7 @@ use super::properties::read_properties;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
 use super::resolve::{Diagnostics, broker_default, container_default, namesrv_default, resolve};
 use super::rules::{
-    check_broker, check_client_networks, check_neighbours, check_process_ports, warn_broker, warn_unreachable,
+    check_broker, check_client_networks, check_broker_conflicts, check_process_ports, warn_broker, warn_unreachable_brokers,
 };
 use super::values::{Entry, Value, Values};
 use super::{access, controller, memory_limit, proxy, secrets, security, time_zone, tls};
@@ -36,7 +36,7 @@ const STANDALONE_BROKER_PORT: i64 = 10_911;
 const NAMESRV_ADDR: &str = "namesrvAddr";
 
 /// The keys of `[container]` that may appear in a standalone broker's file.
-pub(super) const STANDALONE_CONTAINER_KEYS: [&str; 9] = [
+pub(super) const STANDALONE_BROKER_CONTAINER_KEYS: [&str; 9] = [
     "bindAddress",
     "fetchNameSrvAddrByDnsLookup",
     "fetchNamesrvAddrInterval",
@@ -89,7 +89,7 @@ impl Config {
         let broker = diagnostics.errors.into_result(broker)?;
         let added_brokers = std::slice::from_ref(&broker);
         warn_overridden_name_servers(&self.container, added_brokers, &mut diagnostics.warnings);
-        warn_unreachable(&self.container, added_brokers, &mut diagnostics.warnings);
+        warn_unreachable_brokers(&self.container, added_brokers, &mut diagnostics.warnings);
         self.warn_if_broker_unprotected(&broker, &mut diagnostics.warnings);
         if broker.values.bool("useTLS") && !self.tls.is_enabled {
             const WARNING: &str = "ignored: this container's outgoing connections use no TLS; set enable in [tls]";
@@ -115,7 +115,7 @@ impl Config {
         new: &Broker,
     ) -> Result<(), Errors> {
         let mut errors = Errors::default();
-        check_neighbours(self, running, new, &mut errors);
+        check_broker_conflicts(self, running, new, &mut errors);
         errors.into_result(Some(()))
     }
 }
@@ -149,7 +149,7 @@ pub(super) fn document_for_section(section: Section, mut table: RawTable) -> Doc
         Section::Namesrv => Document { namesrv: Some(table), ..Document::default() },
         Section::Controller => Document { controller: Some(table), ..Document::default() },
         Section::Broker => {
-            let is_container_key = |entry: &RawEntry| STANDALONE_CONTAINER_KEYS.contains(&entry.key.as_str());
+            let is_container_key = |entry: &RawEntry| STANDALONE_BROKER_CONTAINER_KEYS.contains(&entry.key.as_str());
             let (container_entries, mut broker_entries): (Vec<_>, Vec<_>) =
                 table.entries.into_iter().partition(is_container_key);
             if broker_entries.iter().all(|entry| entry.key != "listenPort") {
@@ -159,7 +159,7 @@ pub(super) fn document_for_section(section: Section, mut table: RawTable) -> Doc
                     key: "listenPort".to_owned(),
                     value,
                     location: location.clone(),
-                    java_format_info: None,
+                    properties_info: None,
                 });
             }
             let container = Some(RawTable { location: location.clone(), entries: container_entries });
@@ -240,11 +240,11 @@ pub(super) fn build(
     };
     config.record_update_constraints();
     check_process_ports(&config, &mut diagnostics.errors);
-    warn_unreachable(&config.container, &config.brokers, &mut diagnostics.warnings);
+    warn_unreachable_brokers(&config.container, &config.brokers, &mut diagnostics.warnings);
     time_zone::warn_missing_zone(&config.brokers, host_env, &mut diagnostics.warnings);
     for (index, broker) in config.brokers.iter().enumerate() {
         let earlier = &config.brokers[..index];
-        check_neighbours(&config, earlier, broker, &mut diagnostics.errors);
+        check_broker_conflicts(&config, earlier, broker, &mut diagnostics.errors);
     }
     check_not_empty(file_start, document, &config, &mut diagnostics.errors);
     Some(config)
@@ -282,7 +282,7 @@ fn sets_use_tls(
 
 /// Returns whether the table was read from a properties file.
 fn is_properties_file(table: &RawTable) -> bool {
-    table.entries.iter().any(|entry| entry.java_format_info.is_some())
+    table.entries.iter().any(|entry| entry.properties_info.is_some())
 }
 
 /// The values of `[container]`, in which `namesrvAddr` may still be missing, and the embedded NameServer.
@@ -566,7 +566,7 @@ fn check_defaults_without_brokers(
         key: "brokerName".to_owned(),
         value: RawValue::Text("broker".to_owned()),
         location: file_start.clone(),
-        java_format_info: None,
+        properties_info: None,
     };
     let source = BrokerSource {
         location: file_start.clone(),

@@ -22,7 +22,7 @@ pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
         key: unescape(&entry.key),
         value: RawValue::Text(unescape(&entry.value).trim().to_owned()),
         location: location(entry.first_line),
-        java_format_info: Some(PropertiesEntryInfo {
+        properties_info: Some(PropertiesEntryInfo {
             lost_backslash: loses_backslash(&entry.value),
             has_unescaped_non_ascii: !entry.value.is_ascii(),
         }),

@@ -50,7 +50,7 @@ pub fn document(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut E
         conf.entries.extend(table.entries.iter().filter(|entry| entry.key == "namesrvAddr").cloned());
         document = document_from_properties(conf).map_err(|error| errors.push(error)).ok()?;
     }
-    Some(add_to(document, table))
+    Some(add_to_document(document, table))
 }
 
 /// Returns whether the Proxy's `table` asks for a broker in the same process.
@@ -59,7 +59,7 @@ pub fn is_local_mode(table: &RawTable) -> bool {
 }
 
 /// Adds the contents of a Proxy's JSON file to `document`.
-pub fn add_to(mut document: Document, mut table: RawTable) -> Document {
+pub fn add_to_document(mut document: Document, mut table: RawTable) -> Document {
     match (&mut document.security, security::take_security_keys(&mut table)) {
         (Some(from_conf), Some(from_json)) => from_conf.entries.extend(from_json.entries),
         (unset, Some(from_json)) => *unset = Some(from_json),
@@ -181,7 +181,7 @@ pub fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<Ra
             key: canonical_key(key),
             value,
             location,
-            java_format_info: Some(PropertiesEntryInfo::default()),
+            properties_info: Some(PropertiesEntryInfo::default()),
         })
     });
     Some(RawTable { location: location(1), entries: entries.collect() })

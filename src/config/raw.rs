@@ -51,7 +51,7 @@ pub struct RawEntry {
     pub location: SourceLocation,
     /// Details of how the entry was parsed. Set for an entry in one of Java's formats (a properties file, JSON or a
     /// `-D` option), and `None` for TOML.
-    pub java_format_info: Option<PropertiesEntryInfo>,
+    pub properties_info: Option<PropertiesEntryInfo>,
 }
 
 impl fmt::Debug for RawEntry {
@@ -227,7 +227,7 @@ impl TomlSource<'_> {
                     key,
                     value: raw_value(other, &self.text[value.span()]),
                     location: self.location(name.span().start),
-                    java_format_info: None,
+                    properties_info: None,
                 }),
             }
         }

@@ -93,7 +93,7 @@ pub fn document() -> String {
     }
     out.push_str(REFUSED_SECTION);
     for section in Section::ALL {
-        for refused in section.refused() {
+        for refused in section.fixed_value_keys() {
             let allowed = code_span(refused.allowed);
             push_fmt(
                 &mut out,

@@ -72,8 +72,8 @@ fn select_implemented_entries<'a>(
     let mut explicit_entries = BTreeMap::new();
     for entry in layers {
         let name = entry.key.as_str();
-        let is_java_format = entry.java_format_info.is_some();
-        if entry.java_format_info.is_some_and(|properties| properties.lost_backslash) {
+        let is_java_format = entry.properties_info.is_some();
+        if entry.properties_info.is_some_and(|properties| properties.lost_backslash) {
             const WARNING: &str = "the backslash is dropped from the value; write \\\\ or /";
             diagnostics.warnings.push(&entry.location, name, WARNING);
         }
@@ -84,7 +84,7 @@ fn select_implemented_entries<'a>(
             if let Some(reason) = key.idle.filter(|_| !is_default) {
                 diagnostics.warnings.push(&entry.location, name, reason);
             }
-        } else if let Some(refused) = section.refused().iter().find(|key| key.name == name) {
+        } else if let Some(refused) = section.fixed_value_keys().iter().find(|key| key.name == name) {
             // A "refused" key configures an unsupported feature, so any value other than Java's default is an error.
             if !equals_keyword(&entry.value, refused.allowed) {
                 diagnostics.errors.push(Error::Unsupported {

@@ -1,5 +1,5 @@
 //! Validation rules that involve several keys: role and id, replica counts, and exclusive use of ports and directories.
-//! A broker's "neighbours" are the other brokers in the container. In an error, `place` is the location of the
+//! In an error, `place` is the location of the
 //! offending setting, and `first` is that of the earlier setting with which it conflicts.
 
 use std::net::IpAddr;
@@ -208,7 +208,7 @@ pub fn check_client_networks(values: &Values, errors: &mut Errors) {
 
 /// Warns about brokers that remote clients cannot reach. Either the broker advertises a non-loopback address while the
 /// container listens only on loopback, or it advertises loopback because the host has no other address.
-pub fn warn_unreachable(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
+pub fn warn_unreachable_brokers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
     const WARNING: &str = "this address is advertised to remote clients, but bindAddress of [container] is loopback";
     const ONLY_LOOPBACK_WARNING: &str = "this host has no address other than loopback, so only local clients can connect; set this \
                               key, or start the broker after the network is up";
@@ -236,7 +236,7 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
         });
         return;
     }
-    let (root, log) = (normalize(&root), normalize(&log));
+    let (root, log) = (normalize_path(&root), normalize_path(&log));
     let reserved_dirs = ["consumequeue", "index", "config"].map(|name| root.join(name));
     if root.starts_with(&log) || reserved_dirs.iter().any(|dir| log.starts_with(dir)) {
         errors.push(Error::Contradiction {
@@ -251,7 +251,7 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
 }
 
 /// Checks `new` for conflicts of identity, port or directory with the container's own ports and with `others`.
-pub fn check_neighbours<'a>(
+pub fn check_broker_conflicts<'a>(
     config: &Config,
     others: impl IntoIterator<Item = &'a Broker>,
     new: &Broker,
@@ -425,7 +425,7 @@ fn broker_ports(broker: &Broker, ip: IpAddr) -> [PortClaim; 3] {
 fn check_directories(current_dir: &Path, other: &Broker, new: &Broker, errors: &mut Errors) {
     let directories = |broker: &Broker| {
         [("storePathRootDir", &broker.store.root), ("storePathCommitLog", &broker.store.commit_log)]
-            .map(|(key, path)| (key, normalize(&current_dir.join(path))))
+            .map(|(key, path)| (key, normalize_path(&current_dir.join(path))))
     };
     let owner = |key: &str, broker: &Broker| format!("{key} of {}", broker.display_name());
     for (key, path) in directories(new) {
@@ -454,7 +454,7 @@ fn check_directories(current_dir: &Path, other: &Broker, new: &Broker, errors: &
 }
 
 /// Removes `.` and resolves `..` lexically. Symbolic links are not followed, because the directories may not exist yet.
-pub(crate) fn normalize(path: &Path) -> PathBuf {
+pub(crate) fn normalize_path(path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for component in path.components() {
         match component {
@@ -475,7 +475,7 @@ mod tests {
     fn paths_are_normalized_lexically() {
         let cases = [("/a/./b/../c", "/a/c"), ("/../a", "/a"), ("../a/..", ".."), ("a//b/", "a/b")];
         for (path, expected) in cases {
-            assert_eq!(normalize(Path::new(path)), PathBuf::from(expected));
+            assert_eq!(normalize_path(Path::new(path)), PathBuf::from(expected));
         }
     }
 }

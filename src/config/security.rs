@@ -26,12 +26,12 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
 /// Moves the keys of `[security]` out of a Java file's table.
 ///
 /// Unknown keys are tolerated in Java formats, but ignoring a misspelled security key could leave a port accessible
-/// without credentials. Clearing `java_format_info` makes the checks of these keys as strict as in TOML.
+/// without credentials. Clearing `properties_info` makes the checks of these keys as strict as in TOML.
 pub(super) fn take_security_keys(table: &mut RawTable) -> Option<RawTable> {
     let entries: Vec<RawEntry> = table
         .entries
         .extract_if(.., |entry| entry.key.starts_with(PREFIX))
-        .map(|entry| RawEntry { key: entry.key[PREFIX.len()..].to_owned(), java_format_info: None, ..entry })
+        .map(|entry| RawEntry { key: entry.key[PREFIX.len()..].to_owned(), properties_info: None, ..entry })
         .collect();
     Some(RawTable { location: entries.first()?.location.clone(), entries })
 }

@@ -87,7 +87,7 @@ pub(super) fn gather_java_keys(mut document: Document, file_start: &SourceLocati
     }
     let default_file = Path::new(DEFAULT_CONFIG_FILE);
     if entries.iter().all(|entry| entry.key != CONFIG_FILE_KEY) && (host_env.read)(default_file).is_ok() {
-        entries.push(java_entry(CONFIG_FILE_KEY, DEFAULT_CONFIG_FILE, file_start.clone()));
+        entries.push(properties_entry(CONFIG_FILE_KEY, DEFAULT_CONFIG_FILE, file_start.clone()));
     }
     Document { tls: Some(RawTable { location: file_start.clone(), entries }), ..document }
 }
@@ -96,15 +96,15 @@ pub(super) fn gather_java_keys(mut document: Document, file_start: &SourceLocati
 fn system_property_entries(host_env: &HostEnv) -> Vec<RawEntry> {
     let entries = host_env.system_properties().into_iter().filter_map(|property| {
         let location = SourceLocation { file: Path::new(property.variable).into(), line: 1 };
-        Some(java_entry(property.name.strip_prefix(PREFIX)?, &property.value, location))
+        Some(properties_entry(property.name.strip_prefix(PREFIX)?, &property.value, location))
     });
     entries.collect()
 }
 
 /// Builds an entry as if it had been read from a properties file.
-pub(super) fn java_entry(key: &str, value: &str, location: SourceLocation) -> RawEntry {
-    let java_format_info = Some(PropertiesEntryInfo::default());
-    RawEntry { key: key.to_owned(), value: RawValue::Text(value.to_owned()), location, java_format_info }
+pub(super) fn properties_entry(key: &str, value: &str, location: SourceLocation) -> RawEntry {
+    let properties_info = Some(PropertiesEntryInfo::default());
+    RawEntry { key: key.to_owned(), value: RawValue::Text(value.to_owned()), location, properties_info }
 }
 
 /// Removes `tls.` from an entry's key, and trims its value unless it is a password. Returns `None` if the key lacks the

@@ -53,13 +53,13 @@ impl Broker {
     /// # Errors
     /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Broker, Vec<Change>), Errors> {
-        let (values, mut changes) = update_values(&self.values, text, self.own_file())?;
+        let (values, mut changes) = update_values(&self.values, text, self.unshared_conf_file())?;
         let mut errors = Errors::default();
         check_broker(&values, &mut errors);
         // `origin` is the path of the broker's `.conf` file.
         let mut new = Broker::from_values(values, self.origin.clone()).with_addresses(self.addresses);
         // The bound ports stay as they are. A new `listenPort` changes only the advertised port.
-        new.keep_sockets_of(self, &mut changes, &mut errors);
+        new.keep_ports_and_check_addresses(self, &mut changes, &mut errors);
         let local_peer = |broker: &Broker| broker.dledger.as_ref().and_then(|member| member.local_peer().cloned());
         if local_peer(&new) != local_peer(self) {
             let message = "the address of this broker in dLegerPeers cannot be changed while it runs".to_owned();
@@ -70,7 +70,7 @@ impl Broker {
 
     /// Returns the `.conf` file in which changes are saved. A file that several brokers include is never written,
     /// because the change would spread to all of them at the next start.
-    pub(super) fn own_file(&self) -> Option<&Path> {
+    pub(super) fn unshared_conf_file(&self) -> Option<&Path> {
         self.origin.as_deref().filter(|_| !self.update_constraints.shares_file)
     }
 }
@@ -194,7 +194,7 @@ fn validate_change(
     let name = request.key.as_str();
     let Some(key) = section.key(name) else {
         let is_java_key = section.unimplemented_java_keys().any(|known| known == name)
-            || section.refused().iter().any(|refused| refused.name == name);
+            || section.fixed_value_keys().iter().any(|refused| refused.name == name);
         return Err(if is_java_key {
             Error::NotImplemented { key: name.to_owned() }
         } else {

@@ -11,7 +11,7 @@ use std::path::Path;
 use super::checked::Broker;
 use super::error::Errors;
 use super::keys::{Key, Kind, Section};
-use super::load::STANDALONE_CONTAINER_KEYS;
+use super::load::STANDALONE_BROKER_CONTAINER_KEYS;
 use super::properties::{properties_text, read_properties};
 use super::raw::{RawEntry, RawValue};
 use super::rules::check_broker;
@@ -133,7 +133,7 @@ impl Broker {
     ///
     /// # Errors
     /// Returns every problem with the request. In that case nothing changes.
-    pub(crate) fn update_on_request(&self, text: &str) -> Result<BrokerUpdate, Errors> {
+    pub(crate) fn plan_update(&self, text: &str) -> Result<BrokerUpdate, Errors> {
         let entries = read_properties(&Path::new("request").into(), text).entries;
         // As in a file, the last line of a key counts.
         let request: BTreeMap<&str, &RawEntry> = entries.iter().map(|entry| (entry.key.as_str(), entry)).collect();
@@ -196,7 +196,7 @@ impl Broker {
         let can_be_saved = key.kind != Kind::Path && !FIXED_BY_THE_STORE.contains(&key.name) && !text.contains("${");
         // In a container, the port could belong to another broker at the next start.
         let could_collide = key.name == "haListenPort" && !self.is_standalone;
-        self.own_file().filter(|_| can_be_saved && !could_collide && !self.is_set_outside_conf(key.name))
+        self.unshared_conf_file().filter(|_| can_be_saved && !could_collide && !self.is_set_outside_conf(key.name))
     }
 
     /// Returns a change that writes the current value of the key `name` to the file, if a request may save that key.
@@ -220,14 +220,13 @@ impl Broker {
         if self.is_protected(name) {
             return Treatment::ApplyOrRefuse;
         }
-        if self.is_standalone && (STANDALONE_CONTAINER_KEYS.contains(&name) || METRICS_KEYS.contains(&name)) {
+        if self.is_standalone && (STANDALONE_BROKER_CONTAINER_KEYS.contains(&name) || METRICS_KEYS.contains(&name)) {
             return Treatment::RefuseProcessKey;
         }
         if let Some(key) = Section::Broker.key(name) {
             return self.treatment_of_implemented(key, value).unwrap_or(Treatment::ApplyOrRefuse);
         }
-        // `refused` lists Java's keys for unsupported features. Each is accepted only with its one `allowed` value.
-        match Section::Broker.refused().iter().find(|refused| refused.name == name) {
+        match Section::Broker.fixed_value_keys().iter().find(|refused| refused.name == name) {
             Some(refused) if value.eq_ignore_ascii_case(refused.allowed) => Treatment::Unchanged,
             Some(_) => Treatment::ApplyOrRefuse,
             // Java's mqadmin does not print the remark of a successful response, so the operator would not see that a

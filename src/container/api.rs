@@ -44,7 +44,7 @@ impl Configuration {
     pub(crate) fn read(path: &Path, content: &[u8], host_env: &HostEnv) -> Result<Configuration, Errors> {
         let (config, mut warnings) = Config::load(path, content, host_env)?;
         config.warn_unregistered(&mut warnings);
-        config.warn_open_ports(&mut warnings);
+        config.warn_unauthenticated_ports(&mut warnings);
         Ok(Configuration { config, warnings })
     }
 

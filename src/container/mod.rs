@@ -325,7 +325,7 @@ async fn start_namesrv(
     access: &Access,
 ) -> Result<Option<NameServer>, StartError> {
     let Some(options) = &config.namesrv else { return Ok(None) };
-    let credentials = config.security.credentials_for_callbacks(&config.security.namesrv);
+    let credentials = config.security.credentials_for_registered_brokers(&config.security.namesrv);
     let handle = namesrv::start_with_credentials(options.into(), credentials, env, dispatch.transport()).await?;
     let service: Arc<dyn Service> = Arc::new(handle.with_networks(options.networks.clone()));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));

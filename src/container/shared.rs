@@ -76,7 +76,7 @@ impl Shared {
 
     /// Returns the client with which `broker` calls NameServers and Controllers.
     pub(crate) fn namesrv_and_controller_client(&self, broker: &Broker) -> Client {
-        self.client.with_credentials(self.security.credentials_for_servers(&broker.access))
+        self.client.with_credentials(self.security.credentials_for_namesrv_and_controller(&broker.access))
     }
 
     /// Returns the resources that a broker needs to forward (escape) messages to another master.

@@ -56,8 +56,7 @@ impl PeerAccess {
 
     /// Returns whether Raft messages may be exchanged with `peer` only after a challenge.
     pub(super) fn needs_challenge(&self, peer: IpAddr) -> bool {
-        let requires_credentials = self.security.raft.is_required;
-        requires_credentials && !self.security.raft.unsigned_addresses.contains(peer)
+        self.security.raft.requires_credentials && !self.security.raft.unsigned_addresses.contains(peer)
     }
 
     /// Runs the acceptor's side. Returns the response if `command` is a step of the challenge, or a Raft message that

@@ -80,7 +80,7 @@ pub async fn start(
     let mut task = ControllerTask {
         handle: handle.clone(),
         owner: Arc::clone(&owner),
-        client: client.with_credentials(security.credentials_for_callbacks(&security.controller)),
+        client: client.with_credentials(security.credentials_for_registered_brokers(&security.controller)),
         peers: BTreeMap::new(),
         reachable_brokers: ReachableBrokers::default(),
         pool_share: share,

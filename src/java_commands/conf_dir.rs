@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::{HostEnv, normalize};
+use crate::config::{HostEnv, normalize_path};
 use crate::env::{Disk, SystemDisk, is_shared_dir};
 
 /// The queries that this module makes of the file system.
@@ -53,7 +53,7 @@ impl<'a> ConfDir<'a> {
     pub(super) fn find(host_env: &HostEnv, directories: &'a dyn Directories) -> Result<ConfDir<'a>, SeveralMounts> {
         let current_dir = &host_env.current_dir;
         let home = (host_env.var)("ROCKETMQ_HOME").filter(|home| !home.is_empty());
-        let home = home.map(|home| normalize(&current_dir.join(home)));
+        let home = home.map(|home| normalize_path(&current_dir.join(home)));
         // Do not look for mounts in a directory like `/tmp`, where another user could create one and so replace the
         // configuration.
         let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_world_writable(parent));
@@ -85,7 +85,7 @@ impl<'a> ConfDir<'a> {
     /// the `conf` of a `rocketmq-VERSION` sibling that does not exist, the file is looked up with `default_file`.
     /// Otherwise, or if that finds nothing, the path is used as given.
     pub(super) fn locate(&self, given: &str) -> PathBuf {
-        let absolute = normalize(&self.current_dir.join(given));
+        let absolute = normalize_path(&self.current_dir.join(given));
         let replacement = absolute.ancestors().find_map(|dir| {
             let name = absolute.strip_prefix(dir.join("conf")).ok()?;
             let home = self.home.as_deref()?;

@@ -309,8 +309,8 @@ impl Core {
                 self.table.delete_topic(&topic, cluster.as_deref());
                 // Also delete the topic's queue layout: the list of queues over which Proxies distribute its message
                 // groups. The layout would otherwise use space forever and apply to a new topic of this name.
-                if !self.table.has_topic(&topic) && self.kv.get(header::QUEUE_LAYOUTS, &topic).is_some() {
-                    self.kv.delete(header::QUEUE_LAYOUTS, &topic);
+                if !self.table.has_topic(&topic) && self.kv.get(header::QUEUE_LAYOUT_NAMESPACE, &topic).is_some() {
+                    self.kv.delete(header::QUEUE_LAYOUT_NAMESPACE, &topic);
                     effects.persist = Some(File::KeyValues);
                 }
                 Response::default()

@@ -54,7 +54,11 @@ pub const HELLO_TERM_BYTES: usize = 4;
 pub const WELCOME_BYTES: usize = 16;
 
 /// Size of the whole `LeaderInfo` (term, port and IP address) in a master's handshake of version 2.
-pub const WELCOME_TERM_BYTES: usize = 22;
+pub const LEADER_INFO_BYTES: usize = 22;
+
+/// Former name of [`LEADER_INFO_BYTES`].
+#[deprecated(note = "renamed to `LEADER_INFO_BYTES`")]
+pub const WELCOME_TERM_BYTES: usize = LEADER_INFO_BYTES;
 
 /// Size of one epoch in a handshake.
 pub const EPOCH_BYTES: usize = 12;
@@ -249,7 +253,7 @@ impl Welcome {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let epochs = &self.epochs[self.epochs.len().saturating_sub(EPOCHS_MAX)..];
-        let mut bytes = Vec::with_capacity(WELCOME_BYTES + WELCOME_TERM_BYTES + epochs.len() * EPOCH_BYTES);
+        let mut bytes = Vec::with_capacity(WELCOME_BYTES + LEADER_INFO_BYTES + epochs.len() * EPOCH_BYTES);
         bytes.extend_from_slice(&GREETING.to_be_bytes());
         bytes.extend_from_slice(&handshake_version(self.reign.map(|leader| leader.term)).to_be_bytes());
         // The count is at most `EPOCHS_MAX`, so it fits.
@@ -266,20 +270,29 @@ impl Welcome {
     }
 
     /// Parses the fixed part of the handshake. Returns the number of epochs that follow, and whether a `LeaderInfo` of
-    /// [`WELCOME_TERM_BYTES`] precedes them.
+    /// [`LEADER_INFO_BYTES`] precedes them.
     ///
     /// # Errors
     /// [`FrameError::Version`] or [`FrameError::Greeting`].
-    pub fn epochs_in(bytes: &[u8; WELCOME_BYTES]) -> Result<(usize, bool), FrameError> {
+    pub fn parse_fixed_part(bytes: &[u8; WELCOME_BYTES]) -> Result<(usize, bool), FrameError> {
         let has_term = check_handshake_has_term(bytes)?;
         let count = usize::from(u16::from_be_bytes([bytes[6], bytes[7]]));
         if count > EPOCHS_MAX { Err(FrameError::Greeting) } else { Ok((count, has_term)) }
     }
 
+    /// Former name of [`Welcome::parse_fixed_part`].
+    ///
+    /// # Errors
+    /// [`FrameError::Version`] or [`FrameError::Greeting`].
+    #[deprecated(note = "renamed to `parse_fixed_part`")]
+    pub fn epochs_in(bytes: &[u8; WELCOME_BYTES]) -> Result<(usize, bool), FrameError> {
+        Welcome::parse_fixed_part(bytes)
+    }
+
     /// Decodes the handshake from its fixed part, the optional leader information and the epochs.
-    /// [`Welcome::epochs_in`] returns the number of epochs to read.
+    /// [`Welcome::parse_fixed_part`] returns the number of epochs to read.
     #[must_use]
-    pub fn decode(header: &[u8; WELCOME_BYTES], leader: Option<&[u8; WELCOME_TERM_BYTES]>, epochs: &[u8]) -> Welcome {
+    pub fn decode(header: &[u8; WELCOME_BYTES], leader: Option<&[u8; LEADER_INFO_BYTES]>, epochs: &[u8]) -> Welcome {
         let epoch = |bytes: &[u8]| Epoch { number: i32_at(bytes, 0), start: PhysicalOffset(i64_at(bytes, 4)) };
         Welcome {
             end: PhysicalOffset(i64_at(header, 8)),
@@ -290,20 +303,20 @@ impl Welcome {
 }
 
 impl LeaderInfo {
-    fn encode(self) -> [u8; WELCOME_TERM_BYTES] {
+    fn encode(self) -> [u8; LEADER_INFO_BYTES] {
         let remoting_address = self.requests;
         let ip = match remoting_address.ip() {
             IpAddr::V4(ip) => ip.to_ipv6_mapped(),
             IpAddr::V6(ip) => ip,
         };
-        let mut bytes = [0; WELCOME_TERM_BYTES];
+        let mut bytes = [0; LEADER_INFO_BYTES];
         bytes[..4].copy_from_slice(&self.term.0.to_be_bytes());
         bytes[4..6].copy_from_slice(&remoting_address.port().to_be_bytes());
         bytes[6..].copy_from_slice(&ip.octets());
         bytes
     }
 
-    fn decode(bytes: &[u8; WELCOME_TERM_BYTES]) -> LeaderInfo {
+    fn decode(bytes: &[u8; LEADER_INFO_BYTES]) -> LeaderInfo {
         let mut octets = [0; 16];
         octets.copy_from_slice(&bytes[6..]);
         let port = u16::from_be_bytes([bytes[4], bytes[5]]);
@@ -335,14 +348,28 @@ impl Report {
 impl TransferHeader {
     /// Creates the header of the frame that announces `end` as the confirm offset, up to which consumers may read.
     #[must_use]
-    pub fn confirming(end: PhysicalOffset) -> TransferHeader {
+    pub fn for_confirm_offset(end: PhysicalOffset) -> TransferHeader {
         TransferHeader { epoch: CONFIRM_OFFSET_MARKER, at: end, length: 0 }
+    }
+
+    /// Former name of [`TransferHeader::for_confirm_offset`].
+    #[deprecated(note = "renamed to `for_confirm_offset`")]
+    #[must_use]
+    pub fn confirming(end: PhysicalOffset) -> TransferHeader {
+        TransferHeader::for_confirm_offset(end)
     }
 
     /// Returns the confirm offset if this frame announces one.
     #[must_use]
+    pub fn confirm_offset(self) -> Option<PhysicalOffset> {
+        (self == TransferHeader::for_confirm_offset(self.at)).then_some(self.at)
+    }
+
+    /// Former name of [`TransferHeader::confirm_offset`].
+    #[deprecated(note = "renamed to `confirm_offset`")]
+    #[must_use]
     pub fn confirms(self) -> Option<PhysicalOffset> {
-        (self == TransferHeader::confirming(self.at)).then_some(self.at)
+        self.confirm_offset()
     }
 
     /// Appends the encoded header to `out`.
@@ -464,7 +491,7 @@ mod tests {
             let welcome = Welcome { end: PhysicalOffset(500), epochs: epochs.clone(), reign: leader };
             let bytes = welcome.encode();
             let (header, rest) = bytes.split_first_chunk().unwrap();
-            assert_eq!(Welcome::epochs_in(header), Ok((2, leader.is_some())));
+            assert_eq!(Welcome::parse_fixed_part(header), Ok((2, leader.is_some())));
             let (leader, rest) = match leader {
                 None => (None, rest),
                 Some(_) => rest.split_first_chunk().map(|(leader, rest)| (Some(leader), rest)).unwrap(),
@@ -482,7 +509,7 @@ mod tests {
         let welcome = Welcome { end: PhysicalOffset(500), epochs: Vec::new(), reign: None }.encode();
         let mut newer_version: [u8; WELCOME_BYTES] = *welcome.first_chunk().unwrap();
         newer_version[5] = 3;
-        assert_eq!(Welcome::epochs_in(&newer_version), Err(FrameError::Version(3)));
-        assert_eq!(Welcome::epochs_in(&[0; WELCOME_BYTES]), Err(FrameError::Greeting));
+        assert_eq!(Welcome::parse_fixed_part(&newer_version), Err(FrameError::Version(3)));
+        assert_eq!(Welcome::parse_fixed_part(&[0; WELCOME_BYTES]), Err(FrameError::Greeting));
     }
 }

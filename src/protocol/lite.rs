@@ -29,8 +29,15 @@ pub(crate) fn parent_of_prefix(prefix: &str) -> Option<&str> {
 
 /// Returns the configured topic that a queue belongs to: the parent for a lite topic, otherwise `queue` itself.
 #[must_use]
-pub fn topic_of(queue: &str) -> &str {
+pub fn parent_or_self(queue: &str) -> &str {
     split(queue).map_or(queue, |(parent, _)| parent)
+}
+
+/// Former name of [`parent_or_self`].
+#[deprecated(note = "renamed to `parent_or_self`")]
+#[must_use]
+pub fn topic_of(queue: &str) -> &str {
+    parent_or_self(queue)
 }
 
 #[cfg(test)]
@@ -43,6 +50,6 @@ mod tests {
         for name in ["", "a$b", "a,b", "a@b", "../b", "a\nb", &"x".repeat(250)] {
             assert_eq!(split(&queue_name("chat", name)), None, "{name}");
         }
-        assert_eq!(["%LMQ%$chat$1", "%LMQ%other", "chat"].map(topic_of), ["chat", "%LMQ%other", "chat"]);
+        assert_eq!(["%LMQ%$chat$1", "%LMQ%other", "chat"].map(parent_or_self), ["chat", "%LMQ%other", "chat"]);
     }
 }

@@ -24,7 +24,7 @@ const OFFSET_BYTES_MAX: usize = 16;
 /// Returns whether `name` is a valid name of a light queue. Unlike a topic name, it may contain nearly any character,
 /// because it is usually derived from an MQTT topic filter.
 #[must_use]
-pub fn is_light_queue(name: &str) -> bool {
+pub fn is_non_lite_lmq(name: &str) -> bool {
     topic_name::is_lmq(name)
         && name.len() <= NAME_BYTES_MAX
         && !name.contains(|c: char| matches!(c, '/' | '\\') || c.is_control())
@@ -33,7 +33,7 @@ pub fn is_light_queue(name: &str) -> bool {
 
 /// Returns whether `name` is a valid name of a `%LMQ%` group, which needs no group configuration.
 #[must_use]
-pub fn is_light_group(name: &str) -> bool {
+pub fn is_lmq_group(name: &str) -> bool {
     topic_name::is_lmq(name) && name.len() <= GROUP_BYTES_MAX && !name.contains(char::is_control)
 }
 
@@ -41,7 +41,7 @@ pub fn is_light_group(name: &str) -> bool {
 /// because the original message was already added. Delayed and half messages are added only when they reach their real
 /// topic.
 #[must_use]
-pub fn topic_feeds_light_queues(topic: &str) -> bool {
+pub fn topic_feeds_non_lite_lmqs(topic: &str) -> bool {
     !(topic_name::is_retry(topic)
         || topic_name::is_dlq(topic)
         || topic_name::is_lmq(topic)
@@ -51,10 +51,10 @@ pub fn topic_feeds_light_queues(topic: &str) -> bool {
 
 /// Returns whether a message in `topic` can be added to the LMQ `name`. A lite topic only takes messages of its parent.
 #[must_use]
-pub fn accepts_from(name: &str, topic: &str) -> bool {
+pub fn accepts_messages_of(name: &str, topic: &str) -> bool {
     match lite::split(name) {
         Some((parent, _)) => parent == topic,
-        None => is_light_queue(name) && topic_feeds_light_queues(topic),
+        None => is_non_lite_lmq(name) && topic_feeds_non_lite_lmqs(topic),
     }
 }
 
@@ -113,19 +113,19 @@ mod tests {
     #[test]
     fn names_from_mqtt_are_valid_but_paths_and_lite_topics_are_not() {
         for name in ["%LMQ%home%+%", "%LMQ%home%#%", "%LMQ%a b@c%é", "%LMQ%$SYS%", "%LMQ%.."] {
-            assert!(is_light_queue(name), "{name}");
+            assert!(is_non_lite_lmq(name), "{name}");
         }
         for name in ["home", "%LMQ%../x", "%LMQ%a\\b", "%LMQ%a\nb", "%LMQ%$t$a", &format!("%LMQ%{}", "x".repeat(251))] {
-            assert!(!is_light_queue(name), "{name}");
+            assert!(!is_non_lite_lmq(name), "{name}");
         }
     }
 
     #[test]
     fn only_messages_in_their_real_topic_are_dispatched() {
-        assert!(accepts_from("%LMQ%a", "t") && accepts_from("%LMQ%$t$a", "t") && !accepts_from("%LMQ%$u$a", "t"));
+        assert!(accepts_messages_of("%LMQ%a", "t") && accepts_messages_of("%LMQ%$t$a", "t") && !accepts_messages_of("%LMQ%$u$a", "t"));
         let system_topics = [topic_name::SCHEDULE, topic_name::WHEEL_TIMER, topic_name::TRANSACTION_HALF];
         for topic in system_topics.into_iter().chain(["%RETRY%g", "%DLQ%g", "%LMQ%b"]) {
-            assert!(!accepts_from("%LMQ%a", topic), "{topic}");
+            assert!(!accepts_messages_of("%LMQ%a", topic), "{topic}");
         }
     }
 

@@ -132,7 +132,7 @@ impl Proxy {
             Client::new(&proxy_name, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy()
         };
         let namesrv_client =
-            new_client().with_credentials(container_access.security().credentials_for_servers(&options.access));
+            new_client().with_credentials(container_access.security().credentials_for_namesrv_and_controller(&options.access));
         let routes =
             Arc::new(routes::Routes::new(&options.namesrv_addrs, container_name_servers, &namesrv_client, &env.clock));
         let env = Env { tasks: env.tasks.child(), ..env.clone() };

@@ -212,13 +212,13 @@ impl Follower {
     }
 
     /// Checks and records the header of a received frame. A frame that only carries the master's confirm offset
-    /// (`header.confirms()`) needs no check.
+    /// needs no check.
     ///
     /// # Errors
     /// Returns the reason why the link must be closed.
     pub fn on_frame(&mut self, now: Moment, header: &TransferHeader) -> Result<(), LinkCloseReason> {
         self.last_received = now;
-        if header.confirms().is_some() {
+        if header.confirm_offset().is_some() {
             return Ok(());
         }
         if let Some(expected) = self.next_frame_offset

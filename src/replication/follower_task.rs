@@ -327,8 +327,7 @@ impl<T> FollowerTask<T> {
                     let frame = frame?;
                     follower.on_frame(self.now(), &frame.header)?;
                     let (epoch, at) = (frame.header.epoch, frame.header.at);
-                    // `confirms()` returns the leader's confirmed offset, if the frame announces one.
-                    let event = match leader.term.zip(frame.header.confirms()) {
+                    let event = match leader.term.zip(frame.header.confirm_offset()) {
                         Some((term, end)) => LinkEvent::Confirmed { term, end },
                         None if frame.body.is_empty() => LinkEvent::Heartbeat,
                         None => LinkEvent::Received { epoch, at, bytes: frame.body, term: leader.term },

@@ -363,7 +363,7 @@ impl Sender {
             .pending_confirm_offset(log)
             .filter(|_| now.since(self.last_confirm_update.1) >= CONFIRM_INTERVAL_MILLIS)?;
         self.last_confirm_update = (end, now);
-        Some(TransferHeader::confirming(end))
+        Some(TransferHeader::for_confirm_offset(end))
     }
 
     /// Returns the number of bytes that may still be sent in the current second.

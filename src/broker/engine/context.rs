@@ -59,14 +59,14 @@ impl BrokerContext {
     /// table, and can be read before its first message.
     #[must_use]
     pub fn serves_lmq(&self, name: &str) -> bool {
-        self.config.store.lmq && crate::protocol::lmq::is_light_queue(name)
+        self.config.store.lmq && crate::protocol::lmq::is_non_lite_lmq(name)
     }
 
     /// Returns whether `name` is a `%LMQ%` group and `enableLmq` is set. Such a group needs no entry in the group
     /// table.
     #[must_use]
     pub fn serves_lmq_group(&self, name: &str) -> bool {
-        self.config.store.lmq && crate::protocol::lmq::is_light_group(name)
+        self.config.store.lmq && crate::protocol::lmq::is_lmq_group(name)
     }
 
     /// Replaces the configuration.

@@ -151,7 +151,7 @@ impl Lite {
 
     /// Revokes the leases of a deleted topic. Subscriptions are kept, as they are when a lite topic expires.
     pub(super) fn forget_topic(&mut self, topic: &str) {
-        self.leases.revoke_matching(|key| lite::topic_of(&key.topic) == topic);
+        self.leases.revoke_matching(|key| lite::parent_or_self(&key.topic) == topic);
     }
 }
 

@@ -295,7 +295,7 @@ impl Lite {
             else {
                 continue;
             };
-            if *lite::topic_of(&pair.topic) != *poll.topic || !commit_start_offset(context, &pair, from) {
+            if *lite::parent_or_self(&pair.topic) != *poll.topic || !commit_start_offset(context, &pair, from) {
                 ready_queues.defer(pair.topic);
                 continue;
             }

@@ -118,7 +118,7 @@ impl Subscriptions {
 
     /// Returns the consumers that receive a queue's messages, directly or by wildcard, in one group or in all groups.
     pub(super) fn consumers_of(&self, queue: &Arc<str>, group: Option<&str>) -> Vec<LiteConsumer> {
-        let names = [Arc::clone(queue), wildcard_prefix_of(lite::topic_of(queue))];
+        let names = [Arc::clone(queue), wildcard_prefix_of(lite::parent_or_self(queue))];
         names.iter().flat_map(|name| self.direct_subscribers(name, group)).map(|(consumer, _)| consumer).collect()
     }
 
@@ -199,7 +199,7 @@ impl Subscriptions {
         if self.wildcards.is_empty() {
             return;
         }
-        let range_start = TopicGroup { topic: wildcard_prefix_of(lite::topic_of(queue)), group: Arc::default() };
+        let range_start = TopicGroup { topic: wildcard_prefix_of(lite::parent_or_self(queue)), group: Arc::default() };
         for (wildcard, ready_queues) in
             self.wildcards.range_mut(&range_start..).take_while(|(key, _)| key.topic == range_start.topic)
         {

@@ -171,7 +171,7 @@ impl Core {
             // subscription list does not mean that, because a consumer with manually assigned queues subscribes to
             // nothing.
             let has_unsubscribed = group.is_some_and(|group| {
-                let topic = Source::popped_topic(lite::topic_of(&pair.topic), &pair.group);
+                let topic = Source::popped_topic(lite::parent_or_self(&pair.topic), &pair.group);
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
             if !has_unsubscribed && (group.is_some() || self.metadata.groups.get(&pair.group).is_some()) {
@@ -212,7 +212,7 @@ impl Core {
         committed: Option<&QueueOffsets>,
         delivered: Option<&QueueOffsets>,
     ) -> Option<GroupProgress> {
-        let (name, topic) = self.metadata.topics.get(lite::topic_of(&pair.topic))?;
+        let (name, topic) = self.metadata.topics.get(lite::parent_or_self(&pair.topic))?;
         if topic.perm & i32::from(self.context.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
             return None;
         }

@@ -136,7 +136,7 @@ impl ConsumerOffsets {
         // topics that no longer exist.
         let lacks_deletions = slave.applied_lite_deletion_count() < self.applied_lite_deletion_count();
         let should_merge =
-            |topic: &str| topic_exists(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
+            |topic: &str| topic_exists(lite::parent_or_self(topic)) && !(lacks_deletions && lite::split(topic).is_some());
         let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);
         // A slave that runs Java or an older release has no rewind records. However, it copies the data version along

@@ -342,7 +342,7 @@ impl ConsumerOffsets {
         self.remove_pairs(now, |table| {
             let topic_pairs = table.pairs_of_topic(topic).map(|(key, _)| key);
             let candidates = topic_pairs.chain(table.pairs_with_topic_prefix(lite::queue_name(topic, "")));
-            candidates.filter(|key| lite::topic_of(&key.topic) == topic).cloned().collect()
+            candidates.filter(|key| lite::parent_or_self(&key.topic) == topic).cloned().collect()
         });
     }
 

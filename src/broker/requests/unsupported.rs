@@ -119,7 +119,7 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, contex
              has deleted those timers (mqadmin switchTimerEngine stops new ones)",
         ),
         (
-            if store.multi_dispatch { Vec::new() } else { non_empty_topics(lmq::is_light_queue) },
+            if store.multi_dispatch { Vec::new() } else { non_empty_topics(lmq::is_non_lite_lmq) },
             "light message queues, which get no new messages. Set enableLmq and enableMultiDispatch to serve them",
         ),
     ];

@@ -18,8 +18,8 @@ const BROKER_PROPERTIES_BYTES: usize = 1_024;
 /// A name is invalid, the limit on LMQs is reached, or the properties have no space for the message's offset in each
 /// LMQ, which the store adds.
 pub(super) fn check_dispatch_list(context: &BrokerContext, topic: &str, properties: &str) -> Result<(), Error> {
-    // `topic_feeds_light_queues` is false for topics whose messages are never added to LMQs, such as retry topics.
-    if !context.config.store.multi_dispatch || !lmq::topic_feeds_light_queues(topic) {
+    // `topic_feeds_non_lite_lmqs` is false for topics whose messages are never added to LMQs, such as retry topics.
+    if !context.config.store.multi_dispatch || !lmq::topic_feeds_non_lite_lmqs(topic) {
         return Ok(());
     }
     let Some(list) = properties::get(properties, key::INNER_MULTI_DISPATCH) else { return Ok(()) };
@@ -29,7 +29,7 @@ pub(super) fn check_dispatch_list(context: &BrokerContext, topic: &str, properti
         return Ok(());
     }
     for name in lmq::split_list(list) {
-        if !lmq::accepts_from(name, topic) {
+        if !lmq::accepts_messages_of(name, topic) {
             let (key, limit) = (key::INNER_MULTI_DISPATCH, lmq::NAME_BYTES_MAX);
             let reason = format!(
                 "{key} lists {name:?}; each name must start with %LMQ%, have at most {limit} bytes, contain no slash, \
@@ -40,7 +40,7 @@ pub(super) fn check_dispatch_list(context: &BrokerContext, topic: &str, properti
     }
     check_capacity(context, lmq::split_list(list))?;
     // The size check does not apply if the list names only the queues of lite topics.
-    let has_non_lite_lmq = lmq::split_list(list).any(lmq::is_light_queue);
+    let has_non_lite_lmq = lmq::split_list(list).any(lmq::is_non_lite_lmq);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
     if has_non_lite_lmq && size > properties::LENGTH_MAX {
         let limit = properties::LENGTH_MAX;

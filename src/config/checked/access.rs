@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::auth::Credentials;
 use crate::auth::quota::QuotaLimits;
-use crate::config::access::{INITIAL_USER, INNER_CREDENTIALS, acl_v1_switch};
+use crate::config::access::{INITIAL_USER, INNER_CREDENTIALS, acl_v1_enable_key};
 use crate::config::quotas;
 use crate::config::values::Values;
 
@@ -53,7 +53,7 @@ impl BrokerAccess {
         BrokerAccess {
             authenticates,
             authorizes: values.bool("authorizationEnabled"),
-            uses_acl_v1: values.bool(acl_v1_switch(values.section)) && !authenticates,
+            uses_acl_v1: values.bool(acl_v1_enable_key(values.section)) && !authenticates,
             authentication_whitelist: Whitelist::new(values.list("authenticationWhitelist")),
             authorization_whitelist: Whitelist::new(values.list("authorizationWhitelist")),
             initial_user: INITIAL_USER.read(values),

@@ -77,7 +77,7 @@ impl Config {
     /// control, because a forged header would defeat every rule that depends on the client's address.
     pub(crate) fn restricts_proxy_headers(&self) -> bool {
         let Security { namesrv, controller, admin, ha, raft, http, trusted_proxies, .. } = &self.security;
-        let requires_credentials = |port: &PortAccess| port.is_required;
+        let requires_credentials = |port: &PortAccess| port.requires_credentials;
         !trusted_proxies.is_empty()
             || [namesrv, controller, admin, ha, raft, http].into_iter().any(requires_credentials)
             || self.brokers.iter().any(|broker| broker.access.is_enabled())

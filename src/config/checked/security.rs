@@ -44,7 +44,7 @@ pub struct Security {
 #[non_exhaustive]
 pub struct PortAccess {
     /// `require_credentials`: whether peers must present credentials on this port.
-    pub is_required: bool,
+    pub requires_credentials: bool,
     /// `unsigned_addresses`: the peers that are admitted without credentials. An empty list admits none.
     pub unsigned_addresses: AddressList,
 }
@@ -65,7 +65,7 @@ impl Security {
     /// Returns the credentials with which a broker or the Proxy signs its requests to NameServers and Controllers: the
     /// container's if set, otherwise the sender's `innerClientAuthenticationCredentials`.
     #[must_use]
-    pub fn credentials_for_servers(&self, sender: &BrokerAccess) -> Option<Credentials> {
+    pub fn credentials_for_namesrv_and_controller(&self, sender: &BrokerAccess) -> Option<Credentials> {
         self.credentials.clone().or_else(|| sender.inner_credentials.clone())
     }
 
@@ -74,8 +74,8 @@ impl Security {
     /// request. RocketMQ's signature does not cover the request code, so the recipient could reuse the signature for
     /// other requests.
     #[must_use]
-    pub fn credentials_for_callbacks(&self, port: &PortAccess) -> Option<Credentials> {
-        self.credentials.clone().filter(|_| port.is_required)
+    pub fn credentials_for_registered_brokers(&self, port: &PortAccess) -> Option<Credentials> {
+        self.credentials.clone().filter(|_| port.requires_credentials)
     }
 
     pub(in crate::config) fn from_values(values: &Values) -> Security {
@@ -84,7 +84,7 @@ impl Security {
             Some(Credentials { access_key: values.text(name).to_owned(), secret_key })
         };
         let port = |require_key: &str, addresses_key: &str| PortAccess {
-            is_required: values.bool(require_key),
+            requires_credentials: values.bool(require_key),
             unsigned_addresses: values.networks(addresses_key),
         };
         Security {

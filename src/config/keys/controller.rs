@@ -115,7 +115,7 @@ pub(super) const KEYS: &[Key] = &[
 ];
 
 /// The keys of Java's `ControllerConfig` and `JraftConfig` that are not in `KEYS`.
-pub(super) const JAVA_KEY_NAMES: &str = "
+pub(super) const OTHER_JAVA_KEY_NAMES: &str = "
     controllerRequestThreadPoolQueueCapacity controllerThreadPoolNums electMasterMaxRetryCount isProcessReadEvent
     jRaftElectionTimeoutMs jRaftScanWaitTimeoutMs jRaftSnapshotIntervalSecs listenPort mappedFileSize
     metricGrpcExporterIntervalInMills metricGrpcExporterTimeOutInMills metricLoggingExporterIntervalInMills metricsExporterType

@@ -56,7 +56,7 @@ pub(super) fn key_names(section: Section) -> impl Iterator<Item = &'static str> 
         Section::Container => &[CONTAINER_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Http | Section::Security | Section::Tls => &[],
         Section::Proxy => &[super::proxy::JAVA_KEY_NAMES, AUTH_CONFIG],
-        Section::Controller => &[super::controller::JAVA_KEY_NAMES, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
+        Section::Controller => &[super::controller::OTHER_JAVA_KEY_NAMES, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Namesrv => &[NAMESRV_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Broker => &[
             BROKER_CONFIG,

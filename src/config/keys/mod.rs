@@ -104,11 +104,18 @@ impl Section {
     /// Returns the keys for which only one value is accepted, because ignoring any other value would lose or expose
     /// messages.
     #[must_use]
-    pub fn refused(self) -> &'static [Refused] {
+    pub fn fixed_value_keys(self) -> &'static [Refused] {
         match self {
             Section::Broker => java::REFUSED,
             _ => &[],
         }
+    }
+
+    /// Former name of [`Section::fixed_value_keys`].
+    #[deprecated(note = "renamed to `fixed_value_keys`")]
+    #[must_use]
+    pub fn refused(self) -> &'static [Refused] {
+        self.fixed_value_keys()
     }
 
     /// Returns the keys that Java 5.5.0 accepts and mqcontainer does not implement.
@@ -143,7 +150,7 @@ impl Section {
     #[must_use]
     pub fn knows(self, name: &str) -> bool {
         self.key(name).is_some()
-            || self.refused().iter().any(|refused| refused.name == name)
+            || self.fixed_value_keys().iter().any(|refused| refused.name == name)
             || self.obsolete_keys().iter().any(|(known, _)| *known == name)
             || self.unimplemented_java_keys().any(|known| known == name)
     }
@@ -179,7 +186,7 @@ impl Section {
         let names = self
             .keys()
             .map(|key| key.name)
-            .chain(self.refused().iter().map(|refused| refused.name))
+            .chain(self.fixed_value_keys().iter().map(|refused| refused.name))
             .chain(self.unimplemented_java_keys());
         nearest(name, names)
     }

@@ -70,8 +70,8 @@ security.ha.unsigned_addresses=10.0.0.0/8;::1
     assert_eq!(access.initial_user, Some(Credentials::new("root", "12345678")));
     assert_eq!(access.acl_file, Path::new("/mq/conf/plain_acl.yml"));
     assert_eq!(security.credentials_for_brokers(access), Some(Credentials::new("inner", "a${b}")));
-    assert_eq!(security.credentials_for_servers(access), Some(Credentials::new("node", "s3cr3t-env")));
-    assert!(security.ha.is_required && !security.raft.is_required);
+    assert_eq!(security.credentials_for_namesrv_and_controller(access), Some(Credentials::new("node", "s3cr3t-env")));
+    assert!(security.ha.requires_credentials && !security.raft.requires_credentials);
     assert!(security.ha.unsigned_addresses.contains([10, 1, 2, 3].into()));
 }
 
@@ -179,7 +179,7 @@ fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_unprote
     let host_env = fake_host(&[("a.conf", "brokerName=a\n")], &[]);
     let text = b"brokerConfigPaths=a.conf\nauthenticationEnabled=true\n";
     let (config, mut warnings) = Config::load(Path::new("x.conf"), text, &host_env).unwrap();
-    config.warn_open_ports(&mut warnings);
+    config.warn_unauthenticated_ports(&mut warnings);
     let lines = diagnostic_lines(Ok((config, warnings))).join("\n");
     assert!(lines.contains("x.conf:2: authenticationEnabled: has no effect in a container's file"), "{lines}");
     assert!(lines.contains("a.conf:1: authenticationEnabled: not set although the port listens"), "{lines}");
@@ -189,10 +189,10 @@ fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_unprote
 fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
     let warned_keys = |text: &str| {
         let (config, mut warnings) = load(text, &test_host()).unwrap();
-        config.warn_open_ports(&mut warnings);
+        config.warn_unauthenticated_ports(&mut warnings);
         warnings.0.into_iter().map(|warning| warning.key).collect::<Vec<_>>()
     };
-    // `warn_open_ports` warns about ports that require no credentials. The default bind address is not loopback.
+    // The default bind address is not loopback.
     let unprotected = format!("[namesrv]\n[http]\n{BROKER}");
     assert_eq!(warned_keys(&unprotected), ["authenticationEnabled", "require_credentials of [security] (namesrv, admin, ha)"]);
     let protected = format!("{unprotected}authenticationEnabled = true\n{CREDENTIALS}require_credentials = true\n");
@@ -217,7 +217,7 @@ fn an_open_raft_port_is_reported_if_dledger_brokers_or_the_controller_are_expose
              {BROKER}enableDLegerCommitLog = true\ndLegerPeers = \"n0-127.0.0.1:40911\"\ndLegerSelfId = \"n0\"\n"
         );
         let (config, mut warnings) = load(&text, &test_host()).unwrap();
-        config.warn_open_ports(&mut warnings);
+        config.warn_unauthenticated_ports(&mut warnings);
         warnings.0.iter().any(|warning| warning.key.starts_with("require_credentials") && warning.key.contains("raft"))
     };
     assert!(warns_about_raft("127.0.0.1", "0.0.0.0"));

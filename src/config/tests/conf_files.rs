@@ -97,7 +97,7 @@ fn a_standalone_broker_file_sets_the_limits_of_the_process() {
 fn an_update_is_partial_if_a_key_is_skipped_but_not_if_it_needs_a_restart() {
     let host_env = fake_host(&[], &[("HOME", "/home/mq")]);
     let (config, _) = Config::load(Path::new("x.conf"), BROKER_CONF.as_bytes(), &host_env).unwrap();
-    let is_partial = |text: &str| config.brokers[0].update_on_request(text).unwrap().is_partial();
+    let is_partial = |text: &str| config.brokers[0].plan_update(text).unwrap().is_partial();
     assert!(!is_partial("traceTopicEnable=true"));
     assert!(is_partial("traceTopicEnable=true\nmisspelled=1"));
 }

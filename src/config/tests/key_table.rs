@@ -44,7 +44,7 @@ fn every_key_is_unique_and_has_a_valid_default() {
             }
         }
         // A refused key is an unimplemented Java key for which only one value is accepted.
-        let refused = section.refused().iter().map(|refused| refused.name);
+        let refused = section.fixed_value_keys().iter().map(|refused| refused.name);
         for name in refused {
             assert!(!names.contains(name), "{name} is both implemented and refused in {}", section.title());
         }

@@ -118,7 +118,7 @@ fn the_container_accepts_a_new_namesrv_addr() {
 fn apply_requests(requests: &[&str]) -> Result<(String, String), String> {
     let (mut broker, mut remark, mut file) = (config().brokers.remove(1), None, BROKER_B_CONF.to_owned());
     for request in requests {
-        let update = broker.update_on_request(request).map_err(|errors| errors.to_string())?;
+        let update = broker.plan_update(request).map_err(|errors| errors.to_string())?;
         remark = update.remark();
         file = rewrite(&file, Path::new("b.conf"), &[update.applied, update.after_restart].concat());
         broker = update.config;
@@ -168,7 +168,7 @@ fn a_request_cannot_save_protected_keys_or_values_that_would_prevent_a_restart()
         assert!(error.contains(reason), "{line}: {error}");
     }
     assert!(apply_requests(&["deletewhen=06"]).unwrap_err().contains("did you mean deleteWhen?"));
-    let error_without_conf_file = config().brokers[0].update_on_request("registerNameServerPeriod=20000").unwrap_err();
+    let error_without_conf_file = config().brokers[0].plan_update("registerNameServerPeriod=20000").unwrap_err();
     assert!(error_without_conf_file.to_string().ends_with("change it in container.toml and restart the broker"));
 }
 
@@ -176,7 +176,7 @@ fn a_request_cannot_save_protected_keys_or_values_that_would_prevent_a_restart()
 fn the_flush_type_of_a_dledger_member_changes_only_with_a_restart() {
     let conf = "brokerName=m\nenableDLegerCommitLog=true\ndLegerPeers=n0-127.0.0.1:7001\ndLegerSelfId=n0\n";
     let (config, _) = load("[[broker]]\ninclude = \"m.conf\"", &fake_host(&[("m.conf", conf)], &[])).unwrap();
-    let update = config.brokers[0].update_on_request("flushDiskType=SYNC_FLUSH").unwrap();
+    let update = config.brokers[0].plan_update("flushDiskType=SYNC_FLUSH").unwrap();
     assert_eq!((update.applied.len(), update.after_restart.len()), (0, 1));
 }
 

@@ -23,7 +23,7 @@ pub(super) enum Caller {
 
 /// Authenticates a request from `source` with this `Authorization` header, which is empty if there is none.
 pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &str) -> Caller {
-    if !security.http.is_required || security.http.unsigned_addresses.contains(source) {
+    if !security.http.requires_credentials || security.http.unsigned_addresses.contains(source) {
         return Caller::Admitted;
     }
     if authorization.is_empty() {

@@ -46,7 +46,7 @@ pub(crate) fn registration(
         period: config.registration.period,
         timeout: config.registration.timeout,
         force_register: config.registration.force,
-        credentials: shared.security.credentials_for_servers(&config.access),
+        credentials: shared.security.credentials_for_namesrv_and_controller(&config.access),
         body: RegisterBrokerBody { topic_config_serialize_wrapper: topics, ..RegisterBrokerBody::default() },
     };
     RegistrationUpdate { registration, topics: Some(info.topics) }

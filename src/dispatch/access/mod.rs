@@ -154,8 +154,7 @@ impl Access {
     /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
     /// credentials. `owner` is that service's name in logs.
     pub fn guard_server(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
-        let requires_credentials = access.is_required;
-        requires_credentials.then(|| {
+        access.requires_credentials.then(|| {
             let policy = ServerPolicy::new(port, access, &self.security, &self.guards);
             self.register(Guard::new(owner, Policy::Server(policy), &self.audit), &self.env.tasks)
         })

@@ -27,7 +27,7 @@ const ACCEPTS_ZLIB: &str = "acceptsZlib";
 /// The response field that marks a compressed body.
 const IS_ZLIB: &str = "isZlib";
 
-/// Permits a compressed response to `request`. The caller must read the response with [`body_of`].
+/// Permits a compressed response to `request`. The caller must read the response with [`decompressed_body`].
 pub fn accept_compression(request: &mut Command) {
     request.ext.set(ACCEPTS_ZLIB, true);
 }
@@ -61,7 +61,7 @@ pub fn is_compressed(response: &Command) -> bool {
 ///
 /// # Errors
 /// The compressed data is invalid, or longer than 256 MiB after decompression.
-pub fn body_of(response: &Command) -> Result<Bytes, String> {
+pub fn decompressed_body(response: &Command) -> Result<Bytes, String> {
     let body = response.body.to_bytes();
     if !is_compressed(response) {
         return Ok(body);
@@ -84,7 +84,7 @@ mod tests {
                 (response.body.len() < length, is_compressed(&response)),
                 (expects_compression, expects_compression)
             );
-            assert!(body_of(&response).unwrap() == body);
+            assert!(decompressed_body(&response).unwrap() == body);
         }
     }
 }

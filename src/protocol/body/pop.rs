@@ -89,7 +89,7 @@ mod base64_text {
 pub(crate) struct ReviveBody<'a> {
     /// The queue offset that an ack acknowledges; -1 in a batch ack.
     #[serde(rename = "ao", alias = "ackOffset", skip_serializing_if = "Option::is_none")]
-    pub acked: Option<i64>,
+    pub acked_offset: Option<i64>,
     /// The queue offsets that a batch ack acknowledges.
     #[serde(rename = "aol", alias = "ackOffsetList", skip_serializing_if = "Vec::is_empty")]
     pub batch_acked_offsets: Vec<i64>,
@@ -100,21 +100,21 @@ pub(crate) struct ReviveBody<'a> {
     pub broker_name: Cow<'a, str>,
     #[serde(rename = "c", alias = "consumerGroup")]
     pub group: Cow<'a, str>,
-    /// For each checkpointed message, its queue offset minus `start`. If empty, the offsets are consecutive.
+    /// For each checkpointed message, its queue offset minus `start_offset`. If empty, the offsets are consecutive.
     #[serde(rename = "d", skip_serializing_if = "Vec::is_empty")]
     pub offset_deltas: Vec<i64>,
     #[serde(rename = "it", skip_serializing_if = "Option::is_none")]
     pub invisible_time: Option<i64>,
     /// The number of messages in the checkpoint.
     #[serde(rename = "n", skip_serializing_if = "Option::is_none")]
-    pub messages: Option<usize>,
+    pub message_count: Option<usize>,
     #[serde(rename = "pt", alias = "popTime")]
     pub pop_time: i64,
     #[serde(rename = "q", alias = "queueId")]
     pub queue: i32,
     /// The queue offset at which the checkpoint starts.
     #[serde(rename = "so", alias = "startOffset")]
-    pub start: i64,
+    pub start_offset: i64,
     /// If true, a redelivery does not count as another attempt.
     #[serde(rename = "sp", skip_serializing_if = "Option::is_none")]
     pub suspended: Option<bool>,
@@ -130,20 +130,22 @@ pub(crate) struct ReviveBody<'a> {
 #[serde(default)]
 pub(crate) struct CheckpointExtras<'a> {
     /// The `attemptId` of the pop, an idempotency key that stays the same when the client repeats the request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub attempt: Option<Cow<'a, str>>,
+    #[serde(rename = "attempt", skip_serializing_if = "Option::is_none")]
+    pub attempt_id: Option<Cow<'a, str>>,
     /// For each message, the queue offset of its copy in the topic `rmq_sys_pop_kept`, or `None` if there is no copy.
     /// The broker copies an unacknowledged message there before it deletes the message's commit log file.
     #[serde(rename = "copies", skip_serializing_if = "Vec::is_empty")]
-    pub kept_offsets: Vec<Option<i64>>,
+    pub retention_copy_offsets: Vec<Option<i64>>,
     /// For ordered consumption: the message was acknowledged, but the acknowledgement takes effect only once an earlier
     /// message is acknowledged too.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub deferred: bool,
+    #[serde(rename = "deferred", skip_serializing_if = "std::ops::Not::not")]
+    pub is_ack_deferred: bool,
     /// The queue offset from which the group's next pop reads.
-    pub next: i64,
+    #[serde(rename = "next")]
+    pub next_pop_offset: i64,
     /// A lower bound for the commit log offsets of the checkpoint's messages.
-    pub physical: i64,
+    #[serde(rename = "physical")]
+    pub min_physical_offset: i64,
     /// For each message, how often it was redelivered from its own queue rather than through the retry topic.
     #[serde(rename = "repeats", skip_serializing_if = "Vec::is_empty")]
     pub redeliveries: Vec<i32>,

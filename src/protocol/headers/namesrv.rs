@@ -6,7 +6,7 @@ use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
 /// The namespace of the NameServer's key-value configuration in which Proxies store each topic's queue layout: the
 /// brokers and queue counts over which the message groups of FIFO messages are hashed. The key is the topic name.
-pub(crate) const QUEUE_LAYOUTS: &str = "PROXY_QUEUE_LAYOUT";
+pub(crate) const QUEUE_LAYOUT_NAMESPACE: &str = "PROXY_QUEUE_LAYOUT";
 
 header! {
     /// Route of a topic (105 GET_ROUTEINFO_BY_TOPIC).

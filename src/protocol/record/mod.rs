@@ -156,7 +156,7 @@ impl<'a> RecordFrame<'a> {
     /// Returns the byte positions of the topic length and properties length fields, or an empty list if the preceding
     /// lengths point outside `record`.
     #[must_use]
-    pub fn lengths_at(record: &[u8]) -> Vec<usize> {
+    pub fn length_field_offsets(record: &[u8]) -> Vec<usize> {
         let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
         let Some(sys_flag) = i32_at(SYS_FLAG_AT) else { return Vec::new() };
         let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
@@ -173,6 +173,13 @@ impl<'a> RecordFrame<'a> {
         vec![topic_length_at, topic_length_at + topic_size]
     }
 
+    /// Former name of [`RecordFrame::length_field_offsets`].
+    #[deprecated(note = "renamed to `length_field_offsets`")]
+    #[must_use]
+    pub fn lengths_at(record: &[u8]) -> Vec<usize> {
+        RecordFrame::length_field_offsets(record)
+    }
+
     /// Parses `record`, or returns `None` unless it is exactly one well-formed record.
     #[must_use]
     pub fn parse(record: &'a [u8]) -> Option<RecordFrame<'a>> {
@@ -180,7 +187,7 @@ impl<'a> RecordFrame<'a> {
         let header = RecordHeader::parse(record).ok().filter(|header| header.total_size == record.len())?;
         let sys_flag = i32_at(SYS_FLAG_AT)?;
         let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
-        // `lengths_at` above explains this formula.
+        // `length_field_offsets` above explains this formula.
         let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
         // Clients reject a port above 65535, so the upper two bytes of both four-byte ports must be zero. The born
         // host's port directly precedes the store timestamp, and the store host's port starts 20 bytes before the body.

@@ -10,7 +10,7 @@ const NODE_COST: usize = 10;
 /// A property, as an index into the distinct names that the expression uses.
 pub(super) type PropertyIndex = usize;
 
-/// A node of the expression tree. `Condition` and all variants after it evaluate to true, false or unknown.
+/// A node of the expression tree. `PropertyAsCondition` and all variants after it evaluate to true, false or unknown.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expression {
     /// A string, a number, TRUE or FALSE; `None` is NULL.
@@ -21,7 +21,7 @@ pub(super) enum Expression {
     Negative(Box<Expression>),
     /// A bare property used as a condition. A string is never TRUE, so this is false, or unknown if the property is
     /// absent.
-    Condition(PropertyIndex),
+    PropertyAsCondition(PropertyIndex),
     Not(Box<Expression>),
     And(Vec<Expression>),
     Or(Vec<Expression>),
@@ -109,7 +109,7 @@ impl Expression {
         let sum = |parts: &[Expression], scan_counts: &mut [usize]| parts.iter().map(|part| part.cost(scan_counts)).sum::<usize>();
         let operand_cost = match self {
             Expression::Literal(Some(Value::Text(text))) => text.len(),
-            Expression::Literal(_) | Expression::Condition(_) => 0,
+            Expression::Literal(_) | Expression::PropertyAsCondition(_) => 0,
             Expression::Property(property) => {
                 scan_counts[*property] += 1;
                 0
@@ -157,7 +157,7 @@ impl Expression {
                 let value = self.value(properties)?;
                 Ok(value.and_then(|value| if let Value::Boolean(value) = value { Some(value) } else { None }))
             }
-            Expression::Condition(property) => Ok(properties[*property].map(|_| false)),
+            Expression::PropertyAsCondition(property) => Ok(properties[*property].map(|_| false)),
             Expression::Not(condition) => Ok(condition.evaluate(properties)?.map(|is_true| !is_true)),
             Expression::And(conditions) => {
                 short_circuit(false, conditions.iter().map(|item| item.evaluate(properties)))

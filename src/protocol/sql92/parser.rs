@@ -88,7 +88,7 @@ impl<'t> Parser<'t> {
     /// Converts the expression that starts at `position` to a condition, or fails if it cannot be one.
     fn require_condition(&self, position: usize, expression: Expression) -> ParseResult {
         match expression {
-            Expression::Property(property) => Ok(Expression::Condition(property)),
+            Expression::Property(property) => Ok(Expression::PropertyAsCondition(property)),
             condition if condition.is_condition() => Ok(condition),
             _ => Err(self.lexer.error(position, "a value where a condition is expected")),
         }

@@ -27,7 +27,7 @@ use super::routes::{CACHE_MAX_AGE, Master, Route};
 use super::{Error, Shared, locked, metadata};
 use crate::env::TaskKind;
 use crate::protocol::codes::{request, response};
-use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUTS};
+use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUT_NAMESPACE};
 use crate::protocol::ids::{QueueId, millis};
 use layout::QueueLayout;
 
@@ -232,7 +232,7 @@ fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
 /// Fetches the layout from the NameServers. Returns an empty layout if none is stored or it cannot be parsed, and
 /// `None` if no NameServer responds.
 async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
-    let header = KvRequest { namespace: QUEUE_LAYOUTS, key: topic };
+    let header = KvRequest { namespace: QUEUE_LAYOUT_NAMESPACE, key: topic };
     let response =
         shared.routes.request_any_namesrv(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
     if response.code == response::QUERY_NOT_FOUND {
@@ -247,7 +247,7 @@ async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
 /// warning, a failure is logged only if the layout has just changed (`has_changed`).
 async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, has_changed: bool) {
     let value = serde_json::json!(layout).to_string();
-    let header = PutKvRequest { namespace: QUEUE_LAYOUTS, key: &topic, value: &value };
+    let header = PutKvRequest { namespace: QUEUE_LAYOUT_NAMESPACE, key: &topic, value: &value };
     let request = command(request::PUT_KV_CONFIG, |ext| header.encode(ext));
     let outcome = tokio::select! {
         () = shared.env.tasks.cancelled() => return,

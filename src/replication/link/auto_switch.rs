@@ -134,7 +134,7 @@ impl FrameSink {
     /// Translates a native frame and queues it. A frame that only updates the confirm offset becomes a heartbeat: a
     /// frame without data, at the offset where the last frame ended.
     pub(super) fn put(&mut self, Frame { header, body }: Frame) {
-        let confirm_update = header.confirms();
+        let confirm_update = header.confirm_offset();
         self.confirm_offset = self.confirm_offset.max(confirm_update.unwrap_or_default());
         let Some(at) = (if confirm_update.is_some() { self.next_frame_offset } else { Some(header.at) }) else {
             return;
@@ -180,7 +180,7 @@ impl FrameSource {
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
         if self.returned_confirm_offset < self.confirmed {
             self.returned_confirm_offset = self.confirmed;
-            return Ok(Frame { header: TransferHeader::confirming(self.returned_confirm_offset), body: bytes::Bytes::new() });
+            return Ok(Frame { header: TransferHeader::for_confirm_offset(self.returned_confirm_offset), body: bytes::Bytes::new() });
         }
         let MasterFrame::Transfer { at, epoch, confirmed, bytes } = self.reader.next(MasterFrame::decode).await? else {
             // `Greeting` is the error for any frame of an unexpected kind, even after the handshake.

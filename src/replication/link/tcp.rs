@@ -15,7 +15,7 @@ use crate::env::mailbox::Receiver;
 use crate::env::{ReadHalf, Stream, WriteHalf};
 use crate::protocol::ha::{
     Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, Hello, Report, TransferHeader, WELCOME_BYTES,
-    WELCOME_TERM_BYTES, Welcome,
+    LEADER_INFO_BYTES, Welcome,
 };
 
 /// Buffer space for offset reports, so that a leader can read many at once.
@@ -87,10 +87,10 @@ pub async fn read_handshake_response(stream: &mut Stream) -> Result<HandshakeRes
         return Ok(HandshakeResponse::Java(BytesMut::from(&header[..4])));
     }
     stream.read_exact(&mut header[4..]).await.map_err(to_link_error)?;
-    let (epoch_count, has_leader_info) = Welcome::epochs_in(&header)?;
+    let (epoch_count, has_leader_info) = Welcome::parse_fixed_part(&header)?;
     let leader_info = match has_leader_info {
         false => None,
-        true => Some(read_array::<WELCOME_TERM_BYTES>(stream).await?),
+        true => Some(read_array::<LEADER_INFO_BYTES>(stream).await?),
     };
     let mut epochs = vec![0; epoch_count * EPOCH_BYTES];
     stream.read_exact(&mut epochs).await.map_err(to_link_error)?;

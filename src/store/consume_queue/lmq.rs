@@ -36,7 +36,7 @@ fn dispatch_list<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
     let list = lmq::dispatch_list(properties)?;
     let is_dispatched = match lite::split(list) {
         Some((parent, _)) => parent == topic,
-        None => lmq::topic_feeds_light_queues(topic),
+        None => lmq::topic_feeds_non_lite_lmqs(topic),
     };
     is_dispatched.then_some(list)
 }
@@ -57,7 +57,7 @@ pub(crate) fn needs_new_lmq(shared: &Shared, topic: &str, properties: &[u8]) -> 
 pub(crate) fn names_and_offsets<'p>(topic: &str, properties: &'p [u8]) -> SmallVec<[(&'p str, QueueOffset); 4]> {
     let Some(list) = dispatch_list(topic, properties) else { return SmallVec::new() };
     let mut found: SmallVec<[_; 4]> =
-        lmq::stored_offsets(list, properties).filter(|(name, _)| lmq::accepts_from(name, topic)).collect();
+        lmq::stored_offsets(list, properties).filter(|(name, _)| lmq::accepts_messages_of(name, topic)).collect();
     found.sort_unstable();
     found.dedup_by_key(|(name, _)| *name);
     found
@@ -102,7 +102,7 @@ fn properties_with_offsets<'a>(
         let next = shared.queues.get(name, LMQ_QUEUE_ID).map(|queue| queue.next_offset());
         let next = next.or_else(|| (lmq_count(shared) < LMQS_MAX).then_some(QueueOffset(0)))?;
         let assigned = assigned_counts.get(name).copied().unwrap_or(0);
-        lmq::accepts_from(name, &message.topic).then(|| (next + assigned).to_string())
+        lmq::accepts_messages_of(name, &message.topic).then(|| (next + assigned).to_string())
     };
     let Some(offsets) = lmq::split_list(list).map(offset_in).collect::<Option<Vec<_>>>() else { return text };
     let length_without_offsets = text.len();

@@ -10,7 +10,7 @@ use crate::config::DelayLevels;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset, millis};
 use crate::protocol::java_hash;
 use crate::protocol::lite;
-use crate::protocol::lmq::{dispatch_list, is_light_queue};
+use crate::protocol::lmq::{dispatch_list, is_non_lite_lmq};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::RecordView;
 use crate::protocol::sys_flag;
@@ -106,7 +106,7 @@ pub(crate) fn get_or_create_lmqs(
 ) -> SmallVec<[(Arc<Queue>, QueueOffset); 4]> {
     let listed = lmq::names_and_offsets(record.topic, record.properties).into_iter();
     let live =
-        listed.filter(|(name, _)| has_queue_offset(record) && !is_deleted(name) && !is_deleted(lite::topic_of(name)));
+        listed.filter(|(name, _)| has_queue_offset(record) && !is_deleted(name) && !is_deleted(lite::parent_or_self(name)));
     live.map(|(name, offset)| (lmq::get_or_create(shared, name), offset)).collect()
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn remove_deleted_queues(
         return lite_deletions::apply(shared, record, offset_source);
     }
     let topic = record.property(key::DELETED_TOPIC).filter(|topic| layout::check_topic(topic).is_ok());
-    let remove_queues = |topic: &str| match is_light_queue(topic) {
+    let remove_queues = |topic: &str| match is_non_lite_lmq(topic) {
         // While the deletion of an ordinary topic is uncommitted, the leader holds back sends to that topic. It does
         // not do so for a light message queue, so messages after this record may already have offsets in the deleted
         // queue. `remove_during_dispatch` makes the new queue continue after those offsets.

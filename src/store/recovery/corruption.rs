@@ -151,7 +151,7 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Replacement {
 /// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. Returns
 /// `true` if it found and corrected a bit.
 fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {
-    let length_field_offsets = RecordFrame::lengths_at(bytes);
+    let length_field_offsets = RecordFrame::length_field_offsets(bytes);
     // Cover the longest possible header, which has 24 more bytes because both hosts are IPv6 addresses.
     let suspect_offsets =
         (SYS_FLAG_AT..HEADER_BYTES + 24).chain(length_field_offsets.into_iter().flat_map(|at| at..at + 2));

@@ -35,7 +35,7 @@ impl Core {
         let body = command.body.to_bytes();
         let text = std::str::from_utf8(&body)
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
-        let update = self.context.config.update_on_request(text).map_err(config_update_error)?;
+        let update = self.context.config.plan_update(text).map_err(config_update_error)?;
         let remarks = Remarks { on_success: update.remark(), on_failure: update.remark_on_failed_write() };
         let is_partial = update.is_partial();
         let (config, mut changes) = (update.config, update.applied);

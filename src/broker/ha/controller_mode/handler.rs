@@ -188,7 +188,7 @@ impl Core {
             // Consumer offsets are synced separately from the commit log, so they may be ahead of it.
             let (topics, view) = (&self.metadata.topics, &self.context.view);
             let is_known = |topic: &str| {
-                topics.get(crate::protocol::lite::topic_of(topic)).is_some() || self.context.serves_lmq(topic)
+                topics.get(crate::protocol::lite::parent_or_self(topic)).is_some() || self.context.serves_lmq(topic)
             };
             self.consumer_state
                 .offsets

@@ -246,7 +246,7 @@ enum PageResult {
 
 impl TableProgress {
     fn add_page(&mut self, table: Table, response: &Command) -> Result<PageResult, String> {
-        let body = oversized::body_of(response)?;
+        let body = oversized::decompressed_body(response)?;
         self.pages.bytes += body.len();
         match table {
             Table::Topics => {

@@ -26,7 +26,7 @@ use crate::store::{Append, Appended, NewMessage};
 /// Builds the tombstone of a topic or a light message queue. Returns `None` for an invalid name, to which no message
 /// can have been sent.
 pub(crate) fn message(context: &BrokerContext, topic: &str) -> Option<NewMessage> {
-    if topic_name::check_topic(topic).is_err() && !lmq::is_light_queue(topic) {
+    if topic_name::check_topic(topic).is_err() && !lmq::is_non_lite_lmq(topic) {
         return None;
     }
     let body = Bytes::copy_from_slice(topic.as_bytes());

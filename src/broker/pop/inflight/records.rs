@@ -67,13 +67,13 @@ impl RecordBuilder<'_> {
     pub fn checkpoint(&self, checkpoint: &Checkpoint, next: QueueOffset) -> NewMessage {
         let Checkpoint { key, leases, .. } = checkpoint;
         // These are the fields that only mqcontainer writes. Before retention deletes an in-flight message, the broker
-        // copies it to the internal topic `POP_KEPT`. `kept_offsets` are the queue offsets of those copies.
+        // copies it to the internal topic `POP_KEPT`. `retention_copy_offsets` are the queue offsets of those copies.
         let extras = CheckpointExtras {
-            attempt: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
-            kept_offsets: values_unless_all_default(leases, None, |lease| lease.retention_copy_offset.map(|copy| copy.0)),
-            deferred: checkpoint.is_ack_deferred,
-            next: next.0,
-            physical: checkpoint.min_physical_offset().0,
+            attempt_id: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
+            retention_copy_offsets: values_unless_all_default(leases, None, |lease| lease.retention_copy_offset.map(|copy| copy.0)),
+            is_ack_deferred: checkpoint.is_ack_deferred,
+            next_pop_offset: next.0,
+            min_physical_offset: checkpoint.min_physical_offset().0,
             redeliveries: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
             delivered_at: values_unless_all_default(leases, key.pop_time.0, |lease| lease.delivered_at.0),
         };
@@ -106,7 +106,7 @@ impl RecordBuilder<'_> {
     /// that the message is not revived twice.
     #[must_use]
     pub fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
-        let body = ReviveBody { acked: Some(offset.0), ..self.key_body(key) };
+        let body = ReviveBody { acked_offset: Some(offset.0), ..self.key_body(key) };
         self.message(key.revive_queue, tag::REVIVE_MARKER, &body, self.now)
     }
 
@@ -132,7 +132,7 @@ impl RecordBuilder<'_> {
         self.message(
             key.revive_queue,
             tag,
-            &ReviveBody { acked: Some(acked), batch_acked_offsets, ..self.key_body(key) },
+            &ReviveBody { acked_offset: Some(acked), batch_acked_offsets, ..self.key_body(key) },
             due_at,
         )
     }
@@ -143,14 +143,14 @@ impl RecordBuilder<'_> {
             acked_bits: Some(0),
             offset_deltas: leases.iter().map(|lease| lease.offset - key.start).collect(),
             invisible_time: Some(key.invisible_time),
-            messages: Some(leases.len()),
+            message_count: Some(leases.len()),
             suspended: Some(checkpoint.skips_attempt_count),
             ..self.key_body(key)
         }
     }
 
     fn key_body<'b>(&'b self, key: &'b CheckpointKey) -> ReviveBody<'b> {
-        ReviveBody { pop_time: key.pop_time.0, start: key.start.0, ..self.queue_body(&key.queue) }
+        ReviveBody { pop_time: key.pop_time.0, start_offset: key.start.0, ..self.queue_body(&key.queue) }
     }
 
     fn queue_body<'b>(&'b self, queue: &'b GroupQueue) -> ReviveBody<'b> {
@@ -248,7 +248,7 @@ impl ReviveRecord {
             tag::RESET => Ok(ReviveRecord::Reset(queue)),
             tag @ (tag::ACK | tag::REVIVE_MARKER) => {
                 let ack =
-                    ReviveRecord::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() };
+                    ReviveRecord::Ack { queue, pop_time, offsets: body.acked_offset.into_iter().map(QueueOffset).collect() };
                 Ok(if tag == tag::ACK { ack } else { ReviveRecord::ReviveMarker(Box::new(ack)) })
             }
             tag::BATCH_ACK => Ok(ReviveRecord::Ack {
@@ -258,14 +258,14 @@ impl ReviveRecord {
             }),
             tag @ (tag::CHECKPOINT | tag::LONG_CHECKPOINT | tag::ORDERED_CHECKPOINT) => {
                 let key = CheckpointKey {
-                    start: QueueOffset(body.start.max(0)),
+                    start: QueueOffset(body.start_offset.max(0)),
                     pop_time,
                     invisible_time: body.invisible_time.unwrap_or(0).max(0),
                     revive_queue: record.queue_id,
                     is_ordered: tag == tag::ORDERED_CHECKPOINT,
                     queue,
                 };
-                let next = body.extras.as_ref().map(|extras| QueueOffset(extras.next.max(0)));
+                let next = body.extras.as_ref().map(|extras| QueueOffset(extras.next_pop_offset.max(0)));
                 Ok(ReviveRecord::Checkpoint { checkpoint: Box::new(parse_checkpoint(key, body, record, now)), next })
             }
             _ => Err(ReviveRecordError::Tag),
@@ -275,7 +275,7 @@ impl ReviveRecord {
 
 fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordView<'_>, now: Now) -> Checkpoint {
     let extras = body.extras.unwrap_or_default();
-    let indexes = (0..body.messages.unwrap_or(0).min(BATCH_MAX)).zip(0..);
+    let indexes = (0..body.message_count.unwrap_or(0).min(BATCH_MAX)).zip(0..);
     let unacked = indexes.filter(|(index, _)| body.acked_bits.unwrap_or(0) >> index & 1 == 0);
     let leases = unacked.map(|(index, default_delta)| Lease {
         offset: QueueOffset(
@@ -283,9 +283,9 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
         ),
         delivered_at: extras.delivered_at.get(index).copied().map_or(key.pop_time, Millis),
         redeliveries: extras.redeliveries.get(index).copied().unwrap_or(0),
-        physical_offset: PhysicalOffset(extras.physical),
+        physical_offset: PhysicalOffset(extras.min_physical_offset),
         revive_position: Some((record.queue_id, record.queue_offset)),
-        retention_copy_offset: extras.kept_offsets.get(index).copied().flatten().map(QueueOffset),
+        retention_copy_offset: extras.retention_copy_offsets.get(index).copied().flatten().map(QueueOffset),
     });
     let mut leases: smallvec::SmallVec<[Lease; 1]> = leases.collect();
     leases.sort_by_key(|lease| lease.offset);
@@ -299,9 +299,9 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     let checkpoint = Checkpoint {
         phase: Phase::Invisible(now.steady.plus(acks_due_by.unwrap_or(visible_at).since(now.wall).max(0))),
         skips_attempt_count: body.suspended.unwrap_or(false),
-        attempt_id: extras.attempt.as_deref().map(Arc::from),
+        attempt_id: extras.attempt_id.as_deref().map(Arc::from),
         acks_due_by,
         ..Checkpoint::new(key, leases, now.steady)
     };
-    if extras.deferred { checkpoint.with_deferred_ack() } else { checkpoint }
+    if extras.is_ack_deferred { checkpoint.with_deferred_ack() } else { checkpoint }
 }

@@ -190,7 +190,7 @@ impl World {
             LinkMessage::Frame(header, bytes) => {
                 let term = up?.term;
                 follower.on_frame(now, &header).ok()?;
-                let link_event = match header.confirms() {
+                let link_event = match header.confirm_offset() {
                     Some(end) => LinkEvent::Confirmed { term, end },
                     None if bytes.is_empty() => LinkEvent::Heartbeat,
                     None => LinkEvent::Received { epoch: header.epoch, at: header.at, bytes, term: Some(term) },

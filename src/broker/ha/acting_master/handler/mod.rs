@@ -94,12 +94,12 @@ impl Core {
             PreOnlineQuery::ExchangeHaInfo => {}
             PreOnlineQuery::Topics => {
                 let table: TopicConfigAndMapping =
-                    json::from_java(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
+                    json::from_java(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.topics.restore_from_slave(table.data_version, table.topic_config_table);
                 tracing::info!(broker = %self.context.identity, changed, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
-                let table = json::from_java(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
+                let table = json::from_java(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.groups.restore_from_slave(table);
                 tracing::info!(broker = %self.context.identity, changed, "merged the consumer groups of a slave");
             }
@@ -113,7 +113,7 @@ impl Core {
             PreOnlineQuery::Timers => on_checkpoint_response(&mut self.schedule, response),
             PreOnlineQuery::ConsumerOffsets => {
                 let offsets =
-                    ConsumerOffsets::from_json(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
+                    ConsumerOffsets::from_json(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
                 let topics = &self.metadata.topics;
                 let version = *offsets.version();
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
