@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::proxy::grpc::authority::AuthorityMask;
+use mqcontainer::proxy::grpc::authority::HeaderRewriter;
 use mqcontainer::proxy::grpc::frames::{self, FrameDecoder, FrameError};
 use mqcontainer::proxy::grpc::metadata::PendingMetadata;
 use mqcontainer::proxy::{Receipt, TransactionId};
@@ -23,15 +23,15 @@ fn messages(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Bytes>, FrameError> 
 
 /// Returns HTTP/2 input with the value of the `:authority` header overwritten, processed in chunks of `chunk_bytes`.
 fn masked(bytes: &[u8], chunk_bytes: usize) -> Vec<u8> {
-    let (mut mask, mut bytes) = (AuthorityMask::default(), bytes.to_vec());
-    bytes.chunks_mut(chunk_bytes).for_each(|chunk| mask.apply(chunk));
+    let (mut rewriter, mut bytes) = (HeaderRewriter::default(), bytes.to_vec());
+    bytes.chunks_mut(chunk_bytes).for_each(|chunk| rewriter.apply(chunk));
     bytes
 }
 
 fuzz_target!(|bytes: &[u8]| {
     assert_eq!(masked(bytes, 3), masked(bytes, usize::MAX));
     let mut filtered = bytes.to_vec();
-    let kept_bytes = AuthorityMask::default().filter_headers(&mut filtered, &mut PendingMetadata::default());
+    let kept_bytes = HeaderRewriter::default().filter_headers(&mut filtered, &mut PendingMetadata::default());
     assert!(kept_bytes <= bytes.len() && (kept_bytes == 0) == bytes.is_empty());
     assert_eq!(messages(bytes, 3), messages(bytes, usize::MAX));
     assert!(frames::length_delimited_fields(bytes, 1).map(<[u8]>::len).sum::<usize>() <= bytes.len());

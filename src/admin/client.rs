@@ -121,7 +121,7 @@ impl AdminClient {
         let code = command.code;
         let is_change = is_metadata_change(code);
         let extra_time = if is_change { REPLICATION_WAIT } else { Duration::ZERO };
-        match self.exchange(broker, command, extra_time).await {
+        match self.call_accepting_any_code(broker, command, extra_time).await {
             Ok(response) => ensure_success(broker, code, response),
             Err(Error::Unreachable { server, source: source @ (CallError::Timeout { .. } | CallError::Closed(_)) })
                 if is_change =>
@@ -154,7 +154,7 @@ impl AdminClient {
 
     /// Returns a broker's response whatever its code. `extra_time` is added to the timeout. It is how long the broker
     /// may hold the request, as in a long poll.
-    pub(super) async fn exchange(
+    pub(super) async fn call_accepting_any_code(
         &self,
         broker: &Broker,
         command: Command,
@@ -201,7 +201,7 @@ impl AdminClient {
         }
         results.extend(pending.take_until(tokio::time::sleep(NAMESRV_GRACE_PERIOD)).collect::<Vec<_>>().await);
         let mut errors = Vec::new();
-        let largest = super::error::successes(results, &mut errors).into_iter().max_by_key(size);
+        let largest = super::error::split_off_errors(results, &mut errors).into_iter().max_by_key(size);
         largest.ok_or_else(|| namesrv_error(errors))
     }
 

@@ -17,10 +17,10 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if_rejected_with, successes, successes_or_error};
+use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::groups::TOOLS_GROUP;
 use super::producer::PRODUCER_GROUP;
-use super::reader::cursor::{Cursor, Source};
+use super::reader::cursor::{Cursor, ReadContext};
 use super::{AdminClient, Broker, Error, GroupSettings, Message, MessageFilter, Partial, Position, Scope};
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{request, response};
@@ -199,16 +199,16 @@ impl AdminClient {
         let topic = topic_name::dlq_topic(group);
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(&topic, &Scope::default()).await?;
         let filter = id.map_or_else(MessageFilter::default, |id| MessageFilter::default().with_id(id));
-        let source = &Source::new(self, &topic, None, filter);
+        let context = &ReadContext::new(self, &topic, None, filter);
         let records_progress = from.is_none() && id.is_none();
         let open_cursors = |broker| async move {
             let consumption = self.group_consumption(broker, group).await?;
             let mut cursors = Vec::new();
-            for queue in 0..self.topic_config(broker, &source.topic).await?.read_queue_nums {
+            for queue in 0..self.topic_config(broker, &context.topic).await?.read_queue_nums {
                 let mut cursor =
-                    Cursor::open(Arc::clone(source), broker.clone(), queue, from.unwrap_or_default()).await?;
+                    Cursor::open(Arc::clone(context), broker.clone(), queue, from.unwrap_or_default()).await?;
                 if records_progress {
-                    let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &source.topic, queue).await?;
+                    let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &context.topic, queue).await?;
                     cursor.next = cursor.next.max(resend_offset.unwrap_or(0));
                 }
                 cursors.push(cursor);
@@ -216,7 +216,7 @@ impl AdminClient {
             Ok(((broker.name.clone(), consumption), cursors))
         };
         let results = concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_cursors).collect()).await;
-        let (consumption, cursors): (_, Vec<_>) = successes(results, &mut errors).into_iter().unzip();
+        let (consumption, cursors): (_, Vec<_>) = split_off_errors(results, &mut errors).into_iter().unzip();
         let (admin, group, cursors) = (self.clone(), group.to_owned(), cursors.into_iter().flatten().collect());
         let placeholder_groups = BTreeMap::new();
         Ok(Partial {
@@ -337,7 +337,7 @@ impl Resender {
         if !self.placeholder_groups.contains_key(&entry) {
             let is_missing = self.admin.group_config(broker, placeholder).await?.is_none();
             if is_missing {
-                self.admin.write_group(broker, placeholder, &GroupSettings::default()).await?;
+                self.admin.put_group_with_defaults(broker, placeholder, &GroupSettings::default()).await?;
             }
             self.placeholder_groups.insert(entry, is_missing);
         }
@@ -369,11 +369,11 @@ impl Resender {
     pub async fn finish(self) -> Result<(), Error> {
         for ((broker, group), _) in self.placeholder_groups.iter().filter(|(_, was_created)| **was_created) {
             // The last argument is whether the group's consumer offsets are deleted too.
-            self.admin.remove_group(broker, group, false).await?;
+            self.admin.delete_group_on_broker(broker, group, false).await?;
             // A Java 5.5 broker creates the group again while it handles a deletion that keeps the offsets. In that
             // case, delete the group once more, together with its offsets.
             if self.admin.group_config(broker, group).await?.is_some() {
-                self.admin.remove_group(broker, group, true).await?;
+                self.admin.delete_group_on_broker(broker, group, true).await?;
             }
         }
         Ok(())

@@ -142,9 +142,9 @@ impl<T> Partial<T> {
     }
 }
 
-/// Like [`successes`], but fails if every result is an error, so that a total failure does not look like an empty list.
+/// Like [`split_off_errors`], but fails if every result is an error, so that a total failure is not an empty list.
 pub(super) fn successes_or_error<T>(results: Vec<Result<T, Error>>, errors: &mut Vec<Error>) -> Result<Vec<T>, Error> {
-    let values = successes(results, errors);
+    let values = split_off_errors(results, errors);
     match errors.last() {
         Some(error) if values.is_empty() => Err(error.clone()),
         _ => Ok(values),
@@ -152,7 +152,7 @@ pub(super) fn successes_or_error<T>(results: Vec<Result<T, Error>>, errors: &mut
 }
 
 /// Returns the successful results and appends each distinct error to `errors`.
-pub(super) fn successes<T>(results: Vec<Result<T, Error>>, errors: &mut Vec<Error>) -> Vec<T> {
+pub(super) fn split_off_errors<T>(results: Vec<Result<T, Error>>, errors: &mut Vec<Error>) -> Vec<T> {
     let mut values = Vec::with_capacity(results.len());
     for result in results {
         match result {

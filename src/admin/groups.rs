@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::client::{command, concurrently};
-use super::error::successes;
+use super::error::split_off_errors;
 use super::{AdminClient, Applied, Broker, Change, Error, Partial, Scope};
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
 use crate::protocol::body::oversized;
@@ -78,7 +78,7 @@ impl AdminClient {
         let Partial { value: masters, mut errors } = self.masters_for_creation(scope).await?;
         let create = |broker| async move {
             match self.group_config(broker, group).await? {
-                None => self.write_group(broker, group, settings).await.map(|()| Applied::new(broker, Change::Created)),
+                None => self.put_group_with_defaults(broker, group, settings).await.map(|()| Applied::new(broker, Change::Created)),
                 Some(config) if settings.applied_to(&config) == config => Ok(Applied::new(broker, Change::Unchanged)),
                 Some(config) => Err(Error::Invalid(format!(
                     "group {group} exists on {} with other settings (max retries: {}, ordered: {}); \
@@ -87,12 +87,12 @@ impl AdminClient {
                 ))),
             }
         };
-        let applied = successes(concurrently(masters.iter().map(create).collect()).await, &mut errors);
+        let applied = split_off_errors(concurrently(masters.iter().map(create).collect()).await, &mut errors);
         Ok(Partial { value: applied, errors })
     }
 
     /// Creates or overwrites a group on one broker, with defaults for everything that `settings` leaves out.
-    pub(super) async fn write_group(
+    pub(super) async fn put_group_with_defaults(
         &self,
         broker: &Broker,
         group: &str,
@@ -115,7 +115,7 @@ impl AdminClient {
     }
 
     /// Deletes a group from one broker. `clean_offset` also deletes its consumer offsets.
-    pub(super) async fn remove_group(&self, broker: &Broker, group: &str, clean_offset: bool) -> Result<(), Error> {
+    pub(super) async fn delete_group_on_broker(&self, broker: &Broker, group: &str, clean_offset: bool) -> Result<(), Error> {
         let header = DeleteGroupRequest { group_name: group, clean_offset };
         self.call(broker, command(request::DELETE_SUBSCRIPTIONGROUP, |ext| header.encode(ext))).await.map(drop)
     }
@@ -131,10 +131,10 @@ impl AdminClient {
         let Partial { value: masters, mut errors } = self.masters(&Scope::default()).await?;
         let delete = |broker| async move {
             let Some(_) = self.group_config(broker, group).await? else { return Ok(None) };
-            self.remove_group(broker, group, true).await.map(|()| Some(Applied::new(broker, Change::Deleted)))
+            self.delete_group_on_broker(broker, group, true).await.map(|()| Some(Applied::new(broker, Change::Deleted)))
         };
         let results = concurrently(masters.iter().map(delete).collect()).await;
-        let applied: Vec<Applied> = successes(results, &mut errors).into_iter().flatten().collect();
+        let applied: Vec<Applied> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
         if errors.is_empty() {
             if applied.is_empty() {
                 return Err(Error::not_found("group", group));

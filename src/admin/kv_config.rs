@@ -1,7 +1,7 @@
 //! The NameServers' key-value table, which holds for example the queue order of ordered topics.
 
 use super::client::{command, concurrently, malformed_response_error, namesrv_error};
-use super::error::{none_if_rejected_with, successes};
+use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Error, Partial};
 use crate::protocol::codes::{request, response};
 use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest};
@@ -35,7 +35,7 @@ impl AdminClient {
         let update = command(request::PUT_KV_CONFIG, |ext| PutKvRequest { namespace, key, value }.encode(ext));
         let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, update.clone()));
         let mut errors = Vec::new();
-        if successes(concurrently(calls.collect()).await, &mut errors).is_empty() {
+        if split_off_errors(concurrently(calls.collect()).await, &mut errors).is_empty() {
             return Err(namesrv_error(errors));
         }
         Ok(Partial { value: (), errors })

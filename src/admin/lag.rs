@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::client::{command, concurrently, malformed_response_error, try_concurrently};
-use super::error::{none_if_rejected_with, successes, successes_or_error};
+use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::{AdminClient, Broker, ClientConnection, Error, Partial, QueueRange, groups};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::ConsumerConnection;
@@ -164,7 +164,7 @@ impl AdminClient {
             self.fetch_group_on_broker(broker, config).await.map(Some)
         };
         let results = concurrently(brokers.iter().map(query_broker).collect()).await;
-        let parts: Vec<GroupOnBroker<'_>> = successes(results, &mut errors).into_iter().flatten().collect();
+        let parts: Vec<GroupOnBroker<'_>> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
         if parts.is_empty() {
             return Err(errors.pop().unwrap_or_else(|| Error::not_found("group", name)));
         }
@@ -226,7 +226,7 @@ impl AdminClient {
             Some(connected) => topics.extend(connected.subscription_table.keys().cloned()),
             None => {}
         }
-        let stats = self.consume_stats(broker, group, &topics).await?;
+        let stats = self.consume_stats_for_topics(broker, group, &topics).await?;
         let mut by_topic: BTreeMap<&str, Vec<(&MessageQueue, &OffsetWrapper)>> = BTreeMap::new();
         for (queue, offsets) in &stats.offset_table {
             by_topic.entry(&queue.topic).or_default().push((queue, offsets));
@@ -257,7 +257,7 @@ impl AdminClient {
 
     /// Returns a group's offsets in `topics`. The request lists the topics explicitly. A broker would otherwise report
     /// only the topics to which a connected consumer subscribes, and those never include the POP retry topics.
-    pub(super) async fn consume_stats(
+    pub(super) async fn consume_stats_for_topics(
         &self,
         broker: &Broker,
         group: &str,

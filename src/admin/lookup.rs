@@ -1,7 +1,7 @@
 //! Lookups in one broker's store: offsets by time, and messages by key or id.
 
 use super::client::{command, concurrently, malformed_response_error};
-use super::error::{none_if_rejected_with, successes};
+use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -52,7 +52,7 @@ impl AdminClient {
         let is_id = filter.id.is_some();
         let results = concurrently(brokers.iter().map(|broker| self.query_index(broker, topic, key, is_id)).collect());
         let mut errors = Vec::new();
-        let found: Option<Vec<Vec<Message>>> = successes(results.await, &mut errors).into_iter().collect();
+        let found: Option<Vec<Vec<Message>>> = split_off_errors(results.await, &mut errors).into_iter().collect();
         let mut messages: Vec<Message> = found?.into_iter().flatten().collect();
         // The id may be an `offsetMsgId`, which is not indexed.
         if is_id && messages.is_empty() {

@@ -212,7 +212,7 @@ impl AdminClient {
         use response::{FLUSH_DISK_TIMEOUT, FLUSH_SLAVE_TIMEOUT, SLAVE_NOT_AVAILABLE, SUCCESS};
         let mut send = command(request::SEND_MESSAGE_V2, |ext| header.encode_v2(ext));
         send.body = body.into();
-        let reply = self.exchange(broker, send, Duration::ZERO).await?;
+        let reply = self.call_accepting_any_code(broker, send, Duration::ZERO).await?;
         let is_stored = matches!(reply.code, SUCCESS | FLUSH_DISK_TIMEOUT | FLUSH_SLAVE_TIMEOUT | SLAVE_NOT_AVAILABLE);
         let stored = match SendResponse::decode(&reply.ext) {
             Ok(stored) if is_stored => stored,

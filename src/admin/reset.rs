@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if_rejected_with, successes};
+use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Broker, Error, Partial, Position, Scope};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::heartbeat::MessageModel;
@@ -107,7 +107,7 @@ impl AdminClient {
             let topics = topics_to_reset(group, topic, position, &self.consumed_topics(broker, group).await?);
             Ok((broker, Some(self.plan_on_broker(broker, group, &topics, position).await?)))
         };
-        let plans = successes(concurrently(masters.into_iter().map(plan_for_master).collect()).await, &mut errors);
+        let plans = split_off_errors(concurrently(masters.into_iter().map(plan_for_master).collect()).await, &mut errors);
         if errors.is_empty() && plans.iter().all(|(_, changes)| changes.is_none()) {
             return Err(Error::not_found("group", group));
         }
@@ -141,7 +141,7 @@ impl AdminClient {
         topics: &BTreeSet<String>,
         position: Position,
     ) -> Result<Vec<OffsetChange>, Error> {
-        let offsets = self.consume_stats(broker, group, topics).await?.offset_table;
+        let offsets = self.consume_stats_for_topics(broker, group, topics).await?.offset_table;
         let changes =
             offsets.into_iter().map(|(MessageQueue { broker_name, queue_id: queue, topic }, offsets)| async move {
                 let to = match position {
@@ -165,7 +165,7 @@ impl AdminClient {
             let resets =
                 steps.iter().map(|(broker, topic, changes)| self.reset_on_broker(broker, plan, topic, changes));
             let results = concurrently(resets.collect()).await;
-            result.value.extend(successes(results, &mut result.errors).into_iter().flatten());
+            result.value.extend(split_off_errors(results, &mut result.errors).into_iter().flatten());
         }
         result
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if_rejected_with, successes, successes_or_error};
+use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::{AdminClient, Broker, Error, Partial, Scope};
 use crate::protocol::body::group::GroupList;
 use crate::protocol::body::oversized;
@@ -220,7 +220,7 @@ impl AdminClient {
     pub async fn topic(&self, topic: &str) -> Result<Partial<Topic>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
         let describe = |broker| async move { self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await };
-        let brokers = successes(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
+        let brokers = split_off_errors(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
         Ok(Partial { value: summarize_topic(topic.to_owned(), brokers), errors })
     }
 
@@ -231,7 +231,7 @@ impl AdminClient {
     pub async fn groups_of_topic(&self, topic: &str) -> Result<Partial<Vec<String>>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
         let lists = concurrently(brokers.iter().map(|broker| self.groups_of_topic_on(broker, topic)).collect()).await;
-        let mut groups: Vec<_> = successes(lists, &mut errors).into_iter().flatten().collect();
+        let mut groups: Vec<_> = split_off_errors(lists, &mut errors).into_iter().flatten().collect();
         groups.retain(|group| !super::groups::is_system(group));
         groups.sort();
         groups.dedup();
@@ -330,7 +330,7 @@ impl AdminClient {
                 ))),
             }
         };
-        let applied = successes(concurrently(masters.iter().map(create).collect()).await, &mut errors);
+        let applied = split_off_errors(concurrently(masters.iter().map(create).collect()).await, &mut errors);
         errors.extend(self.wait_for_settings(topic, settings, &applied).await.err());
         Ok(Partial { value: applied, errors })
     }
@@ -354,7 +354,7 @@ impl AdminClient {
             self.write_topic(broker, &config, settings).await.map(|()| Applied::new(broker, Change::Updated))
         };
         let updates = brokers.iter().filter(|broker| broker.is_master()).map(update);
-        let applied = successes(concurrently(updates.collect()).await, &mut errors);
+        let applied = split_off_errors(concurrently(updates.collect()).await, &mut errors);
         errors.extend(self.wait_for_settings(topic, settings, &applied).await.err());
         Ok(Partial { value: applied, errors })
     }
@@ -461,12 +461,12 @@ impl AdminClient {
             self.call(broker, deletion).await.map(|_| Applied::new(broker, Change::Deleted))
         };
         let deletions = brokers.iter().filter(|broker| broker.is_master()).map(delete);
-        let applied = successes(concurrently(deletions.collect()).await, &mut errors);
+        let applied = split_off_errors(concurrently(deletions.collect()).await, &mut errors);
         if errors.is_empty() {
             let header = DeleteTopicRequest { topic, cluster_name };
             let deletion = command(request::DELETE_TOPIC_IN_NAMESRV, |ext| header.encode(ext));
             let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, deletion.clone()));
-            successes(concurrently(calls.collect()).await, &mut errors);
+            split_off_errors(concurrently(calls.collect()).await, &mut errors);
         } else if !applied.is_empty() {
             // The route stays, because a second deletion needs it to find the remaining brokers.
             errors.push(Error::Invalid(format!(

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::client::{command, concurrently, decode_body, malformed_response_error};
-use super::error::{none_if_rejected_with, successes};
+use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Applied, Broker, Change, Error, Partial, ReplicaGroup, Scope};
 use crate::auth::Secret;
 use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -231,7 +231,7 @@ impl AdminClient {
         let (groups, mut errors) = (self.replica_groups_in(scope).await?, Vec::new());
         let members = groups.iter().flat_map(ReplicaGroup::members);
         let results = concurrently(members.map(|broker| self.fetch_broker_users(broker, name)).collect()).await;
-        let value = successes(results, &mut errors);
+        let value = split_off_errors(results, &mut errors);
         if value.is_empty() {
             return not_found(errors, "broker", "");
         }
@@ -287,7 +287,7 @@ impl AdminClient {
     ) -> Partial<Vec<Applied>> {
         let (slaves, direct_targets): (Vec<_>, Vec<_>) = targets.iter().partition(|target| target.copies_from_master);
         let steps = direct_targets.iter().map(|target| self.apply_to(&target.broker, request, plan(target)));
-        let mut outcomes = successes(concurrently(steps.collect()).await, &mut errors);
+        let mut outcomes = split_off_errors(concurrently(steps.collect()).await, &mut errors);
         let slaves = slaves.iter().filter(|slave| outcomes.iter().any(|master| master.broker == slave.broker.name));
         let checks = slaves.map(|slave| async {
             // NO_PERMISSION counts as success. The slave accepted the caller's credentials a moment ago. If it rejects
@@ -299,7 +299,7 @@ impl AdminClient {
                 None => Ok(None),
             }
         });
-        let slave_outcomes = successes(concurrently(checks.collect()).await, &mut errors);
+        let slave_outcomes = split_off_errors(concurrently(checks.collect()).await, &mut errors);
         outcomes.extend(slave_outcomes.into_iter().flatten().filter(|applied| applied.change != Change::Unchanged));
         Partial { value: outcomes, errors }
     }
@@ -444,7 +444,7 @@ impl AdminClient {
             Ok(Explanation { broker: broker_label(broker), is_allowed, reason: reason.into(), source_ip: source_ip.into() })
         };
         let results = concurrently(groups.iter().flat_map(ReplicaGroup::members).map(explain).collect()).await;
-        let value = successes(results, &mut errors);
+        let value = split_off_errors(results, &mut errors);
         if value.is_empty() { not_found(errors, "broker", "") } else { Ok(Partial { value, errors }) }
     }
 }

@@ -1,6 +1,6 @@
 //! Audit records, their JSON lines, and the summaries that replace repeated records.
 //!
-//! A record is written when it first occurs. Its repeats are counted, and [`AuditSummaries::take_summaries`] turns each
+//! A record is written when it first occurs. Repeats are counted, and [`AuditDeduplicator::take_summaries`] turns each
 //! count into one line. Refusals and allowed requests are counted in separate tables of limited size, so that a flood
 //! of refusals cannot hide what an administrator did.
 
@@ -127,14 +127,14 @@ fn format_time(now_millis: i64) -> String {
 
 /// The records that were written recently, each with the number of its repeats since then.
 #[derive(Debug, Default)]
-pub struct AuditSummaries {
+pub struct AuditDeduplicator {
     allowed: BTreeMap<AuditRecord, u64>,
     refused: BTreeMap<AuditRecord, u64>,
     /// Number of refusals that were only counted, because their table was full.
     unlisted_refusals: u64,
 }
 
-impl AuditSummaries {
+impl AuditDeduplicator {
     /// Adds a record and returns the JSON line to write, or `None` if it is counted for the next summaries instead. The
     /// first occurrence of an allowed request always gets a line, even if the table is full.
     pub fn record(&mut self, now_millis: i64, mut record: AuditRecord) -> Option<String> {
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn repeats_become_one_line_per_summary() {
-        let mut log = AuditSummaries::default();
+        let mut log = AuditDeduplicator::default();
         let lines: Vec<_> = (0..5).filter_map(|_| log.record(1_500, record("ann", AuditVerdict::Refused))).collect();
         let first = json!({"time": "1970-01-01T00:00:01.500Z", "server": "a", "user": "ann", "authenticated": false,
             "source": "10.0.0.1", "verdict": "refused"});
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn flood_of_refusals_is_counted_and_hides_no_allowed_request() {
-        let mut log = AuditSummaries::default();
+        let mut log = AuditDeduplicator::default();
         let mut count_written_lines = |verdict| {
             (0..3 * DISTINCT_RECORDS_MAX)
                 .filter_map(|number| log.record(0, record(&number.to_string(), verdict)))
@@ -227,7 +227,7 @@ mod tests {
     fn caller_supplied_text_is_json_escaped_and_truncated() {
         let name = format!("\"}}\n{{\"verdict\":\"allowed\"{}", "é".repeat(10_000));
         let long = AuditRecord { resources: vec![name.clone(); 100], ..record(&name, AuditVerdict::Refused) };
-        let line = parse(&AuditSummaries::default().record(0, long).unwrap());
+        let line = parse(&AuditDeduplicator::default().record(0, long).unwrap());
         let user = line["user"].as_str().unwrap();
         assert!(user.len() <= TEXT_BYTES_MAX && name.starts_with(user.trim_end_matches('.')));
         assert_eq!((&line["verdict"], &line["resources"][RESOURCES_MAX - 1]), (&json!("refused"), &json!("(93 more)")));

@@ -25,7 +25,7 @@ const HOLDING_TOPICS: [&str; 4] = [
 ///
 /// Call this function for each request that the user's policies have allowed. It changes the header, so verify the
 /// signature first.
-pub fn bind_to_named_topic(command: &mut Command) {
+pub fn require_topic_match(command: &mut Command) {
     if matches!(
         command.code,
         request::CONSUMER_SEND_MSG_BACK
@@ -43,7 +43,7 @@ pub fn bind_to_named_topic(command: &mut Command) {
 pub struct RecordScope(Option<Box<str>>);
 
 impl RecordScope {
-    /// Returns whether [`bind_to_named_topic`] has marked the request.
+    /// Returns whether [`require_topic_match`] has marked the request.
     #[must_use]
     pub fn is_bound_to_named_topic(command: &Command) -> bool {
         TopicBinding::decode(&command.ext).is_ok_and(|binding| binding.is_bound)

@@ -51,10 +51,10 @@ pub enum EditError {
     NoPolicies,
     /// A normal user tried to create a super user, or to promote a user.
     #[error("only a super user can make a user a super user")]
-    GrantsSuper,
+    MayNotGrantSuper,
     /// A normal user tried to change or delete a super user.
     #[error("The super user can only be update by super user")]
-    ChangesSuper,
+    MayNotChangeSuperUser,
     /// The request has no policy entries, or an entry has no actions.
     #[error("The {0} is empty.")]
     Empty(&'static str),
@@ -80,7 +80,7 @@ impl EditError {
     pub fn code(&self) -> i32 {
         match self {
             EditError::BlankName => response::INVALID_PARAMETER,
-            EditError::GrantsSuper => response::SYSTEM_ERROR,
+            EditError::MayNotGrantSuper => response::SYSTEM_ERROR,
             _ => response::NO_PERMISSION,
         }
     }
@@ -137,7 +137,7 @@ impl AccessTable {
     pub fn create_user(&mut self, info: &UserInfo, is_caller_super: bool) -> Result<(), EditError> {
         let user = new_user(info)?;
         if user.is_super && !is_caller_super {
-            return Err(EditError::GrantsSuper);
+            return Err(EditError::MayNotGrantSuper);
         }
         self.add(user)
     }
@@ -152,8 +152,8 @@ impl AccessTable {
         let mut user = old.clone();
         apply_user_info(info, &mut user)?;
         match (is_caller_super, old.is_super, user.is_super) {
-            (false, true, _) => Err(EditError::ChangesSuper),
-            (false, false, true) => Err(EditError::GrantsSuper),
+            (false, true, _) => Err(EditError::MayNotChangeSuperUser),
+            (false, false, true) => Err(EditError::MayNotGrantSuper),
             _ => self.put(user),
         }
     }
@@ -165,7 +165,7 @@ impl AccessTable {
     pub fn delete_user(&mut self, name: &str, is_caller_super: bool) -> Result<(), EditError> {
         check_name(name)?;
         if !is_caller_super && self.user(name).is_some_and(|user| user.is_super) {
-            return Err(EditError::ChangesSuper);
+            return Err(EditError::MayNotChangeSuperUser);
         }
         self.json_bytes -= self.users.remove(name).map_or(0, |user| json_bytes(&user));
         Ok(())
@@ -175,7 +175,7 @@ impl AccessTable {
     ///
     /// # Errors
     /// The subject is not an existing user.
-    pub fn subject(&self, subject: &str) -> Result<&User, EditError> {
+    pub fn user_of_subject(&self, subject: &str) -> Result<&User, EditError> {
         let name = subject.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("User"));
         name.and_then(|(_, name)| self.user(name))
             .ok_or_else(|| EditError::UnknownSubject(subject.chars().take(128).collect()))
@@ -187,7 +187,7 @@ impl AccessTable {
     /// # Errors
     /// The subject does not exist, an entry is invalid, or a limit is reached.
     pub fn put_acl(&mut self, acl: &AclInfo) -> Result<(), EditError> {
-        let mut user = self.subject(&acl.subject)?.clone();
+        let mut user = self.user_of_subject(&acl.subject)?.clone();
         if acl.policies.iter().all(|policy| policy.entries.is_empty()) {
             return Err(EditError::Empty("policies"));
         }
@@ -206,7 +206,7 @@ impl AccessTable {
         policy_type: Option<&str>,
         resource: Option<&str>,
     ) -> Result<(), EditError> {
-        let mut user = self.subject(subject)?.clone();
+        let mut user = self.user_of_subject(subject)?.clone();
         if user.entries.is_empty() {
             return Err(EditError::NoPolicies);
         }

@@ -3,7 +3,7 @@
 //! ```text
 //! request --Signature--> AccessTable::authenticate --> User
 //!         --required_rights--> [Right] --AccessTable::decide--> Verdict          (ACL 2.0)
-//! request --PlainAcl::check--> PlainAdmission or PlainRefusal                    (ACL 1.0)
+//! request --PlainAcl::check--> PlainAllowReason or PlainRefusal                    (ACL 1.0)
 //! ```
 //!
 //! A right is an action on a resource, such as Pub on a topic. "Plain" is Java's name for ACL 1.0.
@@ -31,17 +31,17 @@ mod table;
 mod tests;
 
 pub use address::{AddressError, AddressList};
-pub use binding::{RecordScope, bind_to_named_topic};
+pub use binding::{RecordScope, require_topic_match};
 pub use edit::{
     ADDRESSES_PER_ENTRY_MAX, ENTRIES_PER_USER_MAX, EditError, NAME_BYTES_MAX, SECRET_BYTES_MAX, TABLE_BYTES_MAX,
     TableError, USERS_MAX,
 };
-pub use plain::{MigrationNote, PLAIN_FILE_BYTES_MAX, PlainAcl, PlainAclError, PlainAdmission, PlainRefusal};
+pub use plain::{MigrationNote, PLAIN_FILE_BYTES_MAX, PlainAcl, PlainAclError, PlainAllowReason, PlainRefusal};
 pub use policy::{Effect, PolicyEntry, PolicyType};
 pub use resource::{Action, Actions, ParseError, Resource, ResourceKind, ResourcePattern, Right};
 pub use rights::{Rights, RightsError, required_rights};
 pub use secret::{Credentials, Secret};
-pub use shared::SharedTable;
+pub use shared::SharedAccessTable;
 pub use signature::{ACCESS_KEY_FIELD, AuthenticationError, CODE_FIELD, SIGNATURE_FIELD, Signature};
 pub use table::{AccessTable, Refusal, User, Verdict};
 

@@ -88,7 +88,7 @@ pub(super) fn deciding_entry<'e>(
 ) -> Option<&'e PolicyEntry> {
     // If `actions` was built with `Actions::evaluated_separately`, each action is decided on its own, and the request
     // is allowed if any action is. `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
-    if actions.is_separate() {
+    if actions.is_evaluated_separately() {
         let entry_per_action =
             actions.iter().filter_map(|action| deciding_entry(entries, resource, action.into(), source));
         return entry_per_action.min_by_key(|entry| entry.effect);

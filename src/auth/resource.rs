@@ -103,7 +103,7 @@ named_enum! {
 pub struct Actions {
     bits: u8,
     /// Whether the policies are evaluated for each action separately; see `evaluated_separately`.
-    is_separate: bool,
+    is_evaluated_separately: bool,
 }
 
 impl Actions {
@@ -112,11 +112,11 @@ impl Actions {
     /// decides: the one with the highest precedence among those that match any of the actions.
     #[must_use]
     pub fn evaluated_separately(self) -> Actions {
-        Actions { is_separate: true, ..self }
+        Actions { is_evaluated_separately: true, ..self }
     }
 
-    pub(super) fn is_separate(self) -> bool {
-        self.is_separate
+    pub(super) fn is_evaluated_separately(self) -> bool {
+        self.is_evaluated_separately
     }
 
     /// Returns whether the set has the action.
@@ -133,7 +133,7 @@ impl Actions {
 
 impl From<Action> for Actions {
     fn from(action: Action) -> Actions {
-        Actions { bits: 1 << action as u8, is_separate: false }
+        Actions { bits: 1 << action as u8, is_evaluated_separately: false }
     }
 }
 

@@ -47,7 +47,7 @@ pub enum RightsError {
 
 /// Returns the rights that a request to a port needs. `cluster` is the name of the broker's cluster.
 ///
-/// Once the policies have allowed the request, call [`bind_to_named_topic`](super::bind_to_named_topic), so that the
+/// Once the policies have allowed the request, call [`require_topic_match`](super::require_topic_match), so that the
 /// broker refuses a commit log offset whose message is not in the topic that the request names.
 ///
 /// # Errors

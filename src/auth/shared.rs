@@ -9,13 +9,13 @@ use super::AccessTable;
 
 /// The current [`AccessTable`] of one broker. Clones share the cell.
 #[derive(Clone, Debug, Default)]
-pub struct SharedTable(watch::Sender<Arc<AccessTable>>);
+pub struct SharedAccessTable(watch::Sender<Arc<AccessTable>>);
 
-impl SharedTable {
+impl SharedAccessTable {
     /// Creates a cell whose table has no users.
     #[must_use]
-    pub fn new() -> SharedTable {
-        SharedTable::default()
+    pub fn new() -> SharedAccessTable {
+        SharedAccessTable::default()
     }
 
     /// Returns the current table.

@@ -219,7 +219,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let namesrv = start_namesrv(&config, env, &dispatch, &access).await?;
     let controller = match &config.controller {
         Some(options) => {
-            let guard = access.guard_server(Port::Controller, controller::OWNER, &config.security.controller);
+            let guard = access.create_server_guard(Port::Controller, controller::OWNER, &config.security.controller);
             Some(Controller::start(options, &config.security, env, &dispatch.with_guard(guard), &metrics).await?)
         }
         None => None,
@@ -304,7 +304,7 @@ fn open_admin_ports(
     if !ports.are_enabled() {
         return Ok(None);
     }
-    let dispatch = dispatch.with_guard(access.guard_server(Port::Container, OWNER, &config.security.admin));
+    let dispatch = dispatch.with_guard(access.create_server_guard(Port::Container, OWNER, &config.security.admin));
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
         let service: Arc<dyn Service> = Arc::new(service.clone());
@@ -329,7 +329,7 @@ async fn start_namesrv(
     let handle = namesrv::start_with_credentials(options.into(), credentials, env, dispatch.transport()).await?;
     let service: Arc<dyn Service> = Arc::new(handle.with_networks(options.networks.clone()));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
-    let dispatch = dispatch.with_guard(access.guard_server(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));
+    let dispatch = dispatch.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));
     let open = |port| {
         let address = SocketAddr::new(options.bind, port);
         dispatch.open(&NAMESRV_OWNER.into(), address, Some(&admission), Arc::clone(&service))

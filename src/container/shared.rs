@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::auth::SharedTable;
+use crate::auth::SharedAccessTable;
 use crate::broker::AccessContext;
 use crate::config::{Broker, Security};
 use crate::dispatch::Dispatch;
@@ -66,7 +66,7 @@ impl Shared {
 
     /// Returns what `broker` needs to manage its ACL users. The broker publishes its users in `table`, and access
     /// control on its ports reads them from there.
-    pub(crate) fn access_context(&self, broker: &Broker, table: &SharedTable) -> AccessContext {
+    pub(crate) fn access_context(&self, broker: &Broker, table: &SharedAccessTable) -> AccessContext {
         AccessContext {
             table: table.clone(),
             credentials: self.security.credentials_for_brokers(&broker.access),

@@ -166,9 +166,9 @@ impl Brokers {
         mut command: Command,
         timeout: Duration,
     ) -> CallResult {
-        // `prepare` checks the rights and quotas, and signs the request. It returns the quotas that fetched messages
+        // `authorize_and_sign` returns the quotas that fetched messages
         // would be charged to. That result is ignored here, because no pooled request fetches messages.
-        self.access.prepare(requester, master, &mut command).await?;
+        self.access.authorize_and_sign(requester, master, &mut command).await?;
         let permits = self.permits_for(master);
         let permit_count = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_PERMIT).unwrap_or(u32::MAX);
         let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);
@@ -226,5 +226,5 @@ pub(super) fn ensure_success(response: Command) -> Result<Command, Error> {
 }
 
 pub(super) fn decode_body<T: DeserializeOwned>(response: Command) -> Result<T, Error> {
-    json::from_java(&ensure_success(response)?.body.to_bytes()).map_err(Error::malformed_response)
+    json::from_java(&ensure_success(response)?.body.to_bytes()).map_err(Error::malformed_broker_data)
 }

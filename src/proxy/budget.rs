@@ -25,15 +25,15 @@ pub(super) struct Budget {
 }
 
 /// One connection's usage of a `Budget`.
-pub(super) struct Account {
+pub(super) struct MemoryAccount {
     budget: Arc<Budget>,
     held_bytes: AtomicUsize,
     uncharged_small_buffers: AtomicUsize,
 }
 
-/// The bytes that one request or response has charged to an `Account`. Dropping the charge releases them.
+/// The bytes that one request or response has charged to a `MemoryAccount`. Dropping the charge releases them.
 pub(super) struct Charge {
-    account: Arc<Account>,
+    account: Arc<MemoryAccount>,
     bytes: usize,
 }
 
@@ -42,8 +42,8 @@ impl Budget {
         Arc::new(Budget { limit_name, limit, held_bytes: AtomicUsize::new(0) })
     }
 
-    pub(super) fn new_account(self: &Arc<Self>) -> Arc<Account> {
-        Arc::new(Account {
+    pub(super) fn new_account(self: &Arc<Self>) -> Arc<MemoryAccount> {
+        Arc::new(MemoryAccount {
             budget: Arc::clone(self),
             held_bytes: AtomicUsize::new(0),
             uncharged_small_buffers: AtomicUsize::new(0),
@@ -55,7 +55,7 @@ impl Budget {
     }
 }
 
-impl Account {
+impl MemoryAccount {
     pub(super) fn new_charge(self: &Arc<Self>) -> Charge {
         Charge { account: Arc::clone(self), bytes: 0 }
     }
@@ -68,7 +68,7 @@ impl Account {
     }
 
     /// Like `charge_buffer`, but up to [`UNCHARGED_BUFFERS_MAX`] buffers at a time are not charged.
-    pub(super) fn charge_small_buffer(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
+    pub(super) fn admit_small_buffer(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         match self
             .uncharged_small_buffers
             .fetch_update(Relaxed, Relaxed, |count| (count < UNCHARGED_BUFFERS_MAX).then_some(count + 1))
@@ -86,12 +86,12 @@ impl Account {
 impl Charge {
     /// Adds `bytes` to the charge. Fails if the account would exceed its part of the budget.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
-        let Account { budget, held_bytes, .. } = &*self.account;
+        let MemoryAccount { budget, held_bytes, .. } = &*self.account;
         let (account_total, budget_total) = (held_bytes.load(Relaxed) + bytes, budget.held_bytes());
         // A message larger than the limit is accepted when nothing else is held. Otherwise it could never be delivered,
         // and would block the messages behind it in its queue forever.
         if budget_total > 0 && account_total > GUARANTEED_BYTES.max(budget.limit.saturating_sub(budget_total)) {
-            return Err(Error::Busy(budget.limit_name));
+            return Err(Error::ConfiguredLimitReached(budget.limit_name));
         }
         held_bytes.fetch_add(bytes, Relaxed);
         budget.held_bytes.fetch_add(bytes, Relaxed);
@@ -130,7 +130,7 @@ impl AsRef<[u8]> for ChargedBuffer {
 
 struct UnchargedBuffer {
     content: Vec<u8>,
-    account: Arc<Account>,
+    account: Arc<MemoryAccount>,
 }
 
 impl AsRef<[u8]> for UnchargedBuffer {
@@ -168,9 +168,9 @@ mod tests {
         let account = Budget::new("key", GUARANTEED_BYTES).new_account();
         let _large = account.charge_buffer(vec![0; GUARANTEED_BYTES]).unwrap();
         let mut small: Vec<_> =
-            std::iter::from_fn(|| account.charge_small_buffer(vec![0]).ok()).take(2 * UNCHARGED_BUFFERS_MAX).collect();
+            std::iter::from_fn(|| account.admit_small_buffer(vec![0]).ok()).take(2 * UNCHARGED_BUFFERS_MAX).collect();
         assert_eq!(small.len(), UNCHARGED_BUFFERS_MAX);
         small.pop();
-        assert!(account.charge_small_buffer(vec![0]).is_ok());
+        assert!(account.admit_small_buffer(vec![0]).is_ok());
     }
 }

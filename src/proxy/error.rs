@@ -32,10 +32,10 @@ pub enum Error {
     Refused(Code, String),
     /// A configurable limit has been reached. The value is the limit's configuration key.
     #[error("the Proxy has reached {0}, try again later")]
-    Busy(&'static str),
+    ConfiguredLimitReached(&'static str),
     /// A fixed limit, which has no configuration key, has been reached. The fields are the limit and what it counts.
     #[error("the Proxy has reached its limit of {0} {1}, try again later")]
-    Full(usize, &'static str),
+    FixedLimitReached(usize, &'static str),
     /// The NameServer does not know this topic.
     #[error("no broker has the topic {0}: create it with mqadmin updateTopic")]
     NoRoute(String),
@@ -80,7 +80,7 @@ impl Error {
         Error::Refused(code, reason.to_string())
     }
 
-    pub(super) fn malformed_response(reason: impl ToString) -> Error {
+    pub(super) fn malformed_broker_data(reason: impl ToString) -> Error {
         Error::MalformedResponse(reason.to_string())
     }
 
@@ -107,7 +107,7 @@ impl Error {
             ),
             Error::NoGroup(group) => format!("group not found: {group}; {self}"),
             Error::NoMaster(broker) => format!("{PROXY_EXCEPTION_PREFIX}cannot find broker {broker}; {self}"),
-            Error::Busy(_) | Error::Full(..) | Error::Call(_) if self.code() == Code::TooManyRequests => {
+            Error::ConfiguredLimitReached(_) | Error::FixedLimitReached(..) | Error::Call(_) if self.code() == Code::TooManyRequests => {
                 format!("flow limit; {self}")
             }
             Error::Broker { code: response::POLLING_FULL, .. } => format!("polling full; {self}"),
@@ -127,8 +127,8 @@ impl Error {
             Error::Refused(code, _) => *code,
             Error::NoRoute(_) => Code::TopicNotFound,
             Error::NoGroup(_) => Code::IllegalConsumerGroup,
-            Error::Busy(_)
-            | Error::Full(..)
+            Error::ConfiguredLimitReached(_)
+            | Error::FixedLimitReached(..)
             | Error::Call(CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) => {
                 Code::TooManyRequests
             }
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn overload_errors_start_with_the_java_proxy_texts() {
         let polling_full = Error::Broker { code: response::POLLING_FULL, remark: "NO_MESSAGE_IN_QUEUE".to_owned() };
-        for (error, text) in [(Error::Busy("limits.sessions"), "flow limit; "), (polling_full, "polling full; ")] {
+        for (error, text) in [(Error::ConfiguredLimitReached("limits.sessions"), "flow limit; "), (polling_full, "polling full; ")] {
             assert!(error.status().message.starts_with(text), "{error:?}");
         }
     }

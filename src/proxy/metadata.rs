@@ -41,27 +41,29 @@ pub(super) struct MetadataCache {
 }
 
 /// The configuration of a consumer group.
-pub(super) struct Group(pub(super) SubscriptionGroupConfig);
+pub(super) struct Group {
+    pub(super) config: SubscriptionGroupConfig,
+}
 
 impl Group {
     /// Returns how many times a message is delivered before it goes to the dead-letter queue.
     pub(super) fn max_attempts(&self) -> i32 {
-        self.0.retry_max_times.saturating_add(1).max(1)
+        self.config.retry_max_times.saturating_add(1).max(1)
     }
 
     /// Returns how long a push consumer may hold a message whose invisible time is not renewed.
     pub(super) fn consume_timeout_millis(&self) -> i64 {
-        i64::from(self.0.consume_timeout_minute.max(1)) * 60_000
+        i64::from(self.config.consume_timeout_minute.max(1)) * 60_000
     }
 
     /// Returns the parent topic whose lite topics the group consumes, or `None` if it is not a lite group.
     pub(super) fn lite_parent(&self) -> Option<&str> {
-        self.0.attributes.get("lite.bind.topic").map(String::as_str).filter(|topic| !topic.is_empty())
+        self.config.attributes.get("lite.bind.topic").map(String::as_str).filter(|topic| !topic.is_empty())
     }
 
     /// Returns how many lite topics one client may subscribe to.
     pub(super) fn lite_quota(&self) -> i32 {
-        let quota = self.0.attributes.get("lite.sub.client.quota");
+        let quota = self.config.attributes.get("lite.sub.client.quota");
         quota.map_or(DEFAULT_LITE_QUOTA, |quota| quota.parse().ok().filter(|quota| *quota >= 0).unwrap_or(i32::MAX))
     }
 }
@@ -101,7 +103,7 @@ pub(super) async fn group(
 /// producer, the client needs the right to send to it.
 pub(super) async fn create_topic(shared: &Shared, requester: &Requester, topic: &str) -> Result<Arc<Route>, Error> {
     let no_route_error = || Error::NoRoute(topic.to_owned());
-    let requester = requester.with_rights([Right::publish(topic)]);
+    let requester = requester.with_required_rights([Right::publish(topic)]);
     let header = CreateTopicRequest {
         topic,
         default_topic: Some(AUTO_CREATE),
@@ -163,7 +165,7 @@ async fn load_group(
 ) -> Result<Arc<Group>, Error> {
     let masters = match route {
         Some(route) => route.masters(),
-        None => shared.routes.masters(&shared.options.cluster).await?,
+        None => shared.routes.fetch_masters_preferring(&shared.options.cluster).await?,
     };
     let request = command(request::GET_SUBSCRIPTIONGROUP_CONFIG, |ext| {
         GroupRequest { group: name }.encode(ext);
@@ -181,7 +183,7 @@ async fn load_group(
     if is_unknown(&response) {
         return Err(Error::NoGroup(name.to_owned()));
     }
-    Ok(Arc::new(Group(decode_body(response?)?)))
+    Ok(Arc::new(Group { config: decode_body(response?)? }))
 }
 
 /// Joins and then leaves a group, which makes a broker with `autoCreateSubscriptionGroup` create it. Java brokers do

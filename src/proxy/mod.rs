@@ -90,7 +90,7 @@ struct Shared {
     brokers: brokers::Brokers,
     metadata: metadata::MetadataCache,
     /// The queue list of each topic. A message group or lite topic is hashed to one queue of that list.
-    placements: placement::Placements,
+    queue_layouts: placement::QueueLayouts,
     sessions: session::Sessions,
     /// Limits the number of concurrent long polls across all clients.
     long_poll_permits: Semaphore,
@@ -147,7 +147,7 @@ impl Proxy {
             access,
             routes,
             metadata: metadata::MetadataCache::default(),
-            placements: placement::Placements::default(),
+            queue_layouts: placement::QueueLayouts::default(),
             sessions: session::Sessions::new(options.sessions_max),
             long_poll_permits: Semaphore::new(options.long_polls),
             request_budget: budget::Budget::new("limits.request_bytes", options.request_bytes),

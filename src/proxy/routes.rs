@@ -95,7 +95,7 @@ impl Routes {
     }
 
     /// Returns all masters, with those of `preferred_cluster` first.
-    pub(super) async fn masters(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
+    pub(super) async fn fetch_masters_preferring(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
         let masters = self.cached_masters(Duration::ZERO).await?;
         let (preferred, others): (Vec<_>, Vec<_>) =
             masters.values().partition(|(cluster, _)| cluster == preferred_cluster);
@@ -129,11 +129,11 @@ impl Routes {
 
     /// Sends a request to the NameServers in turn and returns the first response. A NameServer that does not know the
     /// topic or key may have just started, so in that case the others are queried too.
-    pub(super) async fn request_any_namesrv(&self, command: Command) -> Result<Command, Error> {
+    pub(super) async fn sign_and_send_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
         self.forward_to_any_namesrv(self.client.sign(command)).await
     }
 
-    /// Like `request_any_namesrv`, but does not sign the request, so that a client's own signature stays in place.
+    /// Like `sign_and_send_to_any_namesrv`, but does not sign the request, so that a client's own signature is kept.
     pub(super) async fn forward_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
         let (client, servers) = (self.client.with_credentials(None), self.servers());
         let (mut failure, mut not_found) = ("none is configured".to_owned(), None);
@@ -182,7 +182,7 @@ impl Routes {
     async fn cached_masters(&self, max_age: Duration) -> Result<Arc<Masters>, Error> {
         let load = || async {
             let info: ClusterInfo =
-                decode_body(self.request_any_namesrv(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
+                decode_body(self.sign_and_send_to_any_namesrv(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
             let with_master = |(name, broker): (String, BrokerData)| {
                 Master::from_broker_data(&broker).map(|master| (name.into(), (broker.cluster, master)))
             };
@@ -194,7 +194,7 @@ impl Routes {
     async fn load_route(&self, topic: &str) -> Result<Arc<Route>, Error> {
         let header = RouteRequest { topic, accept_standard_json_only: None };
         let response =
-            self.request_any_namesrv(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext))).await?;
+            self.sign_and_send_to_any_namesrv(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext))).await?;
         if response.code == response::TOPIC_NOT_EXIST {
             return Err(Error::NoRoute(topic.to_owned()));
         }

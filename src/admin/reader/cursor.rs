@@ -25,7 +25,7 @@ const PULL_MESSAGES_MAX: i32 = 256;
 const QUOTA_RETRIES_MAX: usize = 480;
 
 /// What all cursors of a reader share.
-pub(in crate::admin) struct Source {
+pub(in crate::admin) struct ReadContext {
     pub admin: AdminClient,
     pub topic: String,
     pub group: String,
@@ -34,16 +34,16 @@ pub(in crate::admin) struct Source {
     pub scanned: Arc<AtomicU64>,
 }
 
-impl Source {
-    pub fn new(admin: &AdminClient, topic: &str, group: Option<&str>, filter: MessageFilter) -> Arc<Source> {
+impl ReadContext {
+    pub fn new(admin: &AdminClient, topic: &str, group: Option<&str>, filter: MessageFilter) -> Arc<ReadContext> {
         let (topic, group) = (topic.to_owned(), group.unwrap_or(TOOLS_GROUP).to_owned());
-        Arc::new(Source { admin: admin.clone(), topic, group, filter, scanned: Arc::default() })
+        Arc::new(ReadContext { admin: admin.clone(), topic, group, filter, scanned: Arc::default() })
     }
 }
 
 /// The read position in one queue, with the messages that were pulled but not yet handed out.
 pub(in crate::admin) struct Cursor {
-    pub source: Arc<Source>,
+    pub context: Arc<ReadContext>,
     pub broker: Broker,
     pub queue: i32,
     /// The queue offset for the next pull.
@@ -56,7 +56,7 @@ pub(in crate::admin) struct Cursor {
 
 /// The effect of a pull on a cursor.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::admin) enum Step {
+pub(in crate::admin) enum PullOutcome {
     /// The cursor has moved past some messages, which may all have been filtered out.
     Advanced,
     /// The broker had nothing to deliver.
@@ -67,15 +67,15 @@ pub(in crate::admin) enum Step {
 }
 
 impl Cursor {
-    pub async fn open(source: Arc<Source>, broker: Broker, queue: i32, from: Position) -> Result<Cursor, Error> {
-        let Source { admin, topic, .. } = &*source;
+    pub async fn open(context: Arc<ReadContext>, broker: Broker, queue: i32, from: Position) -> Result<Cursor, Error> {
+        let ReadContext { admin, topic, .. } = &*context;
         let end = admin.max_offset(&broker, topic, queue).await?;
         let next = match from {
             Position::First => admin.min_offset(&broker, topic, queue).await?,
             Position::Last => end,
             Position::Time(time) => admin.offset_at(&broker, topic, queue, time).await?,
         };
-        Ok(Cursor { source, broker, queue, next, end, buffer: VecDeque::new() })
+        Ok(Cursor { context, broker, queue, next, end, buffer: VecDeque::new() })
     }
 
     /// Returns the number of messages before `end` that have not been pulled.
@@ -88,14 +88,14 @@ impl Cursor {
         let mut gaps = Vec::new();
         while self.buffer.is_empty() && self.next < self.end {
             match self.pull_with_quota_retries().await? {
-                Step::Advanced => {}
-                Step::OffsetOutOfRange(gap) => {
+                PullOutcome::Advanced => {}
+                PullOutcome::OffsetOutOfRange(gap) => {
                     // If the queue has shrunk, its former end can no longer be reached.
-                    let Source { admin, topic, .. } = &*self.source;
+                    let ReadContext { admin, topic, .. } = &*self.context;
                     self.end = self.end.min(admin.max_offset(&self.broker, topic, self.queue).await?);
                     gaps.push(gap);
                 }
-                Step::Idle => {
+                PullOutcome::Idle => {
                     let Cursor { broker, queue, next, .. } = &*self;
                     return Err(Error::Invalid(format!("{broker} does not deliver queue {queue} from offset {next}")));
                 }
@@ -109,7 +109,7 @@ impl Cursor {
 
     /// Pulls without long polling. Retries while the broker rejects the pull because a receive quota (rate limit) is
     /// used up.
-    async fn pull_with_quota_retries(&mut self) -> Result<Step, Error> {
+    async fn pull_with_quota_retries(&mut self) -> Result<PullOutcome, Error> {
         for _ in 0..QUOTA_RETRIES_MAX {
             match self.pull(Duration::ZERO).await {
                 Err(Error::Rejected { code: response::FLOW_CONTROL, .. }) => {}
@@ -122,8 +122,8 @@ impl Cursor {
 
     /// Pulls once, without committing an offset. If there is no message, the broker may hold the pull for
     /// `long_poll_time`.
-    pub async fn pull(&mut self, long_poll_time: Duration) -> Result<Step, Error> {
-        let Source { admin, topic, group, filter, scanned } = &*self.source;
+    pub async fn pull(&mut self, long_poll_time: Duration) -> Result<PullOutcome, Error> {
+        let ReadContext { admin, topic, group, filter, scanned } = &*self.context;
         let subscription = filter.subscription();
         let header = PullRequest {
             consumer_group: group,
@@ -138,7 +138,7 @@ impl Cursor {
             ..PullRequest::default()
         };
         let reply = admin
-            .exchange(&self.broker, command(request::PULL_MESSAGE, |ext| header.encode(ext)), long_poll_time)
+            .call_accepting_any_code(&self.broker, command(request::PULL_MESSAGE, |ext| header.encode(ext)), long_poll_time)
             .await?;
         use response::{PULL_NOT_FOUND, PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY, SUCCESS};
         if !matches!(reply.code, SUCCESS | PULL_NOT_FOUND | PULL_RETRY_IMMEDIATELY | PULL_OFFSET_MOVED) {
@@ -147,36 +147,36 @@ impl Cursor {
         let offsets = PullResponse::decode(&reply.ext).map_err(|error| malformed_response_error(&self.broker, error))?;
         let messages = Message::decode_all(&self.broker, &reply.body.to_bytes())?;
         self.buffer.extend(messages.into_iter().filter(|message| filter.matches(message)));
-        let (next, step) = next_offset_after_pull(&self.broker, self.queue, self.next, reply.code, &offsets);
+        let (next, outcome) = next_offset_after_pull(&self.broker, self.queue, self.next, reply.code, &offsets);
         scanned.fetch_add(u64::try_from(next - self.next).unwrap_or(0), Ordering::Relaxed);
         self.next = next;
-        Ok(step)
+        Ok(outcome)
     }
 }
 
 /// Returns the next offset after a pull at `from`. The broker's `nextBeginOffset` is never used to move backwards: for
 /// an offset beyond the end of the queue, a broker may suggest the queue's start, which would repeat every message.
-fn next_offset_after_pull(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, Step) {
+fn next_offset_after_pull(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, PullOutcome) {
     let (next, min, max) = (offsets.next_begin_offset.0, offsets.min_offset.0, offsets.max_offset.0);
     let out_of_range =
-        |description: String| Step::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {description}", broker.name)));
+        |description: String| PullOutcome::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {description}", broker.name)));
     if from < min && code != response::SUCCESS {
         (min, out_of_range(format!("{} messages were deleted before they could be read", min - from)))
     } else if code == response::PULL_OFFSET_MOVED && from > max {
         (max, out_of_range(format!("the queue has shrunk from {from} to {max} messages; reading continues at its end")))
     } else if next > from && code != response::PULL_OFFSET_MOVED {
-        (next, Step::Advanced)
+        (next, PullOutcome::Advanced)
     } else {
-        (from, Step::Idle)
+        (from, PullOutcome::Idle)
     }
 }
 
 impl AdminClient {
     /// Returns the store time of the message at `offset`, or `None` if it cannot be read.
     pub(in crate::admin) async fn store_time(&self, broker: &Broker, queue: &MessageQueue, offset: i64) -> Option<i64> {
-        let source = Source::new(self, &queue.topic, None, MessageFilter::default());
+        let context = ReadContext::new(self, &queue.topic, None, MessageFilter::default());
         let (broker, queue) = (broker.clone(), queue.queue_id);
-        let mut cursor = Cursor { source, broker, queue, next: offset, end: offset, buffer: VecDeque::new() };
+        let mut cursor = Cursor { context, broker, queue, next: offset, end: offset, buffer: VecDeque::new() };
         cursor.pull(Duration::ZERO).await.ok()?;
         Some(cursor.buffer.front()?.stored_at)
     }
@@ -186,9 +186,9 @@ impl AdminClient {
 mod tests {
     use super::*;
 
-    /// Returns the cursor's next offset and step after a pull at `from`, whose response has `code` and the offsets
+    /// Returns the cursor's next offset and outcome after a pull at `from`, whose response has `code` and the offsets
     /// `[next begin, min, max]`.
-    fn pull_at(from: i64, code: i32, [next, min, max]: [i64; 3]) -> (i64, Step) {
+    fn pull_at(from: i64, code: i32, [next, min, max]: [i64; 3]) -> (i64, PullOutcome) {
         let broker = Broker { cluster: "c".into(), name: "a".into(), id: 0, address: "host:1".into() };
         let [next_begin_offset, min_offset, max_offset] = [next, min, max].map(QueueOffset);
         next_offset_after_pull(
@@ -202,13 +202,13 @@ mod tests {
 
     #[test]
     fn a_cursor_neither_repeats_nor_silently_skips_messages() {
-        assert_eq!(pull_at(3, response::SUCCESS, [7, 0, 9]), (7, Step::Advanced));
-        assert_eq!(pull_at(3, response::PULL_RETRY_IMMEDIATELY, [9, 0, 9]), (9, Step::Advanced));
-        assert_eq!(pull_at(9, response::PULL_NOT_FOUND, [9, 0, 9]), (9, Step::Idle));
-        assert_eq!(pull_at(12, response::PULL_NOT_FOUND, [12, 0, 9]), (12, Step::Idle), "a new leader is catching up");
+        assert_eq!(pull_at(3, response::SUCCESS, [7, 0, 9]), (7, PullOutcome::Advanced));
+        assert_eq!(pull_at(3, response::PULL_RETRY_IMMEDIATELY, [9, 0, 9]), (9, PullOutcome::Advanced));
+        assert_eq!(pull_at(9, response::PULL_NOT_FOUND, [9, 0, 9]), (9, PullOutcome::Idle));
+        assert_eq!(pull_at(12, response::PULL_NOT_FOUND, [12, 0, 9]), (12, PullOutcome::Idle), "a new leader is catching up");
         // After a reset of the group's consumer offset, the broker suggests that offset. The cursor must ignore it.
-        assert_eq!(pull_at(3, response::PULL_OFFSET_MOVED, [8, 0, 9]), (3, Step::Idle));
-        assert!(matches!(pull_at(3, response::PULL_OFFSET_MOVED, [5, 5, 9]), (5, Step::OffsetOutOfRange(_))));
-        assert!(matches!(pull_at(12, response::PULL_OFFSET_MOVED, [0, 0, 9]), (9, Step::OffsetOutOfRange(_))));
+        assert_eq!(pull_at(3, response::PULL_OFFSET_MOVED, [8, 0, 9]), (3, PullOutcome::Idle));
+        assert!(matches!(pull_at(3, response::PULL_OFFSET_MOVED, [5, 5, 9]), (5, PullOutcome::OffsetOutOfRange(_))));
+        assert!(matches!(pull_at(12, response::PULL_OFFSET_MOVED, [0, 0, 9]), (9, PullOutcome::OffsetOutOfRange(_))));
     }
 }

@@ -20,9 +20,9 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use self::cursor::{Cursor, Source, Step};
+use self::cursor::{Cursor, ReadContext, PullOutcome};
 use super::client::{concurrently, try_concurrently};
-use super::error::successes;
+use super::error::split_off_errors;
 use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial, Scope};
 use crate::protocol::codes::response;
 use crate::protocol::ids::Millis;
@@ -113,14 +113,14 @@ enum Phase {
 }
 
 enum LiveEvent {
-    Pulled(Cursor, Result<Step, Error>),
+    Pulled(Cursor, Result<PullOutcome, Error>),
     /// The current primary of each broker name (the master, or else a slave), and cursors for new queues.
     RouteRefreshed(Partial<(Vec<Broker>, Vec<Cursor>)>),
 }
 
 /// A stream of the messages of a topic, created by [`AdminClient::read`].
 pub struct Reader {
-    source: Arc<Source>,
+    context: Arc<ReadContext>,
     follow: bool,
     /// Where to start in a queue that appears later.
     new_queue_start: Position,
@@ -152,9 +152,9 @@ impl AdminClient {
     /// No NameServer responds, or the topic does not exist and `options.follow` is false.
     pub async fn read(&self, topic: &str, options: ReadOptions) -> Result<Reader, Error> {
         let ReadOptions { from, follow, filter, group } = options;
-        let source = Source::new(self, topic, group.as_deref(), filter);
+        let context = ReadContext::new(self, topic, group.as_deref(), filter);
         let new_queue_start = if from == Position::Last { Position::Time(self.now()) } else { from };
-        let mut reader = Reader::new(Arc::clone(&source), follow, new_queue_start);
+        let mut reader = Reader::new(Arc::clone(&context), follow, new_queue_start);
         let Partial { value: brokers, mut errors } = match self.brokers_to_query_for(topic, &Scope::default()).await {
             // A light message queue never gets a route, so there is nothing to wait for.
             Err(error @ Error::NotFound { .. }) if follow && !topic_name::is_lmq(topic) => {
@@ -162,14 +162,14 @@ impl AdminClient {
             }
             result => result?,
         };
-        let found = if follow { None } else { self.look_up_in_indexes(&brokers, topic, &source.filter).await };
+        let found = if follow { None } else { self.look_up_in_indexes(&brokers, topic, &context.filter).await };
         if let Some(found) = found {
             let mut messages = found.collect_errors_into(&mut errors);
             messages.retain(|message| !matches!(new_queue_start, Position::Time(time) if message.stored_at < time.0));
             reader.ready_events.extend(messages.into_iter().map(ReadEvent::Message));
         } else {
             let cursors =
-                open_cursors(&source, &brokers, from, &BTreeSet::new()).await.collect_errors_into(&mut errors);
+                open_cursors(&context, &brokers, from, &BTreeSet::new()).await.collect_errors_into(&mut errors);
             reader.queues = cursors.iter().map(|cursor| (cursor.broker.name.clone(), cursor.queue)).collect();
             reader.total = cursors.iter().map(Cursor::remaining).sum();
             reader.backlog = cursors;
@@ -183,12 +183,12 @@ impl AdminClient {
 
 /// Opens a cursor for each readable queue of `brokers` that is not in `known_queues`.
 async fn open_cursors(
-    source: &Arc<Source>,
+    context: &Arc<ReadContext>,
     brokers: &[Broker],
     from: Position,
     known_queues: &BTreeSet<(String, i32)>,
 ) -> Partial<Vec<Cursor>> {
-    let route = match source.admin.route(&source.topic).await {
+    let route = match context.admin.route(&context.topic).await {
         Ok(route) => route.unwrap_or_default(),
         Err(error) => return Partial { value: Vec::new(), errors: vec![error] },
     };
@@ -197,18 +197,18 @@ async fn open_cursors(
         let data = route.queue_datas.iter().find(|data| data.broker_name == broker.name);
         let queues = (0..data.map_or(0, |data| data.read_queue_nums))
             .filter(|queue| !known_queues.contains(&(broker.name.clone(), *queue)))
-            .map(|queue| Cursor::open(Arc::clone(source), broker.clone(), queue, from));
+            .map(|queue| Cursor::open(Arc::clone(context), broker.clone(), queue, from));
         open_futures.push(try_concurrently(queues.collect()));
     }
     let mut errors = Vec::new();
-    let cursors = successes(concurrently(open_futures).await, &mut errors);
+    let cursors = split_off_errors(concurrently(open_futures).await, &mut errors);
     Partial { value: cursors.into_iter().flatten().collect(), errors }
 }
 
 impl Reader {
-    fn new(source: Arc<Source>, follow: bool, new_queue_start: Position) -> Reader {
+    fn new(context: Arc<ReadContext>, follow: bool, new_queue_start: Position) -> Reader {
         Reader {
-            source,
+            context,
             follow,
             new_queue_start,
             ready_events: VecDeque::new(),
@@ -251,7 +251,7 @@ impl Reader {
     /// Returns a handle that shows the progress, also while [`Reader::next`] is searching for a match.
     #[must_use]
     pub fn progress(&self) -> ReadProgress {
-        ReadProgress { scanned: Arc::clone(&self.source.scanned), total: self.total }
+        ReadProgress { scanned: Arc::clone(&self.context.scanned), total: self.total }
     }
 
     async fn start_backlog(&mut self) {
@@ -299,23 +299,23 @@ impl Reader {
         }
         let long_poll = async move {
             let pause = tokio::time::sleep(RETRY_INTERVAL);
-            let step = cursor.pull(LONG_POLL_TIME).await;
-            if !matches!(step, Ok(Step::Advanced)) {
+            let outcome = cursor.pull(LONG_POLL_TIME).await;
+            if !matches!(outcome, Ok(PullOutcome::Advanced)) {
                 pause.await;
             }
-            LiveEvent::Pulled(cursor, step)
+            LiveEvent::Pulled(cursor, outcome)
         };
         self.live_requests.push(long_poll.boxed());
     }
 
     fn schedule_route_refresh(&mut self) {
-        let (source, from, known_queues) = (Arc::clone(&self.source), self.new_queue_start, self.queues.clone());
+        let (context, from, known_queues) = (Arc::clone(&self.context), self.new_queue_start, self.queues.clone());
         let refresh = async move {
             tokio::time::sleep(ROUTE_REFRESH_INTERVAL).await;
-            let primaries = source.admin.brokers_to_query_for(&source.topic, &Scope::default()).await;
+            let primaries = context.admin.brokers_to_query_for(&context.topic, &Scope::default()).await;
             let Partial { value: brokers, mut errors } =
                 primaries.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] });
-            let cursors = open_cursors(&source, &brokers, from, &known_queues).await.collect_errors_into(&mut errors);
+            let cursors = open_cursors(&context, &brokers, from, &known_queues).await.collect_errors_into(&mut errors);
             LiveEvent::RouteRefreshed(Partial { value: (brokers, cursors), errors })
         };
         self.live_requests.push(refresh.boxed());
@@ -323,10 +323,10 @@ impl Reader {
 
     fn on_live_event(&mut self, event: LiveEvent) {
         match event {
-            LiveEvent::Pulled(mut cursor, step) => {
-                match step {
-                    Ok(Step::OffsetOutOfRange(gap)) => self.ready_events.push_back(ReadEvent::Gap(gap)),
-                    Ok(Step::Advanced | Step::Idle) => _ = self.reported_failures.remove(&cursor.broker.name),
+            LiveEvent::Pulled(mut cursor, outcome) => {
+                match outcome {
+                    Ok(PullOutcome::OffsetOutOfRange(gap)) => self.ready_events.push_back(ReadEvent::Gap(gap)),
+                    Ok(PullOutcome::Advanced | PullOutcome::Idle) => _ = self.reported_failures.remove(&cursor.broker.name),
                     Err(error) => self.report_failure(&cursor.broker.name, error),
                 }
                 self.ready_events.extend(cursor.buffer.drain(..).map(ReadEvent::Message));

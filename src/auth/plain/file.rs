@@ -92,7 +92,7 @@ impl PlainAcl {
         })?;
         let AclFile { global_white_remote_addresses, accounts } = file.unwrap_or_default();
         for text in global_white_remote_addresses.unwrap_or_default() {
-            self.global_addresses.extend(parse_addresses(text.as_deref())?);
+            self.global_whitelist.extend(parse_addresses(text.as_deref())?);
         }
         for (index, entry) in accounts.unwrap_or_default().into_iter().enumerate() {
             self.add_account(entry).map_err(|reason| format!("account {}: {reason}", index + 1))?;
@@ -145,7 +145,7 @@ impl PlainAcl {
         }
         let account = Account {
             secret: validate_key(entry.secret_key, "secretKey")?.into(),
-            addresses: parse_addresses(entry.white_remote_address.as_deref())?,
+            whitelisted_addresses: parse_addresses(entry.white_remote_address.as_deref())?,
             is_admin: entry.admin.unwrap_or(false),
             topics,
             groups,

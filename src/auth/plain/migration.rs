@@ -66,9 +66,9 @@ impl PlainAcl {
     pub fn migrate(&self) -> (AccessTable, Vec<MigrationNote>) {
         let mut table = AccessTable::default();
         let mut notes: Vec<_> =
-            self.global_addresses.iter().map(|pattern| MigrationNote::GlobalAddress(pattern.text.clone())).collect();
+            self.global_whitelist.iter().map(|pattern| MigrationNote::GlobalAddress(pattern.text.clone())).collect();
         for (name, account) in &self.accounts {
-            if let Some(pattern) = &account.addresses {
+            if let Some(pattern) = &account.whitelisted_addresses {
                 notes.push(MigrationNote::AccountAddress(name.clone(), pattern.text.clone()));
             }
             let user = UserInfo {

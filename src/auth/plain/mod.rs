@@ -24,7 +24,7 @@ use crate::protocol::topic_name;
 /// The content of a broker's ACL 1.0 files. The default has no accounts and refuses everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlainAcl {
-    global_addresses: Vec<AddressPattern>,
+    global_whitelist: Vec<AddressPattern>,
     accounts: BTreeMap<String, Account>,
     warnings: Vec<String>,
 }
@@ -33,7 +33,7 @@ pub struct PlainAcl {
 struct Account {
     secret: Secret,
     /// `whiteRemoteAddress`: the client addresses from which this account needs no signature.
-    addresses: Option<AddressPattern>,
+    whitelisted_addresses: Option<AddressPattern>,
     is_admin: bool,
     topics: Grants,
     groups: Grants,
@@ -54,7 +54,7 @@ impl Grants {
 
 /// The reason why ACL 1.0 allows a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlainAdmission<'a> {
+pub enum PlainAllowReason<'a> {
     /// The client's address is in `globalWhiteRemoteAddresses`. No signature was verified.
     GlobalAddress,
     /// The client's address matches the `whiteRemoteAddress` of the account that the request names. No signature was
@@ -78,13 +78,13 @@ pub enum PlainRefusal {
     Authentication(#[from] AuthenticationError),
     /// No access rule covers the request code, or the request cannot be decoded.
     #[error(transparent)]
-    Rights(#[from] RightsError),
+    UnknownRights(#[from] RightsError),
     /// Only administrators may make the request.
     #[error("Need admin permission for request code={0}")]
     NeedsAdmin(i32),
     /// The account lacks a permission.
     #[error("No default permission for {}. It needs {}.", .0.resource, .0.actions)]
-    Missing(Right<'static>),
+    MissingRight(Right<'static>),
 }
 
 impl Account {
@@ -110,7 +110,7 @@ impl Account {
 
     fn authorize(&self, rights: &[Right<'_>]) -> Result<(), PlainRefusal> {
         let missing = rights.iter().find(|right| !self.has_right(right));
-        missing.map_or(Ok(()), |right| Err(PlainRefusal::Missing(right.clone().into_owned())))
+        missing.map_or(Ok(()), |right| Err(PlainRefusal::MissingRight(right.clone().into_owned())))
     }
 
     /// Authorizes a remoting request. `Permission` says what the request needs under ACL 2.0. ACL 1.0 restricts fewer
@@ -150,7 +150,7 @@ impl PlainAcl {
     ///
     /// # Errors
     /// The request is refused.
-    pub fn check<'a>(&self, command: &'a Command, source: IpAddr) -> Result<PlainAdmission<'a>, PlainRefusal> {
+    pub fn check<'a>(&self, command: &'a Command, source: IpAddr) -> Result<PlainAllowReason<'a>, PlainRefusal> {
         self.admit(Signature::from_command(command), source, |account| account.authorize_request(command))
     }
 
@@ -163,7 +163,7 @@ impl PlainAcl {
         signature: Result<Signature<'a>, AuthenticationError>,
         rights: &[Right<'_>],
         source: IpAddr,
-    ) -> Result<PlainAdmission<'a>, PlainRefusal> {
+    ) -> Result<PlainAllowReason<'a>, PlainRefusal> {
         self.admit(signature, source, |account| account.authorize(rights))
     }
 
@@ -172,28 +172,28 @@ impl PlainAcl {
         signature: Result<Signature<'a>, AuthenticationError>,
         source: IpAddr,
         authorize: impl FnOnce(&Account) -> Result<(), PlainRefusal>,
-    ) -> Result<PlainAdmission<'a>, PlainRefusal> {
-        if self.global_addresses.iter().any(|pattern| pattern.matches(source)) {
-            return Ok(PlainAdmission::GlobalAddress);
+    ) -> Result<PlainAllowReason<'a>, PlainRefusal> {
+        if self.global_whitelist.iter().any(|pattern| pattern.matches(source)) {
+            return Ok(PlainAllowReason::GlobalAddress);
         }
         let signature = signature?;
         let access_key = signature.access_key();
         let account = self.accounts.get(access_key);
-        if account.and_then(|account| account.addresses.as_ref()).is_some_and(|pattern| pattern.matches(source)) {
-            return Ok(PlainAdmission::AccountAddress(access_key));
+        if account.and_then(|account| account.whitelisted_addresses.as_ref()).is_some_and(|pattern| pattern.matches(source)) {
+            return Ok(PlainAllowReason::AccountAddress(access_key));
         }
         signature.verify(account.map(|account| &account.secret))?;
         let account = account.ok_or(AuthenticationError::UnknownUser)?;
         authorize(account)?;
-        Ok(PlainAdmission::Signed { access_key, is_admin: account.is_admin })
+        Ok(PlainAllowReason::Signed { access_key, is_admin: account.is_admin })
     }
 
     /// Returns whether requests from `source` need no signature, because `source` matches `globalWhiteRemoteAddresses`
     /// or the `whiteRemoteAddress` of the account `access_key`.
     #[must_use]
     pub fn is_whitelisted(&self, access_key: Option<&str>, source: IpAddr) -> bool {
-        let account_addresses = access_key.and_then(|access_key| self.accounts.get(access_key)?.addresses.as_ref());
-        self.global_addresses.iter().chain(account_addresses).any(|pattern| pattern.matches(source))
+        let account_addresses = access_key.and_then(|access_key| self.accounts.get(access_key)?.whitelisted_addresses.as_ref());
+        self.global_whitelist.iter().chain(account_addresses).any(|pattern| pattern.matches(source))
     }
 
     /// Returns whether an account exists and has a right. Apart from Pub and Sub, ACL 1.0 restricts only three things,

@@ -32,7 +32,7 @@ fn command(code: i32, fields: &str, body: &str) -> Command {
 
 /// Builds a request that every handler can decode, with `topic` and `group` in the header and body fields that name a
 /// topic or a consumer group.
-fn any_request(code: i32, topic: &str, group: &str) -> Command {
+fn request_with_all_fields(code: i32, topic: &str, group: &str) -> Command {
     let numeric_fields = "queueId sysFlag bornTimestamp flag defaultTopicQueueNums queueOffset maxMsgNums commitOffset \
         suspendTimeoutMillis subVersion offset delayLevel timestamp tranStateTableOffset commitLogOffset \
         commitOrRollback maxNum beginTimestamp endTimestamp invisibleTime pollTime bornTime initMode readQueueNums \

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{any_request, fixed_seed_config, ip, served_codes};
+use super::{request_with_all_fields, fixed_seed_config, ip, served_codes};
 use crate::auth::*;
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
@@ -33,7 +33,7 @@ fn parse(text: &str) -> Result<PlainAcl, PlainAclError> {
 }
 
 fn signed_request(user: &str, code: i32, topic: &str, group: &str) -> Command {
-    let mut request = any_request(code, topic, group);
+    let mut request = request_with_all_fields(code, topic, group);
     Credentials::new(user, "12345678").sign(&mut request);
     request
 }
@@ -41,11 +41,11 @@ fn signed_request(user: &str, code: i32, topic: &str, group: &str) -> Command {
 #[test]
 fn whitelisted_addresses_are_admitted_without_a_signature() {
     let acl = parse(FILE).unwrap();
-    let mut request = any_request(DELETE_TOPIC_IN_BROKER, "t", "g");
-    assert_eq!(acl.check(&request, ip("10.10.103.7")), Ok(PlainAdmission::GlobalAddress));
+    let mut request = request_with_all_fields(DELETE_TOPIC_IN_BROKER, "t", "g");
+    assert_eq!(acl.check(&request, ip("10.10.103.7")), Ok(PlainAllowReason::GlobalAddress));
     assert_eq!(acl.check(&request, ip("192.168.1.2")), Err(AuthenticationError::Unsigned.into()));
     request.ext.set_text(ACCESS_KEY_FIELD, "operator");
-    assert_eq!(acl.check(&request, ip("192.168.1.2")), Ok(PlainAdmission::AccountAddress("operator")));
+    assert_eq!(acl.check(&request, ip("192.168.1.2")), Ok(PlainAllowReason::AccountAddress("operator")));
     assert_eq!(acl.check(&request, ip("192.168.1.3")), Err(AuthenticationError::WrongSignature.into()));
 }
 

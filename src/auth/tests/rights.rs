@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{any_request, command, fixed_seed_config, served_codes};
+use super::{request_with_all_fields, command, fixed_seed_config, served_codes};
 use crate::auth::{RightsError, required_rights};
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::own;
@@ -22,7 +22,7 @@ fn rights(request: &Command) -> String {
 
 /// Builds a request for topic `t` and group `g`, and overrides the given header fields.
 fn request_with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut request = any_request(code, "t", "g");
+    let mut request = request_with_all_fields(code, "t", "g");
     fields.iter().for_each(|(name, value)| request.ext.set_text(name, value));
     request
 }
@@ -41,7 +41,7 @@ fn a_batch_needs_pub_on_the_lmqs_of_each_message() {
 fn every_served_code_needs_a_right_and_no_other_code_has_a_rule() {
     for port in Port::ALL {
         for code in served_codes(port) {
-            let request = any_request(code, "t", "g");
+            let request = request_with_all_fields(code, "t", "g");
             let rights = required_rights(port, &request, "c").unwrap_or_else(|error| panic!("{code}: {error}"));
             assert_eq!(
                 rights.is_empty(),
@@ -50,7 +50,7 @@ fn every_served_code_needs_a_right_and_no_other_code_has_a_rule() {
             );
         }
         for code in [-1, 0, UPDATE_AND_CREATE_ACL_CONFIG, POP_ROLLBACK] {
-            assert_eq!(required_rights(port, &any_request(code, "t", "g"), "c"), Err(RightsError::NoRule(code)));
+            assert_eq!(required_rights(port, &request_with_all_fields(code, "t", "g"), "c"), Err(RightsError::NoRule(code)));
         }
     }
 }
@@ -141,6 +141,6 @@ proptest! {
         topic in "(%RETRY%|%LMQ%|%DLQ%|g|_|\\+|\\$|é){1,4}",
         group in "(%RETRY%|g|_|é){1,3}",
     ) {
-        prop_assert_eq!(rights(&any_request(code, &topic, &group)).is_empty(), code == own::EXPLAIN_ACCESS);
+        prop_assert_eq!(rights(&request_with_all_fields(code, &topic, &group)).is_empty(), code == own::EXPLAIN_ACCESS);
     }
 }

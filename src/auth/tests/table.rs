@@ -101,11 +101,11 @@ fn a_change_with_an_invalid_part_is_rejected_entirely() {
 fn only_super_users_manage_super_users() {
     let mut table = table(&[]);
     // The last argument of each call is whether the caller is a super user.
-    assert_eq!(table.create_user(&user("root", "super"), false), Err(EditError::GrantsSuper));
-    assert_eq!(table.update_user(&user("u", "Super"), false), Err(EditError::GrantsSuper));
+    assert_eq!(table.create_user(&user("root", "super"), false), Err(EditError::MayNotGrantSuper));
+    assert_eq!(table.update_user(&user("u", "Super"), false), Err(EditError::MayNotGrantSuper));
     table.create_user(&user("root", "super"), true).unwrap();
-    assert_eq!(table.update_user(&user("root", "Normal"), false), Err(EditError::ChangesSuper));
-    assert_eq!(table.delete_user("root", false), Err(EditError::ChangesSuper));
+    assert_eq!(table.update_user(&user("root", "Normal"), false), Err(EditError::MayNotChangeSuperUser));
+    assert_eq!(table.delete_user("root", false), Err(EditError::MayNotChangeSuperUser));
     table.delete_user("root", true).unwrap();
     assert_eq!(table, self::table(&[]));
 }

@@ -38,7 +38,7 @@ pub(super) fn apply(
             match edited_table.create_user(&info, may_manage_super_users) {
                 Err(EditError::UserExists) if has_same_user(table, &info) => {}
                 // An anonymous caller may create only the first super user. Accept a repetition of that request.
-                Err(EditError::GrantsSuper) if caller == Caller::Anonymous && has_same_user(table, &info) => {}
+                Err(EditError::MayNotGrantSuper) if caller == Caller::Anonymous && has_same_user(table, &info) => {}
                 result => result?,
             }
             (info.username, None)
@@ -64,7 +64,7 @@ pub(super) fn apply(
                 Err(EditError::NoPolicies) => {}
                 result => result?,
             }
-            (edited_table.subject(subject)?.name.to_string(), deleted_entries(policy_type, resource))
+            (edited_table.user_of_subject(subject)?.name.to_string(), deleted_entries(policy_type, resource))
         }
         // AUTH_CREATE_ACL and AUTH_UPDATE_ACL.
         _ => {
@@ -73,7 +73,7 @@ pub(super) fn apply(
                 AclRequest::decode(&command.ext)?.subject.clone_into(&mut acl.subject);
             }
             edited_table.put_acl(&acl)?;
-            (edited_table.subject(&acl.subject)?.name.to_string(), normalized_entries(&acl.policies))
+            (edited_table.user_of_subject(&acl.subject)?.name.to_string(), normalized_entries(&acl.policies))
         }
     };
     ledger.put(stamp, edited_table.user(&name).ok_or(EditError::UnknownUser)?);

@@ -2,7 +2,7 @@
 //! (Java: `AuthenticationMetadataManager` and `AuthorizationMetadataManager`, which replicate nothing).
 //!
 //! ```text
-//! 3001-3010 --caller.rs, edit.rs--> Ledger --storage.rs--> users.json, and the SharedTable for request checks
+//! 3001-3010 --caller.rs, edit.rs--> Ledger --storage.rs--> users.json, and the SharedAccessTable for request checks
 //!                                    ^  |
 //!     handler/slave.rs: long poll ---+  +--> handler/master.rs: responds, and counts the slaves' acks (replicas.rs)
 //! ```
@@ -40,13 +40,13 @@ pub use ledger::merge_user_ledgers;
 pub(crate) use replicas::ReplicaGroupView;
 pub(crate) use storage::Storage;
 
-use crate::auth::{Credentials, SharedTable};
+use crate::auth::{Credentials, SharedAccessTable};
 
 /// What a broker needs from its container to manage users.
 #[derive(Clone, Debug, Default)]
 pub struct AccessContext {
     /// The shared table in which the broker publishes its users and policies, and against which requests are checked.
-    pub table: SharedTable,
+    pub table: SharedAccessTable,
     /// The credentials with which the broker signs its requests to other brokers. Without them it replicates no users.
     pub credentials: Option<Credentials>,
     /// The credentials of the cluster's containers, each of which is a super user.

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, watch};
 use super::file::{self, Content, LoadError};
 use super::ledger::to_json;
 use super::seeds::add_configured_users;
-use crate::auth::{AccessTable, SharedTable};
+use crate::auth::{AccessTable, SharedAccessTable};
 use crate::broker::error::Error;
 use crate::config::Broker;
 use crate::env::{Disk, PoolShare};
@@ -45,7 +45,7 @@ struct State {
     is_closed: bool,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    table: SharedTable,
+    table: SharedAccessTable,
     snapshots: watch::Sender<Arc<Snapshot>>,
 }
 
@@ -97,7 +97,7 @@ impl Storage {
     pub(super) fn load(
         config: &Broker,
         (disk, io_share): (Arc<dyn Disk>, PoolShare),
-        table: SharedTable,
+        table: SharedAccessTable,
         now: Millis,
     ) -> Result<Storage, LoadError> {
         let dir = config.store.config_dir();

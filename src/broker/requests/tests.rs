@@ -1,10 +1,10 @@
 //! Tests of requests that identify a message by its commit log offset. Access control can check only the topic that
 //! such a request names, which need not be the message's topic. It therefore *binds* the request to the named topic
-//! (`bind_to_named_topic`), which makes the broker reject it if the message is in another topic.
+//! (`require_topic_match`), which makes the broker reject it if the message is in another topic.
 //!
 //! Response code 0 is SUCCESS.
 
-use crate::auth::{ACCESS_KEY_FIELD, Credentials, SIGNATURE_FIELD, bind_to_named_topic};
+use crate::auth::{ACCESS_KEY_FIELD, Credentials, SIGNATURE_FIELD, require_topic_match};
 use crate::broker::engine::action::Action;
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, expire_first_file, send};
 use crate::broker::testing::{TestBroker, command};
@@ -19,7 +19,7 @@ use crate::store::{ReadMode, ScanLimit};
 
 /// Binds a request to the topic that it names, sends it and returns the response.
 fn call_bound(broker: &mut TestBroker, mut request: Command) -> Command {
-    bind_to_named_topic(&mut request);
+    require_topic_match(&mut request);
     let id = broker.send(request);
     broker.take_response(id).unwrap()
 }
@@ -75,7 +75,7 @@ fn consume_message_directly_checks_the_topic_and_does_not_forward_the_callers_si
         let fields = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", &id), ("topic", topic)];
         let mut request = command(CONSUME_MESSAGE_DIRECTLY, &fields, "");
         Credentials::new("operator", "secret").sign(&mut request);
-        bind_to_named_topic(&mut request);
+        require_topic_match(&mut request);
         request
     };
     assert_ne!(call_bound(&mut broker, request("other")).code, 0);

@@ -125,7 +125,7 @@ impl Scraper {
             }));
         }
         sources.extend(self.controller.as_ref().map(Controller::metrics_source));
-        sources.extend(self.proxy.as_ref().map(proxy::ProxyMetrics::access_source));
+        sources.extend(self.proxy.as_ref().map(proxy::ProxyMetrics::access_metrics_callback));
         sources.push(self.non_broker_port_metrics());
         sources.push(self.name_server_metrics());
         let proxy_tls_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();

@@ -30,7 +30,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinError;
 
-use crate::auth::SharedTable;
+use crate::auth::SharedAccessTable;
 use crate::broker::{Exit, Members, PeerChannels, OnlineStatus, RaftStatus, StartedBroker, MasterAddresses};
 use crate::config;
 use crate::dispatch;
@@ -269,7 +269,7 @@ impl LifecycleTask {
         let gate = StartupGate::new(&self.config.identity, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
         let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
-        let users = SharedTable::new();
+        let users = SharedAccessTable::new();
         let ports = self.open_ports(&gate, &users, &env).await.map_err(StopReason::Failed)?;
         let ha_listener = match self.bind_ha_port() {
             Ok(listener) => listener,
@@ -353,8 +353,8 @@ impl LifecycleTask {
     /// Binds the client ports. If the broker has access control or quotas, a guard checks each request on them. `users`
     /// is the table in which the broker publishes its ACL users. The container's Proxy is given access to these users
     /// too.
-    async fn open_ports(&self, gate: &Arc<StartupGate>, users: &SharedTable, env: &Env) -> Result<BrokerPorts, String> {
-        let guard = self.shared.access.guard_broker(&self.label, &self.config, users, env).await?;
+    async fn open_ports(&self, gate: &Arc<StartupGate>, users: &SharedAccessTable, env: &Env) -> Result<BrokerPorts, String> {
+        let guard = self.shared.access.create_broker_guard(&self.label, &self.config, users, env).await?;
         let proxy_registration = self.shared.access.register_broker(&self.config, users, guard.as_ref());
         let dispatch = self.shared.dispatch.with_tasks(&env.tasks).with_guard(guard);
         BrokerPorts::open(&dispatch, self.shared.bind, &self.label, &self.config, gate, &env.clock, proxy_registration)

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::auth::audit::{AuditRecord, AuditSummaries};
+use crate::auth::audit::{AuditRecord, AuditDeduplicator};
 use crate::env::{Clock, Env, Output, RotatedFile, TaskKind};
 
 /// Interval at which the summary lines are written.
@@ -20,7 +20,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct AuditLog(Arc<Shared>);
 
 struct Shared {
-    summaries: Mutex<AuditSummaries>,
+    summaries: Mutex<AuditDeduplicator>,
     /// The queue of the thread that writes the audit file, if one is configured.
     file: Option<Output>,
     clock: Arc<dyn Clock>,
@@ -81,7 +81,7 @@ impl AuditLog {
         }
     }
 
-    fn summaries(&self) -> MutexGuard<'_, AuditSummaries> {
+    fn summaries(&self) -> MutexGuard<'_, AuditDeduplicator> {
         self.0.summaries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

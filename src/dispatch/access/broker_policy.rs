@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-use super::decision::{Caller, Cause, Denial, verify_container};
+use super::decision::{Caller, Cause, Denial, verify_container_signature};
 use super::{AclFiles, Quotas};
 use crate::auth::{
-    AccessTable, AuthenticationError, Credentials, PlainAcl, PlainAdmission, PlainRefusal, Right, Rights, Secret,
-    SharedTable, Signature, User, required_rights,
+    AccessTable, AuthenticationError, Credentials, PlainAcl, PlainAllowReason, PlainRefusal, Right, Rights, Secret,
+    SharedAccessTable, Signature, User, required_rights,
 };
 use crate::config::{self, BrokerAccess, Security};
 use crate::env::{Entropy, Env};
@@ -29,13 +29,13 @@ const PROXY_ACCESS_KEY: &str = "(proxy)";
 #[derive(Clone, Debug)]
 pub enum Rules {
     /// Access control is off; the broker has only quotas.
-    Open,
+    Disabled,
     /// The broker uses ACL 2.0 and has not loaded its users yet.
     Loading,
     /// ACL 2.0.
-    Table(Arc<AccessTable>),
+    AclV2(Arc<AccessTable>),
     /// ACL 1.0.
-    Plain(Arc<PlainAcl>),
+    AclV1(Arc<PlainAcl>),
 }
 
 impl Rules {
@@ -43,9 +43,9 @@ impl Rules {
     #[must_use]
     pub fn secret(&self, name: &str) -> Option<Secret> {
         match self {
-            Rules::Open | Rules::Loading => None,
-            Rules::Table(table) => table.user(name).filter(|user| user.is_enabled).map(|user| user.secret.clone()),
-            Rules::Plain(acl) => acl.secret(name).cloned(),
+            Rules::Disabled | Rules::Loading => None,
+            Rules::AclV2(table) => table.user(name).filter(|user| user.is_enabled).map(|user| user.secret.clone()),
+            Rules::AclV1(acl) => acl.secret(name).cloned(),
         }
     }
 
@@ -53,9 +53,9 @@ impl Rules {
     #[must_use]
     pub fn is_same(&self, other: &Rules) -> bool {
         match (self, other) {
-            (Rules::Open, Rules::Open) | (Rules::Loading, Rules::Loading) => true,
-            (Rules::Table(one), Rules::Table(other)) => Arc::ptr_eq(one, other),
-            (Rules::Plain(one), Rules::Plain(other)) => Arc::ptr_eq(one, other),
+            (Rules::Disabled, Rules::Disabled) | (Rules::Loading, Rules::Loading) => true,
+            (Rules::AclV2(one), Rules::AclV2(other)) => Arc::ptr_eq(one, other),
+            (Rules::AclV1(one), Rules::AclV1(other)) => Arc::ptr_eq(one, other),
             _ => false,
         }
     }
@@ -96,7 +96,7 @@ pub struct BrokerPolicy {
     identity: BrokerIdentity,
     config: BrokerAccess,
     pub(super) security: Arc<Security>,
-    table: SharedTable,
+    table: SharedAccessTable,
     pub(super) has_loaded_users: AtomicBool,
     pub(super) acl_files: Arc<AclFiles>,
     proxy_credentials: Option<Credentials>,
@@ -104,7 +104,7 @@ pub struct BrokerPolicy {
 }
 
 impl BrokerPolicy {
-    pub(super) fn new(config: &config::Broker, table: &SharedTable, security: &Arc<Security>, env: &Env) -> Arc<Self> {
+    pub(super) fn new(config: &config::Broker, table: &SharedAccessTable, security: &Arc<Security>, env: &Env) -> Arc<Self> {
         Arc::new(BrokerPolicy {
             identity: config.identity.clone(),
             config: config.access.clone(),
@@ -160,11 +160,11 @@ impl BrokerPolicy {
     #[must_use]
     pub fn rules(&self) -> Rules {
         if self.config.uses_acl_v1 {
-            Rules::Plain(self.acl_files.get())
+            Rules::AclV1(self.acl_files.get())
         } else if !self.config.authenticates {
-            Rules::Open
+            Rules::Disabled
         } else if self.has_loaded_users.load(Ordering::Acquire) {
-            Rules::Table(self.table.get())
+            Rules::AclV2(self.table.get())
         } else {
             Rules::Loading
         }
@@ -193,7 +193,7 @@ impl BrokerPolicy {
         command: &'a Command,
         source: IpAddr,
     ) -> Result<Allowed<'a>, Box<Denial>> {
-        if matches!(rules, Rules::Open) {
+        if matches!(rules, Rules::Disabled) {
             return Ok(Caller::Anonymous.into());
         }
         let signature = Signature::from_command(command);
@@ -201,18 +201,18 @@ impl BrokerPolicy {
             return Ok(Caller::Proxy.into());
         }
         // This is `None` if the request does not name one of the container's access keys.
-        let container_verification = signature.ok().and_then(|signature| verify_container(&self.security, &signature));
+        let container_verification = signature.ok().and_then(|signature| verify_container_signature(&self.security, &signature));
         match (rules, container_verification) {
             (_, Some(Ok(()))) => Ok(Caller::Container.into()),
-            (Rules::Plain(acl), _) => decide_plain(acl, command, source).map(Allowed::from),
+            (Rules::AclV1(acl), _) => decide_plain(acl, command, source).map(Allowed::from),
             // The request names the container's access key but has a wrong signature. It is not checked against the
             // stored users, because a user with that name must not be mistaken for the container.
-            (Rules::Table(_), Some(Err(error))) => self.decide_unauthenticated(error, command),
-            (Rules::Table(table), None) => match signature.and_then(|signature| table.authenticate(&signature)) {
+            (Rules::AclV2(_), Some(Err(error))) => self.decide_unauthenticated(error, command),
+            (Rules::AclV2(table), None) => match signature.and_then(|signature| table.authenticate(&signature)) {
                 Ok(user) => self.authorize(user, command, source),
                 Err(error) => self.decide_unauthenticated(error, command),
             },
-            (Rules::Loading | Rules::Open, _) => {
+            (Rules::Loading | Rules::Disabled, _) => {
                 let remark = format!("broker {} is starting, try another one or later", self.identity);
                 Err(Denial::new(Cause::NotReady, remark).with_code(response::SYSTEM_BUSY))
             }
@@ -244,7 +244,7 @@ impl BrokerPolicy {
         let rights = self.required_rights(command)?;
         if let Err(refusal) = user.authorize(&rights, source) {
             let mut denial = Denial::new(Cause::Unauthorized, refusal.to_string());
-            denial.reason = format!("needs {}: {}", refusal.right.actions, refusal.verdict);
+            denial.audit_reason = format!("needs {}: {}", refusal.right.actions, refusal.verdict);
             denial.resource = Some(refusal.right.resource.to_string());
             return Err(denial);
         }
@@ -255,12 +255,12 @@ impl BrokerPolicy {
     pub(super) fn is_still_authenticated(rules: &Rules, caller: &Caller, source: IpAddr) -> bool {
         match (caller, rules) {
             (Caller::Anonymous | Caller::Container | Caller::Proxy, _) => true,
-            (Caller::User { name, secret, is_super }, Rules::Table(table)) => table
+            (Caller::User { name, secret, is_super }, Rules::AclV2(table)) => table
                 .user(name)
                 .is_some_and(|user| user.is_enabled && user.secret == *secret && (user.is_super || !is_super)),
             (Caller::User { name, secret, .. }, _) => rules.secret(name).as_ref() == Some(secret),
-            (Caller::ListedAddress { account }, Rules::Plain(acl)) => acl.is_whitelisted(account.as_deref(), source),
-            (Caller::ListedAddress { .. }, _) => false,
+            (Caller::WhitelistedAddress { account }, Rules::AclV1(acl)) => acl.is_whitelisted(account.as_deref(), source),
+            (Caller::WhitelistedAddress { .. }, _) => false,
         }
     }
 
@@ -268,11 +268,11 @@ impl BrokerPolicy {
     /// whether authorization is enabled for the request (see `requires_authorization`).
     pub(super) fn permits(rules: &Rules, caller: &Caller, right: &Right<'_>, source: IpAddr) -> bool {
         match (caller, rules) {
-            (Caller::Container | Caller::Proxy | Caller::ListedAddress { .. }, _) => true,
-            (Caller::User { name, .. }, Rules::Table(table)) => {
+            (Caller::Container | Caller::Proxy | Caller::WhitelistedAddress { .. }, _) => true,
+            (Caller::User { name, .. }, Rules::AclV2(table)) => {
                 table.decide(name, &right.resource, right.actions, source).is_allowed()
             }
-            (Caller::User { name, .. }, Rules::Plain(acl)) => acl.permits(name, right),
+            (Caller::User { name, .. }, Rules::AclV1(acl)) => acl.permits(name, right),
             (Caller::User { .. } | Caller::Anonymous, _) => false,
         }
     }
@@ -280,7 +280,7 @@ impl BrokerPolicy {
     /// Returns whether `caller`, which must still be authenticated under `rules`, would be allowed to send to `topic`.
     pub(super) fn may_publish(&self, rules: &Rules, caller: &Caller, topic: &str, source: IpAddr) -> bool {
         let code = request::SEND_MESSAGE_V2;
-        if matches!(rules, Rules::Table(_)) && !self.requires_authorization(code) {
+        if matches!(rules, Rules::AclV2(_)) && !self.requires_authorization(code) {
             return caller.is_authenticated() || self.config.authentication_whitelist.has_code(code);
         }
         BrokerPolicy::permits(rules, caller, &Right::publish(topic), source)
@@ -295,9 +295,9 @@ fn random_secret(entropy: &dyn Entropy) -> Option<String> {
 
 fn decide_plain(acl: &PlainAcl, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
     let denial = match acl.check(command, source) {
-        Ok(PlainAdmission::GlobalAddress) => return Ok(Caller::ListedAddress { account: None }),
-        Ok(PlainAdmission::AccountAddress(name)) => return Ok(Caller::ListedAddress { account: Some(name.into()) }),
-        Ok(PlainAdmission::Signed { access_key, .. }) => match acl.secret(access_key) {
+        Ok(PlainAllowReason::GlobalAddress) => return Ok(Caller::WhitelistedAddress { account: None }),
+        Ok(PlainAllowReason::AccountAddress(name)) => return Ok(Caller::WhitelistedAddress { account: Some(name.into()) }),
+        Ok(PlainAllowReason::Signed { access_key, .. }) => match acl.secret(access_key) {
             Some(secret) => {
                 return Ok(Caller::User { name: access_key.into(), secret: secret.clone(), is_super: false });
             }

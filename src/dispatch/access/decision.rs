@@ -14,7 +14,7 @@ pub(super) enum Caller {
     Anonymous,
     /// The request comes from a whitelisted address, which needs no signature. `account` is set if the address is in
     /// the whitelist of an ACL 1.0 account.
-    ListedAddress { account: Option<Box<str>> },
+    WhitelistedAddress { account: Option<Box<str>> },
     /// The request is signed with the container's credentials.
     Container,
     /// The request comes from this container's Proxy, which has applied the broker's rules and quotas to its client.
@@ -34,7 +34,7 @@ impl Caller {
     pub(super) fn user(&self) -> Option<&str> {
         match self {
             Caller::User { name, .. } => Some(name),
-            Caller::ListedAddress { account } => account.as_deref(),
+            Caller::WhitelistedAddress { account } => account.as_deref(),
             Caller::Anonymous | Caller::Container | Caller::Proxy => None,
         }
     }
@@ -70,7 +70,7 @@ pub(super) struct Denial {
     /// The text for the client.
     pub(super) remark: String,
     /// The text for the audit log, which may reveal more.
-    pub(super) reason: String,
+    pub(super) audit_reason: String,
     /// The resource on which a right is missing.
     pub(super) resource: Option<String>,
     /// Whether the request had a signature that failed verification. A connection is closed after too many of them.
@@ -79,8 +79,8 @@ pub(super) struct Denial {
 
 impl Denial {
     pub(super) fn new(cause: Cause, remark: String) -> Box<Denial> {
-        let (code, reason) = (response::NO_PERMISSION, remark.clone());
-        Box::new(Denial { cause, code, remark, reason, resource: None, has_wrong_signature: false })
+        let (code, audit_reason) = (response::NO_PERMISSION, remark.clone());
+        Box::new(Denial { cause, code, remark, audit_reason, resource: None, has_wrong_signature: false })
     }
 
     pub(super) fn with_code(mut self: Box<Self>, code: i32) -> Box<Denial> {
@@ -92,14 +92,14 @@ impl Denial {
 impl From<AuthenticationError> for Box<Denial> {
     fn from(error: AuthenticationError) -> Box<Denial> {
         let mut denial = Denial::new(Cause::Unauthenticated, error.to_string());
-        denial.reason = error.reason().to_owned();
+        denial.audit_reason = error.reason().to_owned();
         denial.has_wrong_signature = error != AuthenticationError::Unsigned;
         denial
     }
 }
 
 /// Verifies a signature that names one of the container's access keys. Returns `None` if it names another user.
-pub(super) fn verify_container(
+pub(super) fn verify_container_signature(
     security: &Security,
     signature: &Signature<'_>,
 ) -> Option<Result<(), AuthenticationError>> {

@@ -25,13 +25,12 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
         Ok(query) => query,
         Err(reason) => return error(response::INVALID_PARAMETER, reason),
     };
-    // `Rules::Open` means that access control is off, `Rules::Table` is ACL 2.0, and `Rules::Plain` is ACL 1.0.
     let rules = broker.rules();
     let may_query = match (caller, &rules) {
         // `Caller::Container` has signed with the container's credentials from `[security]`.
         (Caller::Container | Caller::User { is_super: true, .. }, _) => true,
         (Caller::User { name, .. }, _) if **name == *query.user => true,
-        (Caller::User { name, .. }, Rules::Plain(acl)) => acl.is_admin(name),
+        (Caller::User { name, .. }, Rules::AclV1(acl)) => acl.is_admin(name),
         _ => false,
     };
     if !may_query {
@@ -42,16 +41,16 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
         _ if broker.security.accepted_credentials().any(|credentials| credentials.access_key == *user) => {
             (true, "the container's credentials are a super user".to_owned())
         }
-        Rules::Open => (true, ACCESS_CONTROL_OFF.to_owned()),
+        Rules::Disabled => (true, ACCESS_CONTROL_OFF.to_owned()),
         Rules::Loading => return error(response::SYSTEM_BUSY, "the broker has not loaded its users yet".to_owned()),
-        Rules::Table(_) if !broker.config().authorizes && rules.secret(user).is_some() => {
+        Rules::AclV2(_) if !broker.config().authorizes && rules.secret(user).is_some() => {
             (true, "authorizationEnabled is false, so every enabled user may do everything".to_owned())
         }
-        Rules::Table(table) => {
+        Rules::AclV2(table) => {
             let verdict = table.decide(user, &right.resource, right.actions, *source);
             (verdict.is_allowed(), verdict.to_string())
         }
-        Rules::Plain(acl) => explain_plain(acl, &query),
+        Rules::AclV1(acl) => explain_plain(acl, &query),
     };
     to_response(is_allowed, &reason, *source)
 }

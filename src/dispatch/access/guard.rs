@@ -14,7 +14,7 @@ use super::server_policy::ServerPolicy;
 use super::session::{Session, Sessions};
 use super::{AuditLog, FetchCharge, explain};
 use crate::auth::audit::{AuditRecord, AuditVerdict, shorten};
-use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, bind_to_named_topic};
+use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, require_topic_match};
 use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
@@ -61,8 +61,8 @@ impl Guard {
 
     /// Returns the rules and quotas, if the guard belongs to a broker.
     #[must_use]
-    pub fn broker(&self) -> Option<&Arc<BrokerPolicy>> {
-        self.sessions.context.broker.as_ref()
+    pub fn broker_policy(&self) -> Option<&Arc<BrokerPolicy>> {
+        self.sessions.context.broker_policy.as_ref()
     }
 
     /// Adds the guard's counters to a `/metrics` response.
@@ -73,11 +73,11 @@ impl Guard {
         }
         let context = &self.sessions.context;
         for (reason, closed) in
-            [("revoked", &context.closed_for_revocation), ("wrong_signatures", &context.closed_for_signatures)]
+            [("revoked", &context.closed_for_revocation), ("wrong_signatures", &context.closed_for_wrong_signatures)]
         {
             out.add(&series::ACCESS_DISCONNECTED, Some(owner), &[reason], sample(closed));
         }
-        let Some(broker) = self.broker() else { return };
+        let Some(broker) = self.broker_policy() else { return };
         if broker.config().uses_acl_v1 {
             let is_valid = broker.acl_files.is_valid();
             out.add(&series::ACL_FILES_VALID, Some(owner), &[], to_sample(is_valid.into()));
@@ -101,7 +101,7 @@ impl Guard {
     /// request that must not reach the service.
     fn check(&self, request: &mut Request) -> Result<(), Box<Command>> {
         let Request { command, reply, connection } = request;
-        if let Some(broker) = self.broker().filter(|broker| !broker.config().is_enabled()) {
+        if let Some(broker) = self.broker_policy().filter(|broker| !broker.config().is_enabled()) {
             if let Some(charge) = broker.quotas().admit(None, command)? {
                 reply.filter_response(move |response| charge_response(Some(charge), response));
             }
@@ -128,9 +128,9 @@ impl Guard {
         if allowed.is_authorized_by_acl_v2 {
             // The rights were checked for the topic in the header, so the broker must refuse a commit log offset that
             // points to a message of another topic. This call marks the request for that check.
-            bind_to_named_topic(command);
+            require_topic_match(command);
         }
-        let Some(broker) = self.broker() else { return Ok(()) };
+        let Some(broker) = self.broker_policy() else { return Ok(()) };
         if command.code == mqcontainer_request::EXPLAIN_ACCESS {
             return Err(Box::new(explain::explain(broker, &allowed.caller, command, connection.remote().ip())));
         }
@@ -159,7 +159,7 @@ impl Guard {
     ) -> Result<AllowedRequest, Box<Denial>> {
         if session.has_too_many_wrong_signatures() {
             let mut denial: Box<Denial> = AuthenticationError::WrongSignature.into();
-            denial.reason = "not verified after too many wrong signatures".to_owned();
+            denial.audit_reason = "not verified after too many wrong signatures".to_owned();
             return Err(denial);
         }
         let kind = RequestKind::classify(self.port(), command);
@@ -189,7 +189,7 @@ impl Guard {
             if authenticated && RequestKind::classify(self.port(), command) == RequestKind::Admin {
                 add_affected_names(&mut resources, command);
             }
-            let reason = Some(shorten(&denial.reason));
+            let reason = Some(shorten(&denial.audit_reason));
             let record = self.base_audit_record(AuditVerdict::Refused, command, connection);
             self.sessions.context.audit.record(AuditRecord { authenticated, resources, reason, ..record });
         }
@@ -197,7 +197,7 @@ impl Guard {
     }
 
     fn admin_audit_record(&self, allowed: &AllowedRequest, command: &Command, connection: &Connection) -> AuditRecord {
-        let rights = self.broker().and_then(|broker| broker.required_rights(command).ok()).unwrap_or_default();
+        let rights = self.broker_policy().and_then(|broker| broker.required_rights(command).ok()).unwrap_or_default();
         let mut resources = rights.iter().map(|right| right.resource.to_string()).collect();
         add_affected_names(&mut resources, command);
         let authenticated = allowed.caller.is_authenticated();
@@ -235,10 +235,10 @@ fn decide_for_broker(
     let rules = broker.rules();
     let Allowed { caller, rights } = broker.decide(&rules, command, connection.remote().ip())?;
     let is_authorized_by_acl_v2 = rights.is_some();
-    if matches!(kind, RequestKind::Poll | RequestKind::Registration) {
-        // With ACL 1.0 (`Rules::Plain`), the decision does not list the rights, so derive them from the request.
+    if matches!(kind, RequestKind::Poll | RequestKind::ClientRegistration) {
+        // With ACL 1.0, the decision does not list the rights, so derive them from the request.
         let rights = match (&rules, &caller) {
-            (Rules::Plain(_), Caller::User { .. }) => broker.required_rights(command).ok(),
+            (Rules::AclV1(_), Caller::User { .. }) => broker.required_rights(command).ok(),
             _ => rights,
         };
         session.add_grant(&rules, &caller, &rights.unwrap_or_default());
@@ -251,9 +251,9 @@ fn decide_for_broker(
 
 /// Adds the users, topics and other names that an admin request concerns to the `resources` of its audit record.
 fn add_affected_names(resources: &mut Vec<String>, command: &Command) {
-    let mut subjects = request_kind::subjects(command);
-    subjects.retain(|subject| !resources.contains(subject));
-    resources.extend(subjects);
+    let mut names = request_kind::affected_names(command);
+    names.retain(|name| !resources.contains(name));
+    resources.extend(names);
 }
 
 fn revocation_denial() -> Box<Denial> {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 use super::BrokerPolicy;
-use crate::auth::SharedTable;
+use crate::auth::SharedAccessTable;
 
 /// A running broker of this container.
 pub struct LocalBroker {
@@ -17,7 +17,7 @@ pub struct LocalBroker {
     /// The broker's new address, if it was changed at run time. Cached routes may list either address.
     pub(super) changed_address: Mutex<Option<String>>,
     /// The broker's stored users, which exist even if its access control is disabled.
-    pub users: SharedTable,
+    pub users: SharedAccessTable,
     /// Present if the broker requires credentials.
     pub(super) policy: Option<Arc<BrokerPolicy>>,
 }

@@ -21,7 +21,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::auth::SharedTable;
+use crate::auth::SharedAccessTable;
 use crate::config::{self, LogFile, PortAccess, Security};
 use crate::env::{Env, RotatedFile, TaskKind, Tasks};
 use crate::protocol::ids::BrokerIdentity;
@@ -56,16 +56,16 @@ pub use session::WRONG_SIGNATURES_MAX;
 pub struct Access {
     security: Arc<Security>,
     audit: AuditLog,
-    guards: Registry,
+    guards: GuardRegistry,
     local_brokers: LocalBrokers,
     env: Env,
 }
 
 /// The guards of the ports that are currently listening, oldest first.
 #[derive(Clone, Default)]
-struct Registry(Arc<Mutex<Vec<Arc<Guard>>>>);
+struct GuardRegistry(Arc<Mutex<Vec<Arc<Guard>>>>);
 
-impl Registry {
+impl GuardRegistry {
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<Guard>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -79,7 +79,7 @@ impl Registry {
 #[must_use = "dropping it unregisters the guard"]
 pub struct RegisteredGuard {
     guard: Arc<Guard>,
-    registry: Registry,
+    registry: GuardRegistry,
     tasks: Tasks,
 }
 
@@ -109,7 +109,7 @@ impl Access {
         Ok(Access {
             security: Arc::new(security.clone()),
             audit,
-            guards: Registry::default(),
+            guards: GuardRegistry::default(),
             local_brokers: LocalBrokers::default(),
             env: env.clone(),
         })
@@ -147,13 +147,13 @@ impl Access {
     /// Returns the guard of a broker in this container, if it is running with access control or quotas.
     #[must_use]
     pub fn broker_guard(&self, identity: &BrokerIdentity) -> Option<Arc<Guard>> {
-        let is_match = |guard: &&Arc<Guard>| guard.broker().is_some_and(|broker| broker.identity() == identity);
+        let is_match = |guard: &&Arc<Guard>| guard.broker_policy().is_some_and(|broker| broker.identity() == identity);
         self.guards.lock().iter().rfind(is_match).cloned()
     }
 
     /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
     /// credentials. `owner` is that service's name in logs.
-    pub fn guard_server(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
+    pub fn create_server_guard(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
         access.requires_credentials.then(|| {
             let policy = ServerPolicy::new(port, access, &self.security, &self.guards);
             self.register(Guard::new(owner, Policy::Server(policy), &self.audit), &self.env.tasks)
@@ -166,11 +166,11 @@ impl Access {
     ///
     /// # Errors
     /// The broker uses ACL 1.0, and its files cannot be loaded.
-    pub async fn guard_broker(
+    pub async fn create_broker_guard(
         &self,
         owner: &Arc<str>,
         config: &config::Broker,
-        users: &SharedTable,
+        users: &SharedAccessTable,
         env: &Env,
     ) -> Result<Option<RegisteredGuard>, String> {
         if !config.access.is_enabled() && config.access.quotas.is_unlimited() {
@@ -210,22 +210,22 @@ impl Access {
     }
 
     /// Makes a starting broker and its users known to the container's Proxy. `guard` is the result of
-    /// [`Access::guard_broker`].
+    /// [`Access::create_broker_guard`].
     pub fn register_broker(
         &self,
         config: &config::Broker,
-        users: &SharedTable,
+        users: &SharedAccessTable,
         guard: Option<&RegisteredGuard>,
     ) -> LocalBrokerRegistration {
-        let policy = guard.and_then(|guard| guard.guard.broker()).filter(|_| config.access.is_enabled()).cloned();
+        let policy = guard.and_then(|guard| guard.guard.broker_policy()).filter(|_| config.access.is_enabled()).cloned();
         let (name, address) = (config.identity.name.to_string(), config.client_endpoint());
         let changed_address = std::sync::Mutex::default();
         self.local_brokers.register(LocalBroker { name, address, changed_address, users: users.clone(), policy })
     }
 
-    /// Records that a broker has loaded its users from disk into its `SharedTable`, so that its guard can admit them.
+    /// Records that a broker has loaded its users into its `SharedAccessTable`, so that its guard can admit them.
     pub fn set_users_loaded(&self, identity: &BrokerIdentity) {
-        if let Some(broker) = self.broker_guard(identity).as_deref().and_then(Guard::broker) {
+        if let Some(broker) = self.broker_guard(identity).as_deref().and_then(Guard::broker_policy) {
             broker.has_loaded_users.store(true, Ordering::Release);
         }
     }

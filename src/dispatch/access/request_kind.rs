@@ -26,7 +26,7 @@ pub(super) enum RequestKind {
     Poll,
     /// The broker will later send its own requests on this connection, so the sender must stay authorized while the
     /// connection is open.
-    Registration,
+    ClientRegistration,
     /// Everything else, which goes to the audit log.
     Admin,
 }
@@ -35,8 +35,8 @@ impl RequestKind {
     pub(super) fn classify(port: Port, command: &Command) -> RequestKind {
         let lane = port.policy(command.code).map(|policy| policy.lane);
         match (port, command.code) {
-            (Port::Broker, SEND_MESSAGE | SEND_MESSAGE_V2) if is_request_reply_send(command) => RequestKind::Registration,
-            (Port::Broker, HEART_BEAT | LITE_SUBSCRIPTION_CTL) => RequestKind::Registration,
+            (Port::Broker, SEND_MESSAGE | SEND_MESSAGE_V2) if is_request_reply_send(command) => RequestKind::ClientRegistration,
+            (Port::Broker, HEART_BEAT | LITE_SUBSCRIPTION_CTL) => RequestKind::ClientRegistration,
             (Port::Broker, own::WATCH_TABLES | own::SYNC_USERS) => RequestKind::Poll,
             _ if lane == Some(Lane::Fetch) => RequestKind::Poll,
             _ if lane == Some(Lane::Send) || is_routine(command.code) => RequestKind::Routine,
@@ -82,7 +82,7 @@ fn is_routine(code: i32) -> bool {
 }
 
 /// Header fields that say what an admin request concerns, each with its prefix in the audit log. None holds a secret.
-const SUBJECT_FIELDS: [(&str, &str); 8] = [
+const AFFECTED_NAME_FIELDS: [(&str, &str); 8] = [
     ("username", "User:"),
     ("subject", ""),
     ("resource", ""),
@@ -95,16 +95,16 @@ const SUBJECT_FIELDS: [(&str, &str); 8] = [
 
 /// Returns the names that an admin request mentions (users, topics, configuration keys and so on). Its audit record
 /// lists them in addition to the resources on which the request needs rights.
-pub(super) fn subjects(command: &Command) -> Vec<String> {
-    let subject = |(field, prefix): &(&str, &str)| {
+pub(super) fn affected_names(command: &Command) -> Vec<String> {
+    let prefixed_name = |(field, prefix): &(&str, &str)| {
         command.ext.get(field).filter(|value| !value.is_empty()).map(|value| format!("{prefix}{}", shorten(value)))
     };
-    let mut subjects: Vec<String> = SUBJECT_FIELDS.iter().filter_map(subject).collect();
+    let mut names: Vec<String> = AFFECTED_NAME_FIELDS.iter().filter_map(prefixed_name).collect();
     let is_update = matches!(command.code, UPDATE_BROKER_CONFIG | UPDATE_NAMESRV_CONFIG | UPDATE_CONTROLLER_CONFIG);
     if is_update && command.body.len() <= AUDITED_UPDATE_BYTES_MAX {
         let pairs = properties_text::parse(&String::from_utf8_lossy(&command.body.to_bytes())).unwrap_or_default();
         // Values are omitted, because they may be secrets.
-        subjects.extend(pairs.into_iter().map(|(key, _)| format!("Key:{key}")));
+        names.extend(pairs.into_iter().map(|(key, _)| format!("Key:{key}")));
     }
-    subjects
+    names
 }

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::Registry;
-use super::decision::{Caller, Denial, verify_container};
+use super::GuardRegistry;
+use super::decision::{Caller, Denial, verify_container_signature};
 use crate::auth::{AddressList, AuthenticationError, Permission, Secret, Signature};
 use crate::config::{PortAccess, Security};
 use crate::protocol::command::Command;
@@ -17,11 +17,11 @@ pub(super) struct ServerPolicy {
     unsigned_addresses: AddressList,
     security: Arc<Security>,
     /// The access control guards of this container's components, through which the brokers' users are looked up.
-    guards: Registry,
+    guards: GuardRegistry,
 }
 
 impl ServerPolicy {
-    pub(super) fn new(port: Port, access: &PortAccess, security: &Arc<Security>, guards: &Registry) -> ServerPolicy {
+    pub(super) fn new(port: Port, access: &PortAccess, security: &Arc<Security>, guards: &GuardRegistry) -> ServerPolicy {
         let unsigned_addresses = access.unsigned_addresses.clone();
         ServerPolicy { port, unsigned_addresses, security: Arc::clone(security), guards: guards.clone() }
     }
@@ -33,7 +33,7 @@ impl ServerPolicy {
             return Ok(Caller::Anonymous);
         }
         let authenticated = Signature::from_command(command).and_then(|signature| {
-            match verify_container(&self.security, &signature) {
+            match verify_container_signature(&self.security, &signature) {
                 Some(verified) => verified.map(|()| Caller::Container),
                 // The access key is not the container's, but a broker's user may also query routes. Require an empty
                 // body, as in every real route query: the body is hashed once for each broker's secret for this user,
@@ -45,7 +45,7 @@ impl ServerPolicy {
             }
         });
         match authenticated {
-            Err(_) if self.unsigned_addresses.contains(source) => Ok(Caller::ListedAddress { account: None }),
+            Err(_) if self.unsigned_addresses.contains(source) => Ok(Caller::WhitelistedAddress { account: None }),
             authenticated => Ok(authenticated?),
         }
     }
@@ -53,7 +53,7 @@ impl ServerPolicy {
     /// Returns whether `name` is an access key of the container or a user of one of its brokers.
     pub(super) fn knows_user(&self, name: &str) -> bool {
         self.security.accepted_credentials().any(|credentials| credentials.access_key == name)
-            || self.guards.snapshot().iter().filter_map(|guard| guard.broker()).any(|broker| broker.knows_user(name))
+            || self.guards.snapshot().iter().filter_map(|guard| guard.broker_policy()).any(|broker| broker.knows_user(name))
     }
 
     /// Accepts an enabled user of any broker in this container. The same user name may have a different secret on each
@@ -61,7 +61,7 @@ impl ServerPolicy {
     fn authenticate_user(&self, signature: &Signature<'_>) -> Result<Caller, AuthenticationError> {
         let name = signature.access_key();
         let guards = self.guards.snapshot();
-        let mut secrets: Vec<Secret> = guards.iter().filter_map(|guard| guard.broker()?.rules().secret(name)).collect();
+        let mut secrets: Vec<Secret> = guards.iter().filter_map(|guard| guard.broker_policy()?.rules().secret(name)).collect();
         secrets.dedup();
         if secrets.is_empty() {
             // Fails after as much time as a real check, to hide that the user does not exist.

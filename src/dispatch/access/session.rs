@@ -39,11 +39,11 @@ pub(super) struct SessionContext {
     pub(super) owner: String,
     pub(super) audit: AuditLog,
     /// The broker's rules. `None` on a port that belongs to no broker; the rules of such a port never change.
-    pub(super) broker: Option<Arc<BrokerPolicy>>,
+    pub(super) broker_policy: Option<Arc<BrokerPolicy>>,
     /// Number of connections that were closed because a right was revoked.
     pub(super) closed_for_revocation: AtomicU64,
     /// Number of connections that were closed after too many wrong signatures.
-    pub(super) closed_for_signatures: AtomicU64,
+    pub(super) closed_for_wrong_signatures: AtomicU64,
 }
 
 /// The sessions of one guard's open connections.
@@ -53,13 +53,13 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    pub(super) fn new(owner: &str, audit: &AuditLog, broker: Option<Arc<BrokerPolicy>>) -> Sessions {
+    pub(super) fn new(owner: &str, audit: &AuditLog, broker_policy: Option<Arc<BrokerPolicy>>) -> Sessions {
         let context = SessionContext {
             owner: owner.to_owned(),
             audit: audit.clone(),
-            broker,
+            broker_policy,
             closed_for_revocation: AtomicU64::new(0),
-            closed_for_signatures: AtomicU64::new(0),
+            closed_for_wrong_signatures: AtomicU64::new(0),
         };
         Sessions { context: Arc::new(context), open: RwLock::default() }
     }
@@ -189,7 +189,7 @@ impl Session {
     pub(super) fn on_wrong_signature(&self, connection: &Connection) {
         if self.wrong_signatures.fetch_add(1, Ordering::Relaxed) + 1 == WRONG_SIGNATURES_MAX {
             connection.drain();
-            self.context.closed_for_signatures.fetch_add(1, Ordering::Relaxed);
+            self.context.closed_for_wrong_signatures.fetch_add(1, Ordering::Relaxed);
             let reason = Some(format!("{WRONG_SIGNATURES_MAX} wrong signatures in a row"));
             self.context.audit.record(AuditRecord { reason, ..self.disconnection_record(connection) });
         }
@@ -203,7 +203,7 @@ impl Session {
 
     /// Returns whether the connection's grants hold under the current rules, and closes it if they do not.
     pub(super) fn revalidate(&self, connection: &Connection) -> bool {
-        let Some(broker) = &self.context.broker else { return true };
+        let Some(broker) = &self.context.broker_policy else { return true };
         let mut grants = self.grants();
         // Reading the rules under the lock ensures that they are no older than those of any grant.
         let rules = broker.rules();
@@ -245,7 +245,7 @@ impl PushFilter for Session {
         if !self.revalidate(connection) {
             return false;
         }
-        let Some(broker) = self.context.broker.as_ref().filter(|_| command.code == request::CHECK_TRANSACTION_STATE)
+        let Some(broker) = self.context.broker_policy.as_ref().filter(|_| command.code == request::CHECK_TRANSACTION_STATE)
         else {
             return true;
         };
@@ -262,8 +262,8 @@ mod tests {
 
     #[test]
     fn grants_beyond_the_limit_hold_only_until_the_rules_change() {
-        let (rules, client_ip) = (Rules::Table(Arc::default()), IpAddr::from([10, 0, 0, 1]));
-        let changed = Rules::Table(Arc::default());
+        let (rules, client_ip) = (Rules::AclV2(Arc::default()), IpAddr::from([10, 0, 0, 1]));
+        let changed = Rules::AclV2(Arc::default());
         let mut grants = Grants::default();
         let add = |grants: &mut Grants, topic: &str| {
             grants.add(&rules, &Caller::Container, &[Right::new(Resource::topic(topic), Action::Sub)]);

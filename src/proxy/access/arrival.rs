@@ -33,7 +33,7 @@ impl Access {
             signature.ok().map(|signature| signature.access_key()).filter(|_| self.settings.authenticates);
         let remote_user = name_to_look_up.and_then(|name| self.remote_users.find(name));
         let identity = self.identify(signature, source, remote_user.as_deref());
-        let mut client = ClientRequester { identity, remote_user, request, rights: Vec::new() };
+        let mut client = ClientRequester { identity, remote_user, request, required_rights: Vec::new() };
         let mut lookup_result = Ok(());
         match (name_to_look_up, &client.identity.secret) {
             // No known secret verifies the signature, so ask the brokers of other processes for this user.
@@ -68,7 +68,7 @@ impl Access {
         requester: &Requester,
         rights: impl IntoIterator<Item = Right<'a>>,
     ) -> Result<Requester, Error> {
-        let requester = requester.with_rights(rights);
+        let requester = requester.with_required_rights(rights);
         if let Requester::Client(client) = &requester
             && self.decide_by_any_broker(client).is_err()
         {
@@ -89,9 +89,9 @@ impl Access {
     /// Decides on a request whose destination is not known yet. It is allowed if the user table of at least one broker
     /// allows it. A Proxy without `authenticationEnabled` checks only its own ACL 1.0 files, if it has any.
     pub(super) fn decide_by_any_broker(&self, client: &ClientRequester) -> Result<(), Denial> {
-        let decide_with_users = |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.rights);
+        let decide_with_users = |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.required_rights);
         if !self.settings.authenticates {
-            return self.own_users().as_ref().map_or(Ok(()), decide_with_users);
+            return self.proxy_acl_v1_users().as_ref().map_or(Ok(()), decide_with_users);
         }
         let mut denial = None;
         for users in self.users_of_all_brokers(client.remote_user.as_deref()) {
@@ -107,7 +107,7 @@ impl Access {
         }
         // If `denial` is `None`, no broker has provided its users. Decide with an empty user table, which still admits
         // the container's credentials and whitelisted requests.
-        denial.map(Err).unwrap_or_else(|| match decide_with_users(&Users::Table(Arc::default())) {
+        denial.map(Err).unwrap_or_else(|| match decide_with_users(&Users::AclV2(Arc::default())) {
             Err(_) if client.identity.name.is_some() => Err(Denial::UsersUnavailable),
             decision => decision,
         })
@@ -120,8 +120,8 @@ impl Access {
         let local = (0..brokers.len()).filter_map(move |index| users_of(&brokers[index]));
         // Skip empty tables, because they may not be loaded yet: a broker without access control starts with an empty
         // table and loads its users later.
-        let local = local.filter(|users| !matches!(users, Users::Table(table) if table.is_empty()));
-        local.chain(remote_user.into_iter().flat_map(|remote_user| remote_user.at_all_brokers(self.clock.monotonic())))
+        let local = local.filter(|users| !matches!(users, Users::AclV2(table) if table.is_empty()));
+        local.chain(remote_user.into_iter().flat_map(|remote_user| remote_user.cached_accounts(self.clock.monotonic())))
     }
 
     /// Determines the sender by finding the secret that verifies the signature. If the request's access key belongs to
@@ -142,7 +142,7 @@ impl Access {
         let secret = match container_credentials {
             Some(credentials) => find_secret(&signature, std::iter::once(credentials.secret_key.clone())),
             None => {
-                let all_users = self.own_users().into_iter().chain(self.users_of_all_brokers(remote_user));
+                let all_users = self.proxy_acl_v1_users().into_iter().chain(self.users_of_all_brokers(remote_user));
                 find_secret(&signature, all_users.filter_map(|users| users.secret(name).cloned()))
             }
         };

@@ -59,15 +59,15 @@ pub(super) struct Identity {
 /// The users of one broker, or the accounts of the Proxy's ACL 1.0 files.
 #[derive(Clone, Debug)]
 pub(super) enum Users {
-    Table(Arc<AccessTable>),
-    Plain(Arc<PlainAcl>),
+    AclV2(Arc<AccessTable>),
+    AclV1(Arc<PlainAcl>),
 }
 
 impl Users {
     pub fn secret(&self, name: &str) -> Option<&Secret> {
         match self {
-            Users::Table(table) => table.user(name).map(|user| &user.secret),
-            Users::Plain(acl) => acl.secret(name),
+            Users::AclV2(table) => table.user(name).map(|user| &user.secret),
+            Users::AclV1(acl) => acl.secret(name),
         }
     }
 }
@@ -100,8 +100,8 @@ pub(super) fn decide(
         return Ok(());
     }
     let table = match users {
-        Users::Table(table) => table,
-        Users::Plain(acl) => return decide_plain(acl, identity, rights),
+        Users::AclV2(table) => table,
+        Users::AclV1(acl) => return decide_plain(acl, identity, rights),
     };
     let rights = if settings.authorizes && !request.is_in(&settings.authorization_whitelist) { rights } else { &[] };
     if rights.is_empty() && request.is_in(&settings.authentication_whitelist) {
@@ -126,7 +126,7 @@ fn decide_plain(acl: &PlainAcl, identity: &Identity, rights: &[Right<'_>]) -> Re
     let name = identity.name.as_deref().unwrap_or_default();
     check_secret(identity, acl.secret(name))?;
     let Some(missing) = rights.iter().find(|right| !acl.permits(name, right)) else { return Ok(()) };
-    let remark = PlainRefusal::Missing(missing.clone().into_owned()).to_string();
+    let remark = PlainRefusal::MissingRight(missing.clone().into_owned()).to_string();
     Err(Denial::Unauthorized { reason: remark.clone(), remark, resource: Some(missing.resource.to_string()) })
 }
 

@@ -7,7 +7,7 @@
 use super::decision::{Denial, decide};
 use super::requester::ClientRequester;
 use super::{Access, Requester, users_of, users_unavailable};
-use crate::auth::{Credentials, SIGNATURE_FIELD, bind_to_named_topic};
+use crate::auth::{Credentials, SIGNATURE_FIELD, require_topic_match};
 use crate::dispatch::access::{BrokerPolicy, FetchCharge, LocalBroker};
 use crate::protocol::command::Command;
 use crate::proxy::Error;
@@ -16,9 +16,9 @@ use crate::proxy::routes::Master;
 
 /// The quotas that apply to a fetch (pull or pop). They are charged when the response shows how much was delivered.
 #[derive(Default)]
-pub(in crate::proxy) struct Charges(Vec<FetchCharge>);
+pub(in crate::proxy) struct PendingQuotaCharges(Vec<FetchCharge>);
 
-impl Charges {
+impl PendingQuotaCharges {
     /// Counts the messages in `response` against the quotas.
     pub fn charge(self, response: &Command) {
         self.0.into_iter().for_each(|charge| charge.charge(response));
@@ -51,30 +51,30 @@ impl Signing {
 impl Access {
     /// Prepares a request that the Proxy has built: checks that the user table of `master` allows it, applies the
     /// quotas, and signs the request.
-    pub(in crate::proxy) async fn prepare(
+    pub(in crate::proxy) async fn authorize_and_sign(
         &self,
         requester: &Requester,
         master: &Master,
         command: &mut Command,
-    ) -> Result<Charges, Error> {
+    ) -> Result<PendingQuotaCharges, Error> {
         self.fetch_account_if_needed(requester, master).await;
-        self.prepare_cached(requester, master, command)
+        self.authorize_and_sign_from_cache(requester, master, command)
     }
 
-    /// Like [`Access::prepare`], but uses only cached accounts and therefore does no I/O.
-    pub(in crate::proxy) fn prepare_cached(
+    /// Like [`Access::authorize_and_sign`], but uses only cached accounts and therefore does no I/O.
+    pub(in crate::proxy) fn authorize_and_sign_from_cache(
         &self,
         requester: &Requester,
         master: &Master,
         command: &mut Command,
-    ) -> Result<Charges, Error> {
+    ) -> Result<PendingQuotaCharges, Error> {
         let mut local_broker = None;
         if self.any_requires_credentials() || self.credentials.is_some() {
             self.check_cached(requester, master)?;
             local_broker = self.local_broker(master);
         }
         let policy = local_broker.as_deref().and_then(LocalBroker::enforced_policy);
-        let mut charges = Charges::default();
+        let mut charges = PendingQuotaCharges::default();
         if !matches!(requester, Requester::Proxy) {
             // Apply the Proxy's quotas and those of a protected local broker. That broker cannot apply its own, because
             // it does not know which user a request of the Proxy is for.
@@ -86,7 +86,7 @@ impl Access {
             }
             if self.settings.authorizes || policy.is_some_and(|policy| policy.config().authorizes) {
                 // Make the broker verify that a message addressed by commit log offset belongs to the authorized topic.
-                bind_to_named_topic(command);
+                require_topic_match(command);
             }
         }
         let credentials = match local_broker {
@@ -105,8 +105,8 @@ impl Access {
         &self,
         requester: &Requester,
         command: &Command,
-    ) -> Result<Charges, Box<Command>> {
-        Ok(Charges(Vec::from_iter(self.quotas.admit(requester.quota_user(), command)?)))
+    ) -> Result<PendingQuotaCharges, Box<Command>> {
+        Ok(PendingQuotaCharges(Vec::from_iter(self.quotas.admit(requester.quota_user(), command)?)))
     }
 
     /// Decides how the requests of a remoting client are signed for `master`. For a protected local broker, they are
@@ -146,7 +146,7 @@ impl Access {
     fn check_cached(&self, requester: &Requester, master: &Master) -> Result<(), Error> {
         match requester {
             Requester::Client(client) => {
-                self.decide_by_broker(client, master).map_err(|denial| self.refuse(client, denial))
+                self.decide_with_broker_users(client, master).map_err(|denial| self.refuse(client, denial))
             }
             _ if self.allows(requester, master) => Ok(()),
             _ => Err(users_unavailable()),
@@ -163,7 +163,7 @@ impl Access {
             Requester::Unchecked => {
                 !(self.requires_credentials() || self.any_requires_credentials() && is_protected_broker())
             }
-            Requester::Client(client) => self.decide_by_broker(client, master).is_ok(),
+            Requester::Client(client) => self.decide_with_broker_users(client, master).is_ok(),
         }
     }
 
@@ -181,24 +181,24 @@ impl Access {
 
     /// Decides on a client's request using the users of `master`. The request must pass under the Proxy's access
     /// settings, and also under the broker's if that is a protected local broker.
-    pub(super) fn decide_by_broker(&self, client: &ClientRequester, master: &Master) -> Result<(), Denial> {
-        let ClientRequester { identity, request, rights, .. } = client;
+    pub(super) fn decide_with_broker_users(&self, client: &ClientRequester, master: &Master) -> Result<(), Denial> {
+        let ClientRequester { identity, request, required_rights, .. } = client;
         let local_broker = self.local_broker(master);
         let users = || match (&local_broker, &client.remote_user) {
             (Some(broker), _) => users_of(broker),
             (None, Some(remote_user)) if !identity.has_container_credentials => {
-                remote_user.at_broker(&master.name, self.clock.monotonic())
+                remote_user.cached_account(&master.name, self.clock.monotonic())
             }
             // An empty table suffices: the sender has no account to look up, or has signed with the container's own
             // credentials, which carry all rights.
-            (None, _) => Some(super::Users::Table(Default::default())),
+            (None, _) => Some(super::Users::AclV2(Default::default())),
         };
         if self.requires_credentials() {
             // If the Proxy has its own ACL 1.0 files, their accounts take the place of the broker's users.
-            let users = self.own_users().or_else(users).ok_or(Denial::UsersUnavailable)?;
-            decide(&self.settings, &users, identity, *request, rights)?;
+            let users = self.proxy_acl_v1_users().or_else(users).ok_or(Denial::UsersUnavailable)?;
+            decide(&self.settings, &users, identity, *request, required_rights)?;
         }
         let Some(policy) = local_broker.as_deref().and_then(LocalBroker::enforced_policy) else { return Ok(()) };
-        decide(policy.config(), &users().ok_or(Denial::UsersUnavailable)?, identity, *request, rights)
+        decide(policy.config(), &users().ok_or(Denial::UsersUnavailable)?, identity, *request, required_rights)
     }
 }

@@ -1,8 +1,8 @@
 //! Access control and quotas on the Proxy's gRPC and remoting ports.
 //!
 //! ```text
-//! request --authenticate--> Requester --authorize--> Requester --prepare--> signed request to one broker
-//!           (arrival)                    (arrival)                (departure)
+//! request --authenticate--> Requester --authorize--> Requester --authorize_and_sign--> signed request to one broker
+//!           (arrival)                    (arrival)                     (departure)
 //!
 //! arrival       admits a request if the user table of at least one broker allows it
 //! departure     checks it against the users of its target broker, applies quotas, and signs it
@@ -170,8 +170,8 @@ impl Access {
     }
 
     /// Returns the accounts in the Proxy's own ACL 1.0 files, if it uses such files.
-    fn own_users(&self) -> Option<Users> {
-        self.acl_files.as_ref().map(|files| Users::Plain(files.get()))
+    fn proxy_acl_v1_users(&self) -> Option<Users> {
+        self.acl_files.as_ref().map(|files| Users::AclV1(files.get()))
     }
 
     /// Writes a refusal to the audit log, and returns the error for the client.
@@ -206,10 +206,10 @@ fn users_unavailable() -> Error {
 
 /// Returns the users of a broker in this process, or `None` while it is loading them.
 fn users_of(broker: &LocalBroker) -> Option<Users> {
-    match broker.enforced_policy().map_or(Rules::Open, |policy| policy.rules()) {
-        Rules::Table(table) => Some(Users::Table(table)),
-        Rules::Plain(acl) => Some(Users::Plain(acl)),
-        Rules::Open => Some(Users::Table(broker.users.get())),
+    match broker.enforced_policy().map_or(Rules::Disabled, |policy| policy.rules()) {
+        Rules::AclV2(table) => Some(Users::AclV2(table)),
+        Rules::AclV1(acl) => Some(Users::AclV1(acl)),
+        Rules::Disabled => Some(Users::AclV2(broker.users.get())),
         Rules::Loading => None,
     }
 }

@@ -77,12 +77,12 @@ impl RemoteUser {
     }
 
     /// Returns the cached account at `broker` as a user table, or `None` if it is missing or has expired.
-    pub fn at_broker(&self, broker: &str, now: Duration) -> Option<Users> {
+    pub fn cached_account(&self, broker: &str, now: Duration) -> Option<Users> {
         locked(&self.accounts).get(broker)?.users(now)
     }
 
     /// Returns each unexpired cached account as a user table.
-    pub fn at_all_brokers(&self, now: Duration) -> Vec<Users> {
+    pub fn cached_accounts(&self, now: Duration) -> Vec<Users> {
         locked(&self.accounts).values().filter_map(|account| account.users(now)).collect()
     }
 
@@ -98,7 +98,7 @@ impl RemoteUser {
 
 impl Account {
     fn users(&self, now: Duration) -> Option<Users> {
-        self.table.clone().filter(|_| now < self.valid_until).map(Users::Table)
+        self.table.clone().filter(|_| now < self.valid_until).map(Users::AclV2)
     }
 }
 
@@ -127,7 +127,7 @@ impl UserNames {
     fn add_known(&mut self, user: Arc<RemoteUser>, now: Duration) -> Result<Arc<RemoteUser>, Error> {
         self.candidates.retain(|candidate| candidate.user.name != user.name);
         if self.known.len() >= KNOWN_NAMES_MAX && !self.known.contains_key(&user.name) {
-            return Err(Error::Full(KNOWN_NAMES_MAX, "cached users"));
+            return Err(Error::FixedLimitReached(KNOWN_NAMES_MAX, "cached users"));
         }
         Ok(Arc::clone(&self.known.entry(Arc::clone(&user.name)).or_insert((user, now)).0))
     }
@@ -141,10 +141,10 @@ impl UserNames {
         // The limits apply to known names too. Otherwise the response would reveal which names exist.
         let count_from_source = self.candidates.iter().filter(|candidate| candidate.source == source).count();
         if count_from_source >= CANDIDATES_PER_ADDRESS_MAX {
-            return Err(Error::Full(CANDIDATES_PER_ADDRESS_MAX, "lookups of unknown users from one address"));
+            return Err(Error::FixedLimitReached(CANDIDATES_PER_ADDRESS_MAX, "lookups of unknown users from one address"));
         }
         if self.candidates.len() >= CANDIDATES_MAX {
-            return Err(Error::Full(CANDIDATES_MAX, "lookups of unknown users"));
+            return Err(Error::FixedLimitReached(CANDIDATES_MAX, "lookups of unknown users"));
         }
         let candidate = self.candidates.iter().map(|candidate| &candidate.user).find(|user| *user.name == *name);
         Ok(candidate.cloned().or_else(|| self.find_known(name, now)).unwrap_or_else(|| {
@@ -255,7 +255,7 @@ impl RemoteUsers {
             self.warn(master, reason, now);
         }
         let is_available = !matches!(fetched, Err(LookupError::Unavailable(_)));
-        if !is_available && user.at_broker(&master.name, now).is_some() {
+        if !is_available && user.cached_account(&master.name, now).is_some() {
             return None;
         }
         let table = fetched.ok().map(Arc::new);

@@ -29,12 +29,12 @@ pub(in crate::proxy) struct ClientRequester {
     /// requester refers to them.
     pub(super) remote_user: Option<Arc<RemoteUser>>,
     pub(super) request: RequestName,
-    pub(super) rights: Vec<Right<'static>>,
+    pub(super) required_rights: Vec<Right<'static>>,
 }
 
 impl Requester {
     /// Returns a copy for the same sender and request, with `rights` as the required rights.
-    pub fn with_rights<'a>(&self, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
+    pub fn with_required_rights<'a>(&self, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
         self.copy_with(None, rights)
     }
 
@@ -65,7 +65,7 @@ impl Requester {
             identity: client.identity.clone(),
             remote_user: client.remote_user.clone(),
             request: request.unwrap_or(client.request),
-            rights: rights.into_iter().map(Right::into_owned).collect(),
+            required_rights: rights.into_iter().map(Right::into_owned).collect(),
         }))
     }
 }

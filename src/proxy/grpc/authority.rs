@@ -17,7 +17,7 @@ const AUTHORITY_NAME: &[u8] = b":authority";
 
 /// An incremental parser of a client's HTTP/2 frames that overwrites the `:authority` value with `x` characters. The
 /// input may be split at any byte. It does no I/O, and leaves malformed input for `h2` to reject.
-pub struct AuthorityMask {
+pub struct HeaderRewriter {
     frame_header: [u8; FRAME_HEADER_BYTES],
     /// The number of bytes of `frame_header` that have been received.
     header_filled: usize,
@@ -53,9 +53,9 @@ enum LiteralKind {
     OtherValue,
 }
 
-impl Default for AuthorityMask {
-    fn default() -> AuthorityMask {
-        AuthorityMask {
+impl Default for HeaderRewriter {
+    fn default() -> HeaderRewriter {
+        HeaderRewriter {
             frame_header: [0; FRAME_HEADER_BYTES],
             header_filled: 0,
             frame_remaining: PREFACE_BYTES,
@@ -65,8 +65,8 @@ impl Default for AuthorityMask {
     }
 }
 
-impl AuthorityMask {
-    /// Like [`AuthorityMask::apply`], but also removes the headers that `h2` need not decode. If the Proxy uses a
+impl HeaderRewriter {
+    /// Like [`HeaderRewriter::apply`], but also removes the headers that `h2` need not decode. If the Proxy uses a
     /// removed header, its value is stored in `pending`. The remaining bytes move to the front of `bytes`. Returns
     /// their number, which is 0 only if `bytes` is empty.
     pub fn filter_headers(&mut self, bytes: &mut [u8], pending: &mut PendingMetadata) -> usize {

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::authority::AuthorityMask;
+use super::authority::HeaderRewriter;
 use super::metadata::{CallMetadata, PendingMetadata};
 use crate::env::Stream;
 use crate::proxy::locked;
@@ -40,7 +40,7 @@ pub(super) struct BufferedSocket(Arc<Mutex<SocketState>>);
 struct SocketState {
     stream: Stream,
     /// Filters the received headers, and overwrites the `:authority` value, which `h2` might reject.
-    authority_mask: AuthorityMask,
+    header_rewriter: HeaderRewriter,
     /// The header values that the filter has extracted for HTTP/2 streams that `h2` has not yet passed to the Proxy.
     pending_metadata: PendingMetadata,
     /// Received bytes that did not fit into the read buffer of `h2`.
@@ -55,10 +55,10 @@ struct SocketState {
 
 impl BufferedSocket {
     pub(super) fn new(stream: Stream) -> BufferedSocket {
-        let (authority_mask, pending_metadata, unread, unwritten, is_corked, has_unfinished_write) = Default::default();
+        let (header_rewriter, pending_metadata, unread, unwritten, is_corked, has_unfinished_write) = Default::default();
         BufferedSocket(Arc::new(Mutex::new(SocketState {
             stream,
-            authority_mask,
+            header_rewriter,
             pending_metadata,
             unread,
             unwritten,
@@ -119,7 +119,7 @@ impl AsyncRead for BufferedSocket {
         READ_BUFFER.with_borrow_mut(|read_buffer| {
             let mut read = ReadBuf::new(read_buffer);
             ready!(Pin::new(&mut state.stream).poll_read(context, &mut read))?;
-            let filtered_len = state.authority_mask.filter_headers(read.filled_mut(), &mut state.pending_metadata);
+            let filtered_len = state.header_rewriter.filter_headers(read.filled_mut(), &mut state.pending_metadata);
             let (delivered, remainder) = read_buffer[..filtered_len].split_at(filtered_len.min(buffer.remaining()));
             buffer.put_slice(delivered);
             state.unread = Bytes::copy_from_slice(remainder);

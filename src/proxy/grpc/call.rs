@@ -60,7 +60,7 @@ pub(in crate::proxy) struct Caller {
     timeout: Option<Duration>,
     client_id: Box<str>,
     pub language: u8,
-    /// The caller's user and the rights that the call needs, once `admit` has checked them.
+    /// The caller's user and the rights that the call needs, once `authenticate_and_authorize` has checked them.
     pub requester: Requester,
     /// The authentication headers, until `authenticate` takes them. Always `None` if no credentials are required.
     access_headers: Option<Box<AccessHeaders>>,
@@ -171,7 +171,7 @@ impl Caller {
     }
 
     /// Authenticates the call and authorizes its request.
-    pub async fn admit<R: RequiredRights>(&mut self, request: &R) -> Result<(), Error> {
+    pub async fn authenticate_and_authorize<R: RequiredRights>(&mut self, request: &R) -> Result<(), Error> {
         self.authenticate::<R>().await?;
         if matches!(self.requester, Requester::Client(_)) {
             self.requester = Box::pin(self.peer.shared.access.authorize(&self.requester, request.rights())).await?;
@@ -283,7 +283,7 @@ impl Responses {
             (true, None) => frame.into(),
             // An open stream can queue many small responses, which the limit on concurrent calls does not bound.
             // Therefore only a fixed number of queued small responses are exempt from the memory budget.
-            (true, Some(_)) => self.peer.response_account.charge_small_buffer(frame)?,
+            (true, Some(_)) => self.peer.response_account.admit_small_buffer(frame)?,
             (false, _) => self.peer.response_account.charge_buffer(frame)?,
         };
         self.write(frame).await

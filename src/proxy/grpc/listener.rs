@@ -21,7 +21,7 @@ use super::wake_coalescing::coalesce_wakes;
 use crate::env::{AcceptedConnection, Acceptor, TaskKind};
 use crate::protocol::ids::millis;
 use crate::proxy::Shared;
-use crate::proxy::budget::Account;
+use crate::proxy::budget::MemoryAccount;
 use crate::remoting;
 
 /// How long a connection may take to complete the HTTP/2 handshake.
@@ -42,25 +42,25 @@ pub(in crate::proxy) struct Peer {
     pub shared: Arc<Shared>,
     pub remote: SocketAddr,
     pub local: SocketAddr,
-    pub request_account: Arc<Account>,
-    pub response_account: Arc<Account>,
+    pub request_account: Arc<MemoryAccount>,
+    pub response_account: Arc<MemoryAccount>,
     /// Permits for long polls. There are half as many permits as allowed streams, so a stream is always free for an
     /// ack.
     pub long_poll_permits: Semaphore,
     /// The start of the latest call, in milliseconds of the monotonic clock.
-    last_call: AtomicI64,
+    last_call_started_at: AtomicI64,
 }
 
 impl Peer {
     /// Returns the monotonic time at which the connection's latest call started.
-    pub fn last_call(&self) -> Duration {
-        Duration::from_millis(self.last_call.load(Relaxed).unsigned_abs())
+    pub fn last_call_started_at(&self) -> Duration {
+        Duration::from_millis(self.last_call_started_at.load(Relaxed).unsigned_abs())
     }
 
     /// Records the start of a call and returns the current monotonic time.
     pub(super) fn begin_call(&self) -> Duration {
         let now = self.shared.monotonic_now();
-        self.last_call.store(millis(now), Relaxed);
+        self.last_call_started_at.store(millis(now), Relaxed);
         now
     }
 }
@@ -103,7 +103,7 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
         request_account: shared.request_budget.new_account(),
         response_account: shared.response_budget.new_account(),
         long_poll_permits: Semaphore::new(calls_max as usize / 2),
-        last_call: AtomicI64::new(0),
+        last_call_started_at: AtomicI64::new(0),
         shared: Arc::clone(&shared),
     });
     let socket = BufferedSocket::new(stream);

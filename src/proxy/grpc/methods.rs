@@ -18,7 +18,7 @@ use super::metadata::CallMetadata;
 use super::{Call, GrpcFailure, Responses, health, reflection};
 use crate::proxy::Error;
 use crate::proxy::api::{self, Code};
-use crate::proxy::service::{self, BATCH_MAX};
+use crate::proxy::service::{self, MESSAGES_PER_REQUEST_MAX};
 
 // The full names of the gRPC services.
 pub(super) const MESSAGING: &str = "apache.rocketmq.v2.MessagingService";
@@ -36,7 +36,7 @@ type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Co
 macro_rules! serve_unary {
     ($serve:path, $call:ident, $read:expr) => {{
         let request = $read.await?;
-        let served = match $call.caller.admit(&request).await.and_then(|()| $call.caller.id()) {
+        let served = match $call.caller.authenticate_and_authorize(&request).await.and_then(|()| $call.caller.id()) {
             Ok(_) => $serve(&$call.caller, &request).await,
             Err(error) => Err(error),
         };
@@ -68,7 +68,7 @@ const METHODS: &[(&str, &str, Handler)] = &[
     (MESSAGING, "SendMessage", |call| Box::pin(send(call))),
     (MESSAGING, "AckMessage", unary!(service::acknowledge)),
     (MESSAGING, "ReceiveMessage", |call| Box::pin(service::receive(call))),
-    (MESSAGING, "ChangeInvisibleDuration", unary!(service::change_invisible)),
+    (MESSAGING, "ChangeInvisibleDuration", unary!(service::change_invisible_duration)),
     (MESSAGING, "ForwardMessageToDeadLetterQueue", unary!(service::dead_letter)),
     (MESSAGING, "EndTransaction", unary!(service::end_transaction)),
     (MESSAGING, "RecallMessage", unary!(service::recall)),
@@ -131,9 +131,9 @@ async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, G
         let messages = || length_delimited_fields(&request, MESSAGES_FIELD);
         let bodies =
             messages().filter_map(|message| length_delimited_fields(message, BODY_FIELD).next()).map(<[u8]>::len);
-        if messages().nth(BATCH_MAX).is_some() || request.len() - bodies.sum::<usize>() > REQUEST_BYTES_MAX {
+        if messages().nth(MESSAGES_PER_REQUEST_MAX).is_some() || request.len() - bodies.sum::<usize>() > REQUEST_BYTES_MAX {
             let reason =
-                format!("a send has at most {BATCH_MAX} messages, and {REQUEST_BYTES_MAX} bytes besides their bodies");
+                format!("a send has at most {MESSAGES_PER_REQUEST_MAX} messages, and {REQUEST_BYTES_MAX} bytes besides their bodies");
             return Err(GrpcFailure::ResourceExhausted(reason));
         }
     }

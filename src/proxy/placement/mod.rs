@@ -50,7 +50,7 @@ const WATCHED_TOPICS_MAX: usize = 20_000;
 /// The queue layouts of the topics to which this Proxy has sent messages with an ordering key. `watched` lists the
 /// topics that have an absent broker and are updated in the background.
 #[derive(Default)]
-pub(super) struct Placements {
+pub(super) struct QueueLayouts {
     layouts: Cache<Arc<QueueLayout>>,
     watched: Mutex<HashSet<String>>,
 }
@@ -96,21 +96,21 @@ pub(super) async fn watch_absent_brokers(shared: Arc<Shared>) {
 }
 
 async fn update_watched(shared: &Arc<Shared>) {
-    let topics: Vec<String> = locked(&shared.placements.watched).iter().cloned().collect();
+    let topics: Vec<String> = locked(&shared.queue_layouts.watched).iter().cloned().collect();
     if topics.is_empty() {
         return;
     }
-    let Ok(masters) = shared.routes.masters(&shared.options.cluster).await else { return };
+    let Ok(masters) = shared.routes.fetch_masters_preferring(&shared.options.cluster).await else { return };
     for topic in topics {
         match shared.routes.topic(&topic).await {
             Ok(route) => {
-                let layout = shared.placements.layouts.peek(&topic).unwrap_or_default();
+                let layout = shared.queue_layouts.layouts.peek(&topic).unwrap_or_default();
                 let absent: Vec<&str> = layout.absent_brokers().collect();
                 let brokers_to_remove = brokers_without_topic(shared, &topic, &masters, &absent).await;
                 // An error is ignored, because the next periodic update tries again.
                 let _update_result = cached_layout(shared, &topic, &route, Duration::ZERO, &brokers_to_remove).await;
             }
-            Err(error) if error.is_not_found() => _ = locked(&shared.placements.watched).remove(&topic),
+            Err(error) if error.is_not_found() => _ = locked(&shared.queue_layouts.watched).remove(&topic),
             Err(_) => return,
         }
     }
@@ -139,7 +139,7 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
 /// the old ones. They must be removed from the layout before it is used. If [`watch_absent_brokers`] removed them
 /// later, keys that already have messages would hash to other queues and lose their ordering.
 async fn newly_absent_brokers_without_topic(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
-    let cached = shared.placements.layouts.peek(topic);
+    let cached = shared.queue_layouts.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
     let cached = cached.unwrap_or_default();
     let mut missing: Vec<&str> = stored.brokers.keys().chain(cached.brokers.keys()).map(String::as_str).collect();
@@ -150,7 +150,7 @@ async fn newly_absent_brokers_without_topic(shared: &Shared, topic: &str, route:
         return Vec::new();
     }
     let check = async {
-        let masters = shared.routes.masters(&shared.options.cluster).await.unwrap_or_default();
+        let masters = shared.routes.fetch_masters_preferring(&shared.options.cluster).await.unwrap_or_default();
         brokers_without_topic(shared, topic, &masters, &missing).await
     };
     timeout(max_wait, check).await.unwrap_or_default()
@@ -170,12 +170,12 @@ async fn cached_layout(
     brokers_to_remove: &[String],
 ) -> Result<Arc<QueueLayout>, Error> {
     let load = async || Ok(update_layout(shared, topic, route, brokers_to_remove).await);
-    shared.placements.layouts.get(topic, shared.monotonic_now(), max_age, || Box::pin(load())).await
+    shared.queue_layouts.layouts.get(topic, shared.monotonic_now(), max_age, || Box::pin(load())).await
 }
 
 /// Applies the route to the newest known layout, and stores the result at the NameServers if it differs from theirs.
 async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, brokers_to_remove: &[String]) -> Arc<QueueLayout> {
-    let Placements { layouts, watched } = &shared.placements;
+    let QueueLayouts { layouts, watched } = &shared.queue_layouts;
     let absence_timeout_millis = millis(shared.options.broker_absence);
     let stored = match layouts.peek(topic) {
         _ if absence_timeout_millis == 0 => None,
@@ -234,7 +234,7 @@ fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
 async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     let header = KvRequest { namespace: QUEUE_LAYOUT_NAMESPACE, key: topic };
     let response =
-        shared.routes.request_any_namesrv(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
+        shared.routes.sign_and_send_to_any_namesrv(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
     if response.code == response::QUERY_NOT_FOUND {
         return Some(QueueLayout::default());
     }

@@ -32,7 +32,7 @@ pub(super) enum Destination {
     /// An unregistration, which goes to all brokers that know the client.
     Unregister,
     /// A NameServer, for a route query. The broker addresses in its response are replaced with the Proxy's address.
-    Route,
+    RouteQuery,
 }
 
 /// The fields that identify the destination, across all types of request body.
@@ -57,7 +57,7 @@ pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
             .map_err(|error| Box::new(error_response(response::SYSTEM_ERROR, error)))
     };
     let destination = match command.code {
-        GET_ROUTEINFO_BY_TOPIC => Some(Destination::Route),
+        GET_ROUTEINFO_BY_TOPIC => Some(Destination::RouteQuery),
         HEART_BEAT => Some(Destination::Heartbeat),
         UNREGISTER_CLIENT => Some(Destination::Unregister),
         // Version 2 headers have one-letter field names: `n` is the broker name and `b` the topic.

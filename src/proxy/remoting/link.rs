@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use super::heartbeat::Heartbeat;
 use super::relay::Relay;
 use super::{access, destination, error_response};
-use crate::auth::{ACCESS_KEY_FIELD, SIGNATURE_FIELD, bind_to_named_topic};
+use crate::auth::{ACCESS_KEY_FIELD, SIGNATURE_FIELD, require_topic_match};
 use crate::env::mailbox::Receiver;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -118,7 +118,7 @@ impl Link {
             None => {
                 let service: Arc<dyn Service> =
                     Arc::new(BrokerToClient { relay: Arc::clone(&self.relay), master: master.clone() });
-                let connected = self.relay.outgoing.connect_for(&address, self.relay.client.remote(), &service).await;
+                let connected = self.relay.broker_client.connect_for(&address, self.relay.client_connection.remote(), &service).await;
                 let connection = connected.map_err(|error| failure_response(&self.relay, &error))?;
                 BrokerConnection { address, connection, heartbeat: Weak::new() }
             }
@@ -151,7 +151,7 @@ impl Link {
         let signing = shared.access.signing(&requester, &master);
         if shared.access.requires_credentials() && signing.allows_changes(&command) {
             // Make the broker verify that a commit log offset in the request belongs to the authorized topic.
-            bind_to_named_topic(&mut command);
+            require_topic_match(&mut command);
         }
         let poll_time = destination::poll_time(&command);
         let permit = match poll_time {
@@ -163,7 +163,7 @@ impl Link {
             let (shared, to_failure_response) = (&relay.shared, |error: CallError| failure_response(&relay, &error));
             let response = match poll_time {
                 Some(poll_time) => {
-                    let in_flight = relay.client.in_flight();
+                    let in_flight = relay.client_connection.in_flight();
                     let poll = forward_long_poll(&connection, command, &signing, poll_time, &mut reply, in_flight);
                     let outcome = tokio::select! {
                         biased;
@@ -264,7 +264,7 @@ fn failure_response(relay: &Relay, error: &CallError) -> Command {
     if matches!(error, CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) {
         return error_response(response::SYSTEM_BUSY, error);
     }
-    if !relay.client.is_closed() {
+    if !relay.client_connection.is_closed() {
         relay.shared.routes.refresh_sooner();
     }
     error_response(response::SYSTEM_ERROR, format_args!("the Proxy got no response from the broker: {error}"))
@@ -287,7 +287,7 @@ impl Service for BrokerToClient {
             return reply
                 .respond(error_response(response::NO_PERMISSION, "the client's user may not receive this request"));
         }
-        let client = relay.client.clone();
+        let client = relay.client_connection.clone();
         if command.is_oneway() {
             // A failure is ignored: a client that does not read would miss the notification without a Proxy too.
             let _push_result = client.push(command);

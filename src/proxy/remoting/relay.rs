@@ -47,12 +47,11 @@ const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 /// and a rebalancing client would trigger that search once per topic.
 const GROUP_BROKERS_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// Forwards the requests of one client. `client` is that client's connection, and `outgoing` opens the connections to
-/// brokers.
+/// Forwards the requests of one client.
 pub(super) struct Relay {
     pub(super) shared: Arc<Shared>,
-    pub(super) outgoing: Client,
-    pub(super) client: Connection,
+    pub(super) broker_client: Client,
+    pub(super) client_connection: Connection,
     state: Mutex<State>,
     /// `None` unless a request is waiting for an access check or for the decoding of a heartbeat.
     backlog: Mutex<Option<Backlog>>,
@@ -88,9 +87,9 @@ struct State {
 type ResponseResult = Result<Command, Command>;
 
 impl Relay {
-    pub(super) fn new(shared: &Arc<Shared>, outgoing: &Client, client: Connection) -> Arc<Relay> {
-        let (shared, outgoing) = (Arc::clone(shared), outgoing.clone());
-        Arc::new(Relay { shared, outgoing, client, state: Mutex::default(), backlog: Mutex::default() })
+    pub(super) fn new(shared: &Arc<Shared>, broker_client: &Client, client_connection: Connection) -> Arc<Relay> {
+        let (shared, broker_client) = (Arc::clone(shared), broker_client.clone());
+        Arc::new(Relay { shared, broker_client, client_connection, state: Mutex::default(), backlog: Mutex::default() })
     }
 
     /// Checks a client request and forwards it to its destination.
@@ -140,7 +139,7 @@ impl Relay {
     async fn prepare(&self, command: &Command, frame_bytes: usize) -> Result<Requester, Box<Command>> {
         let shared = &self.shared;
         let requester = match shared.access.requires_credentials() {
-            true => access::admit(shared, command, self.client.remote().ip())
+            true => access::admit(shared, command, self.client_connection.remote().ip())
                 .await
                 .map_err(|error| Box::new(access::refusal(shared, &error)))?,
             false => Requester::Unchecked,
@@ -257,7 +256,7 @@ impl Relay {
         ForwardRequest { command, reply, requester }: ForwardRequest,
     ) {
         let candidates = match destination {
-            Destination::Route => {
+            Destination::RouteQuery => {
                 return reply.respond(self.fetch_and_rewrite_route(command).await.unwrap_or_else(identity));
             }
             Destination::Heartbeat => return reply.respond(self.broadcast_heartbeat(&requester).await),
@@ -352,7 +351,7 @@ impl Relay {
     /// cache routes themselves and query only when they need a fresh one.
     async fn fetch_and_rewrite_route(&self, command: Command) -> ResponseResult {
         let response = match self.shared.access.signs_route_queries() {
-            true => self.shared.routes.request_any_namesrv(command).await,
+            true => self.shared.routes.sign_and_send_to_any_namesrv(command).await,
             false => self.shared.routes.forward_to_any_namesrv(command).await,
         };
         let response = response.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
@@ -362,7 +361,7 @@ impl Relay {
         let mut route: TopicRouteData = json::from_java(&response.body.to_bytes())
             .map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let configured_address = &self.shared.options.remoting_access;
-        let address = advertised_address(configured_address, self.client.local());
+        let address = advertised_address(configured_address, self.client_connection.local());
         for broker in &mut route.broker_datas {
             broker.broker_addrs.values_mut().for_each(|broker_address| broker_address.clone_from(&address));
             self.state().routed_brokers.insert(broker.broker_name.clone());

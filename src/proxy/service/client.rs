@@ -35,7 +35,7 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
     let outcome = run_telemetry(call, &session).await;
     if matches!(outcome, Err(GrpcFailure::Cancelled)) {
         let peer = &call.caller.peer;
-        session.on_connection_lost(peer.remote, peer.last_call(), peer.shared.monotonic_now());
+        session.on_connection_lost(peer.remote, peer.last_call_started_at(), peer.shared.monotonic_now());
     }
     // End the client's lite topic subscriptions only if the client has gone. If the stream ended because this Proxy is
     // shutting down, the client still needs them, because it continues through another Proxy.
@@ -43,7 +43,7 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
         Box::pin(lite::unsubscribe(&call.caller, &session)).await;
     }
     // However the stream ended, unregister the client from its brokers as soon as it has no other open stream.
-    stream_guard.abort();
+    stream_guard.close_and_unregister_when_idle();
     match outcome? {
         Some(refusal) => Box::pin(refuse(call, refusal)).await,
         None => Ok(Code::Ok),
@@ -153,7 +153,7 @@ pub(in crate::proxy) async fn heartbeat(
         // its messages through another Proxy, which keeps renewing their invisible time as long as the brokers list the
         // consumer as registered.
         kind @ (ClientType::PushConsumer | ClientType::LitePushConsumer) => {
-            session.observe_group(required_group(&request.group)?, kind == ClientType::LitePushConsumer);
+            session.set_group_if_unknown(required_group(&request.group)?, kind == ClientType::LitePushConsumer);
         }
         _ => _ = required_group(&request.group)?,
     }

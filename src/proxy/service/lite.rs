@@ -65,7 +65,7 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
     let ClientProfile { group: Some(group), is_lite: true, mut topics } = session.profile() else { return };
     let Some(parent) = topics.pop() else { return };
     let client = session.broker_client_id();
-    let requester = caller.requester.with_rights([group_consume_right(&group), topic_consume_right(&parent.topic)]);
+    let requester = caller.requester.with_required_rights([group_consume_right(&group), topic_consume_right(&parent.topic)]);
     let change = LiteSubscription {
         action: LiteAction::CompleteRemove,
         client_id: client.to_owned(),
@@ -80,7 +80,7 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
 
 /// Fails unless `topic` is the parent topic to which the consumer group is bound.
 pub(super) fn check_parent_topic(group: &Group, topic: &str) -> Result<(), Error> {
-    let (name, parent) = (&group.0.group_name, group.lite_parent());
+    let (name, parent) = (&group.config.group_name, group.lite_parent());
     require!(
         parent == Some(topic),
         IllegalTopic,

@@ -25,7 +25,7 @@ mod route;
 mod send;
 mod settings;
 
-pub(super) use ack::{acknowledge, change_invisible, dead_letter};
+pub(super) use ack::{acknowledge, change_invisible_duration, dead_letter};
 pub(super) use client::{heartbeat, telemetry, terminate};
 pub(super) use lite::sync_lite_subscription;
 pub(super) use receive::receive;
@@ -41,7 +41,7 @@ use crate::protocol::ids::millis;
 use crate::protocol::topic_name::{self, GROUP_LENGTH_MAX, NameError, SYSTEM_GROUP_PREFIX, TOPIC_LENGTH_MAX};
 
 /// The maximum number of messages in one send, and of receipt handles in one ack.
-pub(super) const BATCH_MAX: usize = 1_024;
+pub(super) const MESSAGES_PER_REQUEST_MAX: usize = 1_024;
 
 /// The maximum length in bytes of a namespace or host name. A route response repeats these for each queue.
 const NAME_BYTES_MAX: usize = 255;
@@ -123,7 +123,7 @@ fn no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
 }
 
 /// Like `no_queue_error`, but with the exception prefix that the Java Proxy adds for sends and receives.
-fn prefixed_no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
+fn no_queue_error_with_java_prefix(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
     Error::Refused(Code::Forbidden, format!("{PROXY_EXCEPTION_PREFIX}{}", no_queue_error(shared, topic, queue_kind)))
 }
 

@@ -16,7 +16,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
 use super::{
-    checked_invisible_millis, filter, lite, pop_response, prefixed_no_queue_error, required_group, required_topic,
+    checked_invisible_millis, filter, lite, pop_response, no_queue_error_with_java_prefix, required_group, required_topic,
 };
 use crate::config::Proxy as Options;
 use crate::protocol::body::heartbeat::SubscriptionData;
@@ -91,7 +91,7 @@ type PoppedDelivery<'a> = (RecordView<'a>, Delivery<'a>);
 
 pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut Call) -> Result<Code, GrpcFailure> {
     let request: ReceiveMessageRequest = requests.single().await?;
-    if let Err(error) = caller.admit(&request).await {
+    if let Err(error) = caller.authenticate_and_authorize(&request).await {
         return respond_with_error(caller.shared(), responses, error).await;
     }
     let shared = caller.shared();
@@ -135,7 +135,7 @@ impl<'a> ReceivePoll<'a> {
         let route = shared.routes.topic(topic).await?;
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
         let mut master =
-            route.readable_master(broker).ok_or_else(|| prefixed_no_queue_error(shared, topic, "readable"))?;
+            route.readable_master(broker).ok_or_else(|| no_queue_error_with_java_prefix(shared, topic, "readable"))?;
         let group = metadata::group(shared, &caller.requester, group_name, Some(&route), CACHE_MAX_AGE).await?;
         let is_lite = group.lite_parent().is_some();
         if is_lite {
@@ -148,7 +148,7 @@ impl<'a> ReceivePoll<'a> {
             "flow limit; the client has not yet read the messages that were sent to it, the limit is \
              {UNREAD_BYTES_MAX} bytes"
         );
-        session.observe_topic(Some(group_name), is_lite, &subscription);
+        session.add_topic_to_profile(Some(group_name), is_lite, &subscription);
         let mut poll_time = choose_poll_time(&shared.options, request.long_polling_timeout, caller.time_left())?;
         if is_lite && !request.auto_renew {
             // A simple consumer of lite topics always names the first broker. Its lite topics may be on any broker, so
@@ -220,10 +220,10 @@ impl<'a> ReceivePoll<'a> {
     /// after a short timeout delays no message.
     async fn probe<'m>(&self, master: &'m Master) -> Option<&'m Master> {
         let header = NotificationRequest {
-            consumer_group: &self.group.0.group_name,
+            consumer_group: &self.group.config.group_name,
             topic: &self.topic.name,
             queue_id: QueueId(-1),
-            order: self.group.0.consume_message_orderly,
+            order: self.group.config.consume_message_orderly,
             exp_type: Some(&self.subscription.expression_type),
             exp: Some(&self.subscription.sub_string),
             ..NotificationRequest::default()
@@ -264,7 +264,7 @@ impl<'a> ReceivePoll<'a> {
             let (charges, call) = {
                 let mut request = self.pop_request(poll_time, born_time);
                 (
-                    access.prepare_cached(requester, master, &mut request)?,
+                    access.authorize_and_sign_from_cache(requester, master, &mut request)?,
                     link.begin_call(request, poll_time + POP_RESPONSE_GRACE),
                 )
             };
@@ -291,7 +291,7 @@ impl<'a> ReceivePoll<'a> {
 
     fn pop_request(&self, poll_time: Duration, born_time: i64) -> Command {
         let pop = PopRequest {
-            consumer_group: &self.group.0.group_name,
+            consumer_group: &self.group.config.group_name,
             topic: &self.topic.name,
             queue_id: QueueId(-1),
             max_msg_nums: self.batch_size.min(BATCH_MAX as i32),
@@ -301,7 +301,7 @@ impl<'a> ReceivePoll<'a> {
             init_mode: init_mode::MAX,
             exp_type: Some(&self.subscription.expression_type),
             exp: Some(&self.subscription.sub_string),
-            order: self.group.0.consume_message_orderly,
+            order: self.group.config.consume_message_orderly,
             attempt_id: self.attempt_id.as_deref().filter(|id| !id.is_empty()),
         };
         let mut request = if self.group.lite_parent().is_some() {
@@ -336,7 +336,7 @@ impl<'a> ReceivePoll<'a> {
             let is_renewed = self.lease_time() == Some(handle.invisible_time);
             let receipt = Receipt { handle, physical_offset: record.physical_offset, is_auto_renewed: is_renewed };
             let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
-            let (group, topic) = (&self.group.0.group_name, &self.topic.name);
+            let (group, topic) = (&self.group.config.group_name, &self.topic.name);
             (record, Delivery { group, topic, lite_topic, receipt, requester: &self.caller.requester })
         });
         Ok(deliveries.collect())
@@ -360,7 +360,7 @@ impl<'a> ReceivePoll<'a> {
         responses.end(outcome.as_ref().err());
         let early_result = tokio::time::timeout(LATE_RESPONSE_WAIT, &mut pop).await;
         // If this is the session's last open call, close its links, so that the broker drops the poll.
-        stream_guard.abort();
+        stream_guard.close_and_unregister_when_idle();
         let response = match early_result {
             Ok(response) => response,
             Err(_) => pop.await,
@@ -498,8 +498,8 @@ fn acquire_permits(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
             .peer
             .long_poll_permits
             .try_acquire()
-            .map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
-        caller.shared().long_poll_permits.try_acquire().map_err(|_| Error::Busy("limits.long_polls"))?,
+            .map_err(|_| Error::ConfiguredLimitReached("half of grpcMaxConcurrentCallsPerConnection"))?,
+        caller.shared().long_poll_permits.try_acquire().map_err(|_| Error::ConfiguredLimitReached("limits.long_polls"))?,
     ])
 }
 

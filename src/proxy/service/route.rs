@@ -56,7 +56,7 @@ pub(in crate::proxy) async fn assignment(
         return Err(no_queue_error(shared, topic, "readable"));
     }
     let group = metadata::group(shared, &caller.requester, group, Some(&route), CACHE_MAX_AGE).await?;
-    let assigns_per_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
+    let assigns_per_queue = group.config.consume_message_orderly && group.lite_parent().is_none();
     let assignments = route.readable_brokers().flat_map(|broker_queues| {
         let ids = 0..if assigns_per_queue { broker_queues.read_queues } else { 1 };
         ids.map(|id| Assignment {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{overall_status, prefixed_no_queue_error, required_topic, with_code_prefix};
+use super::{overall_status, no_queue_error_with_java_prefix, required_topic, with_code_prefix};
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::request;
 use crate::protocol::command::{Command, Serialization};
@@ -110,13 +110,13 @@ async fn send_to_broker(
         Some(key) => placement::queue_of(shared, topic, route, key).await?,
         None => route.next_queue(&|master| shared.brokers.is_healthy(master)),
     };
-    let (master, queue_id) = queue.ok_or_else(|| prefixed_no_queue_error(shared, topic, "writable"))?;
+    let (master, queue_id) = queue.ok_or_else(|| no_queue_error_with_java_prefix(shared, topic, "writable"))?;
     let is_transaction = message.kind == MessageType::Transaction;
     if is_transaction {
         // Record the topic in the client's session. The Proxy then registers the producer with the topic's brokers, so
         // that the producer receives transaction check-backs.
         let (consumer_group, is_lite_consumer) = (None, false);
-        caller.session()?.observe_topic(
+        caller.session()?.add_topic_to_profile(
             consumer_group,
             is_lite_consumer,
             &SubscriptionData { topic: topic.to_owned(), ..SubscriptionData::default() },
@@ -143,7 +143,7 @@ async fn send_to_broker(
     let (min_timeout, max_timeout) = SEND_TIMEOUT_RANGE;
     let timeout = caller.time_left().map_or(max_timeout, |left| (left - left / 16).clamp(min_timeout, max_timeout));
     let response = shared.brokers.send(&caller.requester, master, request, timeout).await?;
-    let response_header = SendResponse::decode(&response.ext).map_err(Error::malformed_response)?;
+    let response_header = SendResponse::decode(&response.ext).map_err(Error::malformed_broker_data)?;
     let mut entry = SendResultEntry {
         offset: response_header.queue_offset.0,
         recall_handle: response_header.recall_handle.unwrap_or_default().to_owned(),
@@ -151,7 +151,7 @@ async fn send_to_broker(
     };
     if is_transaction {
         let (_, physical_offset) = message_id::decode(response_header.msg_id)
-            .ok_or_else(|| Error::malformed_response("msgId does not contain a commit log offset"))?;
+            .ok_or_else(|| Error::malformed_broker_data("msgId does not contain a commit log offset"))?;
         entry.transaction_id =
             TransactionId { broker: &master.name, queue_offset: response_header.queue_offset, physical_offset }.to_string();
     }
@@ -212,7 +212,7 @@ pub(in crate::proxy) async fn recall(
         .brokers
         .request(&caller.requester, &broker_queues.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext)))
         .await?;
-    let message_id = RecallResponse::decode(&response.ext).map_err(Error::malformed_response)?.msg_id.to_owned();
+    let message_id = RecallResponse::decode(&response.ext).map_err(Error::malformed_broker_data)?.msg_id.to_owned();
     Ok(api::RecallMessageResponse { status: None, message_id })
 }
 

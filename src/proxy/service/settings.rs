@@ -102,7 +102,7 @@ async fn complete_consumer_settings(
     if is_lite {
         topics.iter().try_for_each(|topic_subscription| lite::check_parent_topic(&group, &topic_subscription.topic))?;
     }
-    subscription.fifo = Some(group.0.consume_message_orderly);
+    subscription.fifo = Some(group.config.consume_message_orderly);
     subscription.receive_batch_size = Some(options.batch_size);
     subscription.long_polling_timeout = Some(options.poll_max.into());
     subscription.lite_subscription_quota = Some(group.lite_quota());
@@ -111,7 +111,7 @@ async fn complete_consumer_settings(
 }
 
 fn retry_policy(group: &Group) -> RetryPolicy {
-    let (policy, from_millis) = (group.0.group_retry_policy.clone(), api::Duration::from_millis);
+    let (policy, from_millis) = (group.config.group_retry_policy.clone(), api::Duration::from_millis);
     let strategy = match policy.kind {
         GroupRetryPolicyType::Exponential => {
             let configured = policy.exponential_retry_policy.unwrap_or_default();

@@ -73,7 +73,7 @@ impl Session {
         mut command: Command,
         timeout: Duration,
     ) -> Result<Command, Error> {
-        shared.access.prepare(requester, master, &mut command).await?;
+        shared.access.authorize_and_sign(requester, master, &mut command).await?;
         ensure_success(self.link(shared, master).await?.call(command, timeout).await?)
     }
 
@@ -83,7 +83,7 @@ impl Session {
         shared: &Shared,
         master: &Master,
     ) -> Result<Connection, Error> {
-        let existing = find_open_link(&mut self.state().links, master);
+        let existing = find_open_link(&mut self.state().broker_links, master);
         match existing {
             Some(connection) => Ok(connection),
             None => Box::pin(self.connect(shared, master)).await,
@@ -102,20 +102,20 @@ impl Session {
             state.profile.topics.clear();
             state.filter_bytes = 0;
         }
-        // `observe_topic` grows the list by one entry at a time, so reserve the space for all topics first.
+        // `add_topic_to_profile` grows the list by one entry at a time, so reserve the space for all topics first.
         let additional = profile.topics.len().min(TOPICS_MAX).saturating_sub(state.profile.topics.len());
         state.profile.topics.reserve_exact(additional);
         // Make a heartbeat due at once.
         state.next_heartbeat = Duration::ZERO;
         drop(state);
         for topic in profile.topics.iter().take(TOPICS_MAX) {
-            self.observe_topic(profile.group.as_deref(), profile.is_lite, topic);
+            self.add_topic_to_profile(profile.group.as_deref(), profile.is_lite, topic);
         }
     }
 
     /// Adds a topic seen in a call to the client's profile. This is needed because the client may have sent its
     /// settings only to a previous Proxy.
-    pub(in crate::proxy) fn observe_topic(&self, group: Option<&str>, is_lite: bool, subscription: &SubscriptionData) {
+    pub(in crate::proxy) fn add_topic_to_profile(&self, group: Option<&str>, is_lite: bool, subscription: &SubscriptionData) {
         let mut state = self.state();
         let has_capacity = state.profile.topics.len() < TOPICS_MAX && state.filter_bytes < FILTER_BYTES_MAX;
         let profile = &mut state.profile;
@@ -132,7 +132,7 @@ impl Session {
 
     /// Records the group seen in a push consumer's heartbeat. This Proxy may have no other way to learn the group,
     /// because all of the consumer's other calls may go to other Proxies.
-    pub(in crate::proxy) fn observe_group(&self, group: &str, is_lite: bool) {
+    pub(in crate::proxy) fn set_group_if_unknown(&self, group: &str, is_lite: bool) {
         let profile = &mut self.state().profile;
         if profile.group.is_none() && profile.topics.is_empty() {
             (profile.group, profile.is_lite) = (Some(group.to_owned()), is_lite);
@@ -186,9 +186,9 @@ impl Session {
     /// Registers the client with `master`, but only for the topics that its user may access at that broker. Returns
     /// whether that succeeded.
     async fn send_heartbeat(self: &Arc<Self>, shared: &Shared, master: &Master, mut profile: ClientProfile) -> bool {
-        // `owner` is the client's ACL user. Fetch its account from the broker if it is not cached, because the `allows`
+        // Fetch the user's account from the broker if it is not cached, because the `allows`
         // checks below do no I/O.
-        shared.access.fetch_account_if_needed(&self.owner, master).await;
+        shared.access.fetch_account_if_needed(&self.user, master).await;
         let is_consumer = profile.group.is_some();
         profile.topics.retain(|SubscriptionData { topic, .. }| {
             let right = if is_consumer { topic_consume_right(topic) } else { Right::publish(topic) };
@@ -198,16 +198,16 @@ impl Session {
         if !shared.access.allows(&requester, master) {
             return false;
         }
-        let command = command_with_body(request::HEART_BEAT, &heartbeat_data(&self.id, profile));
+        let command = command_with_body(request::HEART_BEAT, &heartbeat_data(&self.broker_client_id, profile));
         let command = Command { language: self.language, version: version::CURRENT, ..command };
         self.call(shared, &requester, master, command, SHORT_TIMEOUT).await.is_ok()
     }
 
     /// Returns the `Requester` for a request that the Proxy sends on the client's behalf, such as a heartbeat: the
-    /// client's user (`owner`) and the `right` that the request needs. Access control attributes that request to the
+    /// client's user and the `right` that the request needs. Access control attributes that request to the
     /// client's telemetry call.
     pub(super) fn requester_for<'r>(&self, right: impl Into<Option<Right<'r>>>) -> Requester {
-        self.owner.for_request(RequestName::Grpc(TelemetryCommand::NAME), right.into())
+        self.user.for_request(RequestName::Grpc(TelemetryCommand::NAME), right.into())
     }
 
     async fn connect(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Connection, Error> {
@@ -220,12 +220,12 @@ impl Session {
         let connection = shared.brokers.open_link(master, self.remote, Arc::new(relay)).await?;
         let link = Link { address: Arc::clone(&master.address), connection: connection.clone() };
         let mut state = self.state();
-        if let Some(existing) = find_open_link(&mut state.links, master) {
+        if let Some(existing) = find_open_link(&mut state.broker_links, master) {
             return Ok(existing);
         }
         if !state.has_ended {
-            state.links.reserve_exact(1);
-            state.links.push(link);
+            state.broker_links.reserve_exact(1);
+            state.broker_links.push(link);
         }
         Ok(connection)
     }

@@ -90,7 +90,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
 /// broker gives a definite response, the consumer counts as possibly alive.
 async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
-    let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.id))).await;
+    let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.broker_client_id))).await;
     let may_be_alive = results.contains(&Some(true)) || !results.contains(&Some(false));
     if let Some(liveness) = &mut session.state().liveness_check {
         liveness.on_check_result(may_be_alive, shared.monotonic_now());
@@ -163,9 +163,8 @@ pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>
     }
     table.remove(&session.key);
     drop(table);
-    // Notify the client's telemetry streams (`outboxes`), and drop its broker connections (`links`).
-    state.outboxes.drain(..).filter_map(|outbox| outbox.upgrade()).for_each(|outbox| outbox.notify.notify_one());
-    state.links.clear();
+    state.telemetry_outboxes.drain(..).filter_map(|outbox| outbox.upgrade()).for_each(|outbox| outbox.notify.notify_one());
+    state.broker_links.clear();
     spawn_visibility_changes(shared, session, state.leases.begin_visibility_changes(&|_| true), change);
 }
 
@@ -200,7 +199,7 @@ async fn apply_visibility_change(shared: Arc<Shared>, session: Arc<Session>, lea
             session.remove_lease(&delivery)
         }
         Err(error) => {
-            tracing::debug!(client = %session.id, %error, "cannot change the invisible time of a message");
+            tracing::debug!(client = %session.broker_client_id, %error, "cannot change the invisible time of a message");
             session.state().leases.finish_visibility_change(&lease, &delivery.receipt, None);
         }
     }

@@ -34,7 +34,7 @@ use std::time::Duration;
 use hashbrown::HashMap;
 
 use super::access::Requester;
-use super::budget::Account;
+use super::budget::MemoryAccount;
 use super::receipts::Delivery;
 use super::{Error, locked};
 use outbox::TelemetryOutbox;
@@ -55,9 +55,9 @@ pub(super) struct Session {
     /// The session's key in `Sessions::table`.
     key: Arc<str>,
     /// The client id that brokers see.
-    id: Arc<str>,
+    broker_client_id: Arc<str>,
     /// The access control identity of the user whose call created the session.
-    owner: Requester,
+    user: Requester,
     remote: SocketAddr,
     /// The client's programming language, as a remoting language code.
     language: u8,
@@ -79,14 +79,14 @@ struct State {
     /// The liveness check that runs while the client makes no calls to this Proxy but still holds messages.
     liveness_check: Option<liveness::LivenessCheck>,
     has_ended: bool,
-    outboxes: Vec<Weak<TelemetryOutbox>>,
+    telemetry_outboxes: Vec<Weak<TelemetryOutbox>>,
     /// The brokers' requests that were relayed to the client and await its response.
     pending_requests: Vec<relay::PendingRequest>,
     /// The client's consumer group and topics. The topics are sorted by name.
     profile: ClientProfile,
     /// The total length of the filter expressions in `profile`.
     filter_bytes: usize,
-    links: Vec<links::Link>,
+    broker_links: Vec<links::Link>,
     /// When the client's next heartbeat to its brokers is due.
     next_heartbeat: Duration,
     is_sending_heartbeat: bool,
@@ -121,13 +121,13 @@ impl Sessions {
             return Ok(Arc::clone(session));
         }
         if table.len() >= self.limit {
-            return Err(Error::Busy("limits.sessions"));
+            return Err(Error::ConfiguredLimitReached("limits.sessions"));
         }
         let state = Mutex::new(State { last_contact: now, ..State::default() });
         let key: Arc<str> = key.into();
         // A Java broker keys subscriptions to lite topics by client id alone, so different users must not share an id.
-        let id = qualified_client_id(requester.user().map(|(user, _)| user), id);
-        let session = Arc::new(Session { key, id, owner: requester.with_rights([]), remote, language, state });
+        let broker_client_id = qualified_client_id(requester.user().map(|(user, _)| user), id);
+        let session = Arc::new(Session { key, broker_client_id, user: requester.with_required_rights([]), remote, language, state });
         table.insert(Arc::clone(&session.key), Arc::clone(&session));
         Ok(session)
     }
@@ -168,7 +168,7 @@ impl Session {
     }
 
     pub(super) fn broker_client_id(&self) -> &str {
-        &self.id
+        &self.broker_client_id
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -189,11 +189,11 @@ impl Session {
 
     /// Creates the outbox of a new telemetry stream. Commands for the client go to this outbox from now on. `account`
     /// tracks the memory use of the stream's connection.
-    pub(super) fn open_outbox(&self, account: &Arc<Account>) -> Arc<TelemetryOutbox> {
+    pub(super) fn open_outbox(&self, account: &Arc<MemoryAccount>) -> Arc<TelemetryOutbox> {
         let (outbox, mut state) = (Arc::new(TelemetryOutbox::new(account)), self.state());
-        state.outboxes.retain(|outbox| outbox.strong_count() > 0);
+        state.telemetry_outboxes.retain(|outbox| outbox.strong_count() > 0);
         if !state.has_ended {
-            state.outboxes.push(Arc::downgrade(&outbox));
+            state.telemetry_outboxes.push(Arc::downgrade(&outbox));
         }
         outbox
     }
@@ -233,19 +233,19 @@ impl State {
 
     /// Closes the links, which makes the brokers drop the client's registration through this Proxy.
     fn unregister(&mut self) {
-        self.links.clear();
+        self.broker_links.clear();
         (self.is_unregistered, self.next_heartbeat) = (true, Duration::ZERO);
     }
 
     fn outbox(&self) -> Option<Arc<TelemetryOutbox>> {
-        self.outboxes.iter().rev().find_map(Weak::upgrade)
+        self.telemetry_outboxes.iter().rev().find_map(Weak::upgrade)
     }
 }
 
 impl StreamGuard<'_> {
     /// Marks the stream as aborted. The session's links will be closed when its last stream ends, so that brokers hold
     /// no polls for a departed client.
-    pub(super) fn abort(self) {
+    pub(super) fn close_and_unregister_when_idle(self) {
         self.0.state().has_aborted_stream = true;
     }
 }

@@ -1,8 +1,8 @@
 //! The queue of outgoing commands for a gRPC client's telemetry stream. Each command is one encoded frame. The queue is
 //! not a channel because an empty channel takes 1 KiB, and nearly all of these queues stay empty.
 //!
-//! A `Session` is the Proxy's state for one gRPC client. Queued frames are charged to the connection's `Account`, its
-//! part of the Proxy's memory budget.
+//! A `Session` is the Proxy's state for one gRPC client. Queued frames are charged to the connection's `MemoryAccount`,
+//! its part of the Proxy's memory budget.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use super::Session;
-use crate::proxy::budget::Account;
+use crate::proxy::budget::MemoryAccount;
 use crate::proxy::locked;
 
 /// The maximum number of commands queued for one client.
@@ -21,12 +21,12 @@ const QUEUED_COMMANDS_MAX: usize = 4_096;
 /// reference.
 pub(in crate::proxy) struct TelemetryOutbox {
     frames: Mutex<VecDeque<Bytes>>,
-    account: Arc<Account>,
+    account: Arc<MemoryAccount>,
     pub(super) notify: Notify,
 }
 
 impl TelemetryOutbox {
-    pub(super) fn new(account: &Arc<Account>) -> TelemetryOutbox {
+    pub(super) fn new(account: &Arc<MemoryAccount>) -> TelemetryOutbox {
         TelemetryOutbox { frames: Mutex::default(), account: Arc::clone(account), notify: Notify::new() }
     }
 

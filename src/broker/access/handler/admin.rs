@@ -56,7 +56,7 @@ impl UserService {
                 Ok(table.user(name).map_or_else(ok, |user| ok_json(&user.to_info(with_password))))
             }
             request::AUTH_GET_ACL => {
-                let user = table.subject(AclRequest::decode(&command.ext)?.subject)?;
+                let user = table.user_of_subject(AclRequest::decode(&command.ext)?.subject)?;
                 Ok(User::to_acl_info(user).map_or_else(ok, |acl| ok_json(&acl)))
             }
             request::AUTH_LIST_USER => {

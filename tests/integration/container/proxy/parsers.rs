@@ -1,13 +1,13 @@
 //! The Proxy's own parsers (gRPC frames, HTTP/2 headers, receipt handles and ids), tested mostly on generated input.
 //!
-//! The Proxy preprocesses a connection's bytes before the `h2` crate reads them. `AuthorityMask` overwrites the value
+//! The Proxy preprocesses a connection's bytes before the `h2` crate reads them. `HeaderRewriter` overwrites the value
 //! of the `:authority` header with `x` characters. Its header filter removes unused headers and extracts the ones that
 //! the Proxy needs into `PendingMetadata`.
 
 use std::time::Duration;
 
 use mqcontainer::protocol::codes::language;
-use mqcontainer::proxy::grpc::authority::AuthorityMask;
+use mqcontainer::proxy::grpc::authority::HeaderRewriter;
 use mqcontainer::proxy::grpc::frames::{self, FrameDecoder};
 use mqcontainer::proxy::grpc::metadata::{CallMetadata, PendingMetadata};
 use mqcontainer::proxy::{Receipt, TransactionId};
@@ -55,9 +55,9 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 
 /// Passes each socket read through the header filter and returns the bytes that remain.
 fn filtered_bytes<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
-    let mut mask = AuthorityMask::default();
+    let mut rewriter = HeaderRewriter::default();
     let reads = reads.into_iter().map(<[u8]>::to_vec).flat_map(|mut read| {
-        let kept = mask.filter_headers(&mut read, &mut PendingMetadata::default());
+        let kept = rewriter.filter_headers(&mut read, &mut PendingMetadata::default());
         assert_eq!(
             kept == 0,
             read.is_empty(),
@@ -104,12 +104,12 @@ fn headers_frame(stream: u8) -> Vec<u8> {
 
 #[test]
 fn a_header_is_either_extracted_for_its_stream_or_left_in_place() {
-    let (mut mask, mut pending) = (AuthorityMask::default(), PendingMetadata::default());
-    mask.apply(&mut [1; PREFACE_BYTES]);
+    let (mut rewriter, mut pending) = (HeaderRewriter::default(), PendingMetadata::default());
+    rewriter.apply(&mut [1; PREFACE_BYTES]);
     // If the headers are extracted, only the frame header and the one byte of the `:method` field remain.
     let mut extracts_headers = |pending: &mut PendingMetadata, stream| {
         let mut read = headers_frame(stream);
-        let kept = mask.filter_headers(&mut read, pending);
+        let kept = rewriter.filter_headers(&mut read, pending);
         assert!(kept == FRAME_HEADER_BYTES + 1 || read == headers_frame(stream));
         kept == FRAME_HEADER_BYTES + 1
     };
@@ -158,8 +158,8 @@ proptest! {
     ) {
         let length_prefix = |flag| if length < 127 { vec![flag | length] } else { vec![flag | 127, length - 127] };
         let mut read = connection_bytes(&noise, &[name, &length_prefix(huffman << 7), &vec![b':'; length.into()]]);
-        let mut mask = AuthorityMask::default();
-        read.chunks_mut(chunk_bytes).for_each(|chunk| mask.apply(chunk));
+        let mut rewriter = HeaderRewriter::default();
+        read.chunks_mut(chunk_bytes).for_each(|chunk| rewriter.apply(chunk));
         let expected = connection_bytes(&noise, &[name, &length_prefix(0), &vec![b'x'; length.into()]]);
         let second_frame = PREFACE_BYTES + FRAME_HEADER_BYTES + noise.len();
         prop_assert_eq!(&read[second_frame..], &expected[second_frame..]);
