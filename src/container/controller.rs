@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::StartError;
 use super::supervisor::status::raft_role_name;
 use crate::config;
-use crate::controller::{self, AppendStats, COMMIT_BOUNDS_MILLIS, GroupStatus, Status};
+use crate::controller::{self, AppendStats, COMMIT_LATENCY_BUCKETS_MILLIS, GroupStatus, Status};
 use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort, RpcLabels};
 use crate::env::Env;
 use crate::observe::catalogue::{self as series, Family};
@@ -188,11 +188,11 @@ impl ControllerSamples<'_> {
     fn add_appends(&mut self, appends: &AppendStats) {
         self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.commits_by_latency_bucket.iter().sum());
         self.add(&series::CONTROLLER_APPENDS, &["append", "failed"], appends.abandoned);
-        let bounds_micros = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
+        let bounds_micros = COMMIT_LATENCY_BUCKETS_MILLIS.map(|millis| millis * 1_000);
         let buckets = Buckets {
             bounds: &bounds_micros,
             counts: &appends.commits_by_latency_bucket,
-            sum: to_sample(appends.total_millis * 1_000),
+            sum: to_sample(appends.total_commit_latency_millis * 1_000),
         };
         self.add_histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
     }

@@ -50,7 +50,7 @@ pub(super) struct ElectionContext {
     /// Time at which a replica that has never sent a heartbeat is considered timed out.
     pub(super) first_heartbeat_deadline: Moment,
     /// `enableElectUncleanMaster`: whether a replica that may lack acknowledged messages can be elected.
-    pub(super) elects_unclean: bool,
+    pub(super) allows_unclean_election: bool,
     /// `election.rebalance_delay`, or `None` if masters are not moved to preferred replicas.
     pub(super) rebalance_delay_millis: Option<i64>,
 }
@@ -64,7 +64,7 @@ pub(super) struct Election<'a> {
 
 impl Election<'_> {
     /// Replaces a failed master, or elects one if the group has none. Returns the time at which to check again.
-    pub(super) fn supervise(&mut self) -> Option<Moment> {
+    pub(super) fn elect_if_needed(&mut self) -> Option<Moment> {
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
         let preferred = self.track_preferred_replica(master);
         // An unfit replica should not be master, because its disk is full or hangs.
@@ -181,7 +181,7 @@ impl Election<'_> {
         let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
         let (_epoch, end_offset) = heartbeat.log_end;
         let wait = if end_offset.0 > 0 || is_heartbeat_missing { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
-        let elect_at = self.liveness.master_state.first_election_since.get_or_insert(self.context.now).plus(wait);
+        let elect_at = self.liveness.master_state.first_election_wait_started_at.get_or_insert(self.context.now).plus(wait);
         if self.context.now < elect_at {
             return Some(elect_at);
         }
@@ -201,7 +201,7 @@ impl Election<'_> {
     /// requests a handover and returns false.
     pub(super) fn elect_designated(&mut self, id: i64) -> Result<bool, Error> {
         let is_allowed =
-            self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.elects_unclean;
+            self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.allows_unclean_election;
         let is_eligible = is_allowed && self.candidates().any(|(other, _)| other == id);
         self.liveness.master_state.is_handover_requested = is_eligible;
         if !is_eligible {
@@ -244,7 +244,7 @@ impl Election<'_> {
             master_life: master_incarnation,
             lease_millis: until.map_or(0, |until| until.since(now).max(0)),
             hand_over,
-            elects_unclean: self.context.elects_unclean,
+            elects_unclean: self.context.allows_unclean_election,
             alive_ids: Some(&alive),
         };
         let mut response = self.group.sync_state_set_response();
@@ -319,7 +319,7 @@ impl Election<'_> {
     }
 
     fn best_unclean_candidate(&self) -> Option<i64> {
-        self.candidates().max_by_key(rank).filter(|_| self.context.elects_unclean).map(|(id, _)| id)
+        self.candidates().max_by_key(rank).filter(|_| self.context.allows_unclean_election).map(|(id, _)| id)
     }
 
     fn elect(&mut self, id: i64, reason: &str) {

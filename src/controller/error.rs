@@ -85,7 +85,7 @@ pub(super) enum Error {
     IdTaken(i64),
     /// The values are the limit and what it counts.
     #[error("the Controller has reached its limit of {0} {1}: remove unused replicas with mqadmin cleanBrokerMetadata")]
-    TooManyReplicas(usize, &'static str),
+    LimitReached(usize, &'static str),
     #[error("replica {0} is not the master")]
     NotMaster(i64),
     /// The request names an outdated master epoch. The value is the current one.
@@ -99,7 +99,7 @@ pub(super) enum Error {
     #[error("replica {0} sends no heartbeats")]
     NotAlive(i64),
     #[error("the SyncStateSet was not changed: {0}")]
-    NotAltered(&'static str),
+    SyncStateSetNotAltered(&'static str),
     #[error("the master is gone, and no replica of the SyncStateSet can take over")]
     NoMaster,
     #[error("no master was elected: a master must be alive and in the SyncStateSet, see mqadmin getSyncStateSet")]
@@ -116,7 +116,7 @@ impl Error {
             Error::Unsupported(_) => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,
             Error::Header(_) | Error::Body(_) | Error::Config(_) | Error::NotPersisted(_) => response::SYSTEM_ERROR,
-            Error::Invalid(_) | Error::TooManyReplicas(..) => response::CONTROLLER_INVALID_REQUEST,
+            Error::Invalid(_) | Error::LimitReached(..) => response::CONTROLLER_INVALID_REQUEST,
             Error::Busy(_) => response::SYSTEM_BUSY,
             Error::NotLeader(_) | Error::NoLeader => response::CONTROLLER_NOT_LEADER,
             Error::UnknownBrokerName(_) => response::CONTROLLER_BROKER_METADATA_NOT_EXIST,
@@ -127,7 +127,7 @@ impl Error {
             Error::FencedSyncStateSet(_) => response::CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH,
             Error::UnknownReplica(_) => response::CONTROLLER_INVALID_REPLICAS,
             Error::NotAlive(_) => response::CONTROLLER_BROKER_NOT_ALIVE,
-            Error::NotAltered(_) => response::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED,
+            Error::SyncStateSetNotAltered(_) => response::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED,
             Error::NoMaster => response::CONTROLLER_MASTER_NOT_AVAILABLE,
             Error::NotElected => response::CONTROLLER_ELECT_MASTER_FAILED,
             Error::NotCleaned(_) => response::CONTROLLER_INVALID_CLEAN_BROKER_METADATA,

@@ -92,7 +92,7 @@ pub(super) struct MasterState {
     /// compares their current log ends.
     pub(super) heartbeats_requested_at: Option<Moment>,
     /// When the leader began to wait for more replicas to send heartbeats before it elects the group's first master.
-    pub(super) first_election_since: Option<Moment>,
+    pub(super) first_election_wait_started_at: Option<Moment>,
     /// Index of the Controllers' Raft log entry that contains the group's last change. Despite its type, it counts
     /// entries and not bytes.
     pub(super) last_change_index: PhysicalOffset,
@@ -144,11 +144,11 @@ impl Liveness {
             report: ReplicaReport::decode(&command.ext).ok(),
         };
         if self.groups.len() >= BROKER_NAMES_MAX && !self.groups.contains_key(&name) {
-            return Err(Error::TooManyReplicas(BROKER_NAMES_MAX, "broker names"));
+            return Err(Error::LimitReached(BROKER_NAMES_MAX, "broker names"));
         }
         let heartbeats = &mut self.groups.entry(name.clone()).or_default().heartbeats;
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
-            return Err(Error::TooManyReplicas(REPLICAS_MAX, "replicas of one broker"));
+            return Err(Error::LimitReached(REPLICAS_MAX, "replicas of one broker"));
         }
         // Ignore an outdated heartbeat. Within one incarnation of the broker (`life`), `spent_epoch` (the highest
         // master epoch that the replica has given up) never decreases, and `stopping` never returns to false. These two

@@ -137,7 +137,7 @@ impl Log {
         self.newest_entry.position.end
     }
 
-    pub(super) fn entry_bytes(&self) -> usize {
+    pub(super) fn newest_entry_size(&self) -> usize {
         self.newest_entry.bytes.len()
     }
 
@@ -189,9 +189,8 @@ impl Log {
     }
 
     pub(super) fn on_peer_message(&mut self, message: PeerMessage) -> Result<(), Error> {
-        // `leaderless_millis` is the time since the sender last had contact with a leader.
-        let PeerMessage { from, saved_log_end, leaderless_millis, payload } = message;
-        self.peers_last_leader_contact = self.peers_last_leader_contact.max(self.now.plus(-leaderless_millis));
+        let PeerMessage { from, saved_log_end, millis_since_leader_contact, payload } = message;
+        self.peers_last_leader_contact = self.peers_last_leader_contact.max(self.now.plus(-millis_since_leader_contact));
         match payload {
             Payload::Raft(message) => {
                 if matches!(message, Message::Heartbeat { .. }) {
@@ -257,9 +256,9 @@ impl Log {
     fn on_follower_saved(&mut self, member: MemberId, term: Term, saved: LogEnd) {
         let previously_saved = std::mem::replace(&mut self.followers.entry(member).or_default().saved, saved);
         if saved < previously_saved {
-            // The follower's log went backwards, so it may have lost its disk. `LinkOpened` makes Raft forget the
+            // The follower's log went backwards, so it may have lost its disk. This event makes Raft forget the
             // position that the follower reported earlier.
-            self.handle_event(Event::LinkOpened { member, term });
+            self.handle_event(Event::FollowerLinkOpened { member, term });
         }
         if saved.epoch == term && saved <= self.newest_entry.position {
             self.handle_event(Event::Matched { member, term, end: saved.end });
@@ -335,8 +334,8 @@ impl Log {
     }
 
     fn send(&mut self, to: MemberId, payload: Payload) {
-        let (from, leaderless_millis) = (self.member().me(), self.now.since(self.last_leader_contact));
-        self.outbox.push((to, PeerMessage { from, saved_log_end: self.saved.1, leaderless_millis, payload }));
+        let (from, millis_since_leader_contact) = (self.member().me(), self.now.since(self.last_leader_contact));
+        self.outbox.push((to, PeerMessage { from, saved_log_end: self.saved.1, millis_since_leader_contact, payload }));
     }
 
     /// Returns the end of the log and the end of its part on disk, which Raft needs with every event.
@@ -353,7 +352,7 @@ impl Log {
 /// replaced.
 pub(super) fn initial_hard_state(config: &config::Controller) -> HardState {
     let membership = Membership::initial(config.peers.iter().map(|peer| MemberId(peer.member)));
-    HardState { membership, suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..HardState::default() }
+    HardState { membership, suspected_log_loss: Some(SuspectedLogLoss::AnyData), ..HardState::default() }
 }
 
 /// Builds the epoch log, which tells Raft in which term each part of the log was written, from the newest entry. The

@@ -105,7 +105,7 @@ pub enum Output<R> {
         content: Vec<u8>,
     },
     /// Write the changed keys to `configStorePath`, then respond.
-    Reconfigured {
+    SaveConfigChanges {
         /// The response handle that came with the request.
         reply: R,
         /// The changes, which are already in effect.
@@ -317,7 +317,7 @@ impl<R> Machine<R> {
         }
         (self.config, self.next_scan_at) = (config, self.now);
         match self.config.changes_file {
-            Some(_) => Output::Reconfigured { reply, changes },
+            Some(_) => Output::SaveConfigChanges { reply, changes },
             None => Output::Respond { reply, command: Command::default() },
         }
     }
@@ -386,7 +386,7 @@ impl<R> Machine<R> {
             inherited_lease_start: self.log.inherited_lease_start().max(self.stall_free_since),
             first_heartbeat_deadline: self.stall_free_since.plus(millis(self.config.heartbeat_timeout)),
             // `enableElectUncleanMaster`: whether a replica outside the SyncStateSet may be elected.
-            elects_unclean: self.config.elects_unclean,
+            allows_unclean_election: self.config.elects_unclean,
             rebalance_delay_millis: self.config.rebalance_delay.map(millis),
         })
     }
@@ -405,7 +405,7 @@ impl<R> Machine<R> {
             self.dirty_groups = self.log.groups.keys().cloned().collect();
         }
         for name in std::mem::take(&mut self.dirty_groups) {
-            let due = self.decide(context, &name, |handler| handler.election(&name).ok()?.supervise());
+            let due = self.decide(context, &name, |handler| handler.election(&name).ok()?.elect_if_needed());
             self.next_scan_at = due.map_or(self.next_scan_at, |due| due.min(self.next_scan_at));
             self.probe_disconnected_replicas(&name, outputs);
         }
@@ -449,12 +449,12 @@ impl<R> Machine<R> {
         decision: impl FnOnce(&mut LeaderHandler<'_>) -> T,
     ) -> T {
         let (group_before, roles_before) = (self.log.groups.get(name).cloned(), self.role_state(name));
-        let has_capacity = self.log.entry_bytes() < ENTRY_BYTES_MAX;
+        let can_add_replicas = self.log.newest_entry_size() < ENTRY_BYTES_MAX;
         let result = decision(&mut LeaderHandler {
             groups: &mut self.log.groups,
             liveness: &mut self.liveness,
             context,
-            has_capacity,
+            can_add_replicas,
         });
         if self.log.groups.get(name) != group_before.as_ref() {
             self.has_changes = true;

@@ -44,4 +44,4 @@ mod storage;
 pub use error::OpenError;
 pub use machine::{Input, Machine, Output, ProbeId};
 pub use service::{Handle, start};
-pub use status::{AppendStats, COMMIT_BOUNDS_MILLIS, ElectionCounts, GroupStatus, Status};
+pub use status::{AppendStats, COMMIT_LATENCY_BUCKETS_MILLIS, ElectionCounts, GroupStatus, Status};

@@ -26,7 +26,7 @@ pub(super) struct PeerMessage {
     /// Term (`epoch`) and index (`end`) of the newest Raft log entry on the sender's disk.
     pub(super) saved_log_end: LogEnd,
     /// Time since the sender last had contact with a leader or was the leader.
-    pub(super) leaderless_millis: i64,
+    pub(super) millis_since_leader_contact: i64,
     pub(super) payload: Payload,
 }
 
@@ -45,7 +45,7 @@ impl PeerMessage {
         let mut command = Command { code: own::CONTROLLER_PEER, body: body.into(), ..Command::default() };
         let (from, to, term, index) =
             (self.from.0.into(), to.0.into(), self.saved_log_end.epoch.0, self.saved_log_end.end);
-        PeerHeader { group, from, to, kind, term, index, leaderless_millis: self.leaderless_millis }
+        PeerHeader { group, from, to, kind, term, index, leaderless_millis: self.millis_since_leader_contact }
             .encode(&mut command.ext);
         command
     }
@@ -72,7 +72,7 @@ impl PeerMessage {
         Ok(PeerMessage {
             from: MemberId(peer.member),
             saved_log_end,
-            leaderless_millis: header.leaderless_millis.max(0),
+            millis_since_leader_contact: header.leaderless_millis.max(0),
             payload,
         })
     }

@@ -35,7 +35,7 @@ pub(super) struct LeaderHandler<'a> {
     pub(super) context: ElectionContext,
     /// Whether replicas may still be added. Each entry of the Controllers' Raft log is a snapshot of all groups, and no
     /// replica is added once that snapshot has reached its size limit.
-    pub(super) has_capacity: bool,
+    pub(super) can_add_replicas: bool,
 }
 
 impl LeaderHandler<'_> {
@@ -125,11 +125,11 @@ impl LeaderHandler<'_> {
         if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {
             return Err(Error::IdTaken(id));
         }
-        if !self.has_capacity {
-            return Err(Error::TooManyReplicas(ENTRY_BYTES_MAX, "bytes of state"));
+        if !self.can_add_replicas {
+            return Err(Error::LimitReached(ENTRY_BYTES_MAX, "bytes of state"));
         }
         if group.is_some_and(|group| group.replicas.len() >= REPLICAS_MAX) {
-            return Err(Error::TooManyReplicas(REPLICAS_MAX, "replicas of one broker"));
+            return Err(Error::LimitReached(REPLICAS_MAX, "replicas of one broker"));
         }
         // A check code begins with the broker's address, followed by a semicolon.
         let address = check_code.split(';').next().unwrap_or_default().to_owned();
@@ -164,12 +164,12 @@ impl LeaderHandler<'_> {
     ) -> Result<Command, Error> {
         let election = self.election(request.broker_name);
         let Election { group, liveness, context } =
-            election.map_err(|_| Error::NotAltered("no such broker is known"))?;
+            election.map_err(|_| Error::SyncStateSetNotAltered("no such broker is known"))?;
         let (master, mut ids) = (request.master_id.0, set.sync_state_set);
         ids.sort();
         ids.dedup();
         if ids == group.in_sync && !is_native {
-            return Err(Error::NotAltered("it already has these members"));
+            return Err(Error::SyncStateSetNotAltered("it already has these members"));
         }
         if group.master_id() != Some(master) {
             return Err(Error::NotMaster(master));
@@ -185,7 +185,7 @@ impl LeaderHandler<'_> {
             liveness.live_heartbeat(id, context.now).ok_or(Error::NotAlive(id))?;
         }
         if !ids.contains(&master) {
-            return Err(Error::NotAltered("the master must be in it"));
+            return Err(Error::SyncStateSetNotAltered("the master must be in it"));
         }
         tracing::info!(broker = group.name, from = ?group.in_sync, to = ?ids, "SyncStateSet altered");
         group.set_in_sync(ids);
@@ -206,7 +206,7 @@ impl LeaderHandler<'_> {
             }
         }
         // Elect a new master if the group has none or its master has failed.
-        election.supervise();
+        election.elect_if_needed();
         let Election { group, liveness, .. } = election;
         let master = group.master_id().ok_or(if id.is_some() { Error::NotElected } else { Error::NoMaster })?;
         let mut response = group.master_response();

@@ -66,10 +66,10 @@ pub async fn start(
     let (share, disk, config_copy) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
     let pool_error =
         |pool_full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(pool_full) };
-    let LockedDir { lock, content } =
+    let LockedDir { lock, state_file_content } =
         share.run(move || storage::open(&*disk, &config_copy)).await.map_err(pool_error)??;
     let machine =
-        Machine::open(config.clone(), content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
+        Machine::open(config.clone(), state_file_content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
     let (mailbox, inputs) = mailbox::bounded(WAITING_INPUTS_MAX);
     let owner = "controller".into();
     let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
@@ -274,7 +274,7 @@ impl ControllerTask {
                 }));
             }
             Output::Save { content } => self.save(content),
-            Output::Reconfigured { reply, changes } => match self.config_changes.try_reserve() {
+            Output::SaveConfigChanges { reply, changes } => match self.config_changes.try_reserve() {
                 Ok(permit) => permit.send((changes, reply)),
                 Err(_) => reply.respond(
                     Error::NotPersisted("earlier changes are still waiting for the disk".to_owned()).to_response(),

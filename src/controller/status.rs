@@ -4,7 +4,7 @@
 use crate::quorum::RaftStatus;
 
 /// Upper bounds of the histogram buckets for the time between appending an entry and committing it.
-pub const COMMIT_BOUNDS_MILLIS: [u64; 13] = [1, 3, 5, 10, 30, 50, 100, 300, 500, 1_000, 3_000, 5_000, 10_000];
+pub const COMMIT_LATENCY_BUCKETS_MILLIS: [u64; 13] = [1, 3, 5, 10, 30, 50, 100, 300, 500, 1_000, 3_000, 5_000, 10_000];
 
 /// The status of one Controller at a point in time.
 #[derive(Clone, Debug)]
@@ -59,10 +59,10 @@ pub struct ElectionCounts {
 /// Counts of appended entries by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AppendStats {
-    /// Committed entries per bucket of [`COMMIT_BOUNDS_MILLIS`]. The last element counts those that took longer.
-    pub commits_by_latency_bucket: [u64; COMMIT_BOUNDS_MILLIS.len() + 1],
+    /// Committed entries per bucket of [`COMMIT_LATENCY_BUCKETS_MILLIS`]. The last element counts slower ones.
+    pub commits_by_latency_bucket: [u64; COMMIT_LATENCY_BUCKETS_MILLIS.len() + 1],
     /// Sum of the commit latencies.
-    pub total_millis: u64,
+    pub total_commit_latency_millis: u64,
     /// Entries that were still uncommitted when this Controller stepped down.
     pub abandoned: u64,
 }
@@ -71,7 +71,7 @@ impl AppendStats {
     /// Records an entry that was committed `millis` after it was appended.
     pub(super) fn record_commit(&mut self, millis: i64) {
         let millis = millis.unsigned_abs();
-        self.commits_by_latency_bucket[COMMIT_BOUNDS_MILLIS.partition_point(|bound| *bound < millis)] += 1;
-        self.total_millis += millis;
+        self.commits_by_latency_bucket[COMMIT_LATENCY_BUCKETS_MILLIS.partition_point(|bound| *bound < millis)] += 1;
+        self.total_commit_latency_millis += millis;
     }
 }

@@ -26,7 +26,7 @@ const IMPORTED_TERM_MARGIN: i32 = 1_000;
 pub(super) struct LockedDir {
     pub(super) lock: Arc<dyn LockGuard>,
     /// Content of the state file, or `None` for a new Controller.
-    pub(super) content: Option<Vec<u8>>,
+    pub(super) state_file_content: Option<Vec<u8>>,
 }
 
 /// Creates and locks the Controller's directory, and reads its state file (`config.file()`). If there is no state file
@@ -60,7 +60,7 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
         }
         disk.replace(&imported_marker, &[], None).map_err(dir_error)?;
     }
-    Ok(LockedDir { lock: lock.into(), content })
+    Ok(LockedDir { lock: lock.into(), state_file_content: content })
 }
 
 /// Reads a file. Returns `None` if it does not exist.

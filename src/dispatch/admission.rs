@@ -314,7 +314,7 @@ impl Service for AdmissionService {
             }
             connection.set_on_probation(false);
         }
-        let (lane, polls) = (policy.lane, connection.polls_in_flight());
+        let (lane, polls) = (policy.lane, connection.long_polls_in_flight());
         let connection_requests = if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
         let (memory_share, has_reservation) =
             (connection.lane_byte_limit(), lane == Lane::Send && connection.has_reservation());

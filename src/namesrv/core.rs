@@ -12,7 +12,7 @@ use super::files::File;
 use super::request::{BrokerAddress, BrokerRequest, KeyValueRequest, Request, TopicsRequest};
 use super::settings::Settings;
 use super::table::{
-    self, KvConfig, Limits, MinBrokerChanged, ORDER_TOPICS, Registration, Removed, Table, WritePermission,
+    self, KvConfig, Limits, MinBrokerChanged, ORDER_TOPICS, Registration, RemovedBrokers, Table, WritePermission,
 };
 use crate::protocol::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ClusterInfo};
 use crate::protocol::body::stats::KvTable;
@@ -375,7 +375,7 @@ impl Response {
 
 impl Effects {
     /// Adds a log line for each removed broker, and the notifications that the removal causes.
-    fn record_removal(&mut self, reason: &str, removed: Removed) {
+    fn record_removal(&mut self, reason: &str, removed: RemovedBrokers) {
         for (identity, address) in removed.brokers {
             self.log_lines.push(format!("broker removed, {reason}: {identity} at {address}"));
         }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::duplicate_master::Reason;
-use super::table::{KvRefused, Refused};
+use super::table::{KvRefused, RegistrationError};
 use crate::protocol::body::register::RegisterError;
 use crate::protocol::codes::response;
 use crate::protocol::headers::HeaderError;
@@ -39,7 +39,7 @@ pub enum Error {
     },
     /// The route table refused a registration, because it is invalid or the table is full.
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] RegistrationError),
     /// Another master with the same broker name is alive.
     #[error(
         "register broker failed: {name} already has a live master at {holder}, which {reason} than this one at \

@@ -5,7 +5,7 @@
 //!                                                             |  table: brokers, topics, routes
 //! connection closed, scan timer ------------------------------+  key-value configuration, settings
 //!                                                             |
-//!                                     queries to two masters with one name (duplicate_master)
+//!              the owner task starts: queries to two masters with one name (duplicate_master)
 //!                                     two small files on the I/O pool (files); notifications to brokers (push)
 //! ```
 //!

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Error;
 use super::settings;
-use super::table::{Registration, UnitTopics, WritePermission};
+use super::table::{Registration, UnitTopicFilter, WritePermission};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::body::route::{QueueData, TopicRouteData};
@@ -79,7 +79,7 @@ pub enum TopicsRequest {
     System,
     /// GET_UNIT_TOPIC_LIST (311), GET_HAS_UNIT_SUB_TOPIC_LIST (312) or GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST (313), which
     /// select topics by their flags for RocketMQ's unit mode (multi-site deployments).
-    ByUnit(UnitTopics),
+    ByUnit(UnitTopicFilter),
     /// REGISTER_TOPIC_IN_NAMESRV (217).
     Register {
         /// The topic.
@@ -230,9 +230,9 @@ fn parse_topics(command: &Command) -> Result<Option<TopicsRequest>, Error> {
     Ok(Some(match command.code {
         code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => TopicsRequest::All,
         code::GET_SYSTEM_TOPIC_LIST_FROM_NS => TopicsRequest::System,
-        code::GET_UNIT_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopics::Unit),
-        code::GET_HAS_UNIT_SUB_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopics::Subscribed),
-        code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopics::SubscribedNonUnit),
+        code::GET_UNIT_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopicFilter::Unit),
+        code::GET_HAS_UNIT_SUB_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopicFilter::Subscribed),
+        code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopicFilter::SubscribedNonUnit),
         code::GET_TOPICS_BY_CLUSTER => {
             TopicsRequest::ByCluster(header::TopicsByClusterRequest::decode(ext)?.cluster.to_owned())
         }

@@ -79,7 +79,7 @@ impl EpochLog {
 
     /// Returns the file content to write now, if any, and records that the write is in progress. Only one write is in
     /// progress at a time.
-    pub fn take_unsaved(&mut self, now: Moment) -> Option<String> {
+    pub fn begin_write(&mut self, now: Moment) -> Option<String> {
         self.save_tracker.begin_write(now, &self.epochs).then(|| self.epochs.to_file())
     }
 
@@ -108,7 +108,7 @@ mod tests {
     fn assert_state(epoch_log: &mut EpochLog, is_saved: bool, expected_write: Option<&str>) {
         assert_eq!(epoch_log.is_saved(), is_saved);
         let lines =
-            epoch_log.take_unsaved(Moment(5_000)).map(|text| text.lines().skip(2).collect::<Vec<_>>().join(" "));
+            epoch_log.begin_write(Moment(5_000)).map(|text| text.lines().skip(2).collect::<Vec<_>>().join(" "));
         assert_eq!(lines.as_deref(), expected_write);
     }
 
@@ -123,7 +123,7 @@ mod tests {
         epoch_log.on_write_finished(Moment(4_000), true);
         assert_state(&mut epoch_log, false, Some("1-0 3-100"));
         epoch_log.on_write_finished(Moment(4_000), false);
-        assert_eq!((epoch_log.take_unsaved(Moment(4_999)), epoch_log.next_deadline()), (None, Some(Moment(5_000))));
+        assert_eq!((epoch_log.begin_write(Moment(4_999)), epoch_log.next_deadline()), (None, Some(Moment(5_000))));
         assert_state(&mut epoch_log, false, Some("1-0 3-100"));
         epoch_log.on_write_finished(Moment(4_000), true);
         assert_state(&mut epoch_log, true, None);

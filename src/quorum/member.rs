@@ -235,7 +235,7 @@ impl Member {
         let mut actions = Vec::new();
         self.raft.tick(self.now, log_end, &mut actions);
         self.warn_if_all_voters_needed();
-        let starts_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::WholeLog)
+        let starts_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::DiscardPending)
             && !std::mem::replace(&mut self.is_discarding_log, true);
         self.apply_actions(actions, effects);
         if starts_discarding_log {
@@ -308,7 +308,7 @@ impl Member {
             Ok(marker_end) => {
                 (self.stage, self.reconcile_at) = (Stage::Leading { term }, self.now.plus(RECONCILE_MILLIS));
                 effects.push(Effect::BecameLeader { term });
-                self.handle_event(log_end, Event::TermOpened { term, start, end: marker_end }, effects);
+                self.handle_event(log_end, Event::MarkerAppended { term, start, end: marker_end }, effects);
                 self.reported_durable = extent.durable;
                 self.handle_event(log_end, Event::Durable { end: extent.durable }, effects);
             }

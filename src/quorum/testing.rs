@@ -45,7 +45,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
                 }
                 Effect::Elected { .. } => {
                     log.on_promoted(PhysicalOffset(end));
-                    assert!(log.epoch_log.take_unsaved(now).is_some());
+                    assert!(log.epoch_log.begin_write(now).is_some());
                 }
                 Effect::AppendMarker { term, .. } => {
                     end = 1;

@@ -65,7 +65,7 @@ pub struct Raft {
     /// When the election timer expires.
     pub(super) election_at: Moment,
     /// Extra time that a candidate waits for votes. It grows if votes are slow, and is reset once there is a leader.
-    pub(super) vote_extension_millis: i64,
+    pub(super) extra_vote_wait_millis: i64,
     /// The end of the bootstrap period. Until then, a member with an empty log needs the pre-votes of all voters. This
     /// protects a master-slave group that was just converted to Raft: one voter holds the former master's log, and
     /// would have to truncate it if the members with empty logs elected a leader among themselves.
@@ -114,7 +114,7 @@ impl Raft {
         // A member whose data directory is new or was emptied may have forgotten its votes. It therefore ignores all
         // heartbeats during the bootstrap period. Otherwise its acknowledgements could help a deposed leader to keep a
         // majority, although the member has already voted for a newer leader.
-        let has_lost_state = hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
+        let has_lost_state = hard_state.suspected_log_loss == Some(SuspectedLogLoss::AnyData)
             && hard_state.membership.id.term == Term(0);
         let ignore_leaders_until = has_lost_state.then_some(bootstrap_until);
         Raft {
@@ -129,7 +129,7 @@ impl Raft {
             last_leader_contact: (!is_new).then_some(now),
             // A sole voter starts its election at once, because it cannot have made a promise to another leader.
             election_at: if is_sole_voter { now } else { now.plus(wait) },
-            vote_extension_millis: 0,
+            extra_vote_wait_millis: 0,
             bootstrap_until,
             recovery: LogLossRecovery::new(now, options.election_max_millis, ignore_leaders_until),
             committed,
@@ -154,13 +154,13 @@ impl Raft {
             Event::ProcessEnded { member } => self.on_process_ended(now, member),
             Event::Saved { hard_state } => self.on_saved(now, hard_state),
             Event::SaveFailed { reason: _ } => self.on_save_failed(now),
-            Event::TermOpened { term, start, end } => self.on_term_opened(term, start, end),
+            Event::MarkerAppended { term, start, end } => self.on_marker_appended(term, start, end),
             Event::Matched { member, term, end } => self.on_matched(member, term, end),
             Event::Durable { end } => match &mut self.state {
                 State::Leader(leader_state) => leader_state.durable = end,
                 _ => self.on_follower_durable(end),
             },
-            Event::LinkOpened { member, term } => self.on_link_opened(member, term),
+            Event::FollowerLinkOpened { member, term } => self.on_follower_link_opened(member, term),
             Event::LogGap { term, leader_start } => self.on_log_gap(term, leader_start),
             Event::LeaderLinkEstablished { term, end } => self.on_leader_link_established(term, end),
             Event::DiskFailed { reason: _ } => self.on_disk_failure(now),
@@ -274,7 +274,7 @@ impl Raft {
 
     /// Returns the target of a leadership transfer in progress. No write may be accepted during a transfer.
     #[must_use]
-    pub fn successor(&self) -> Option<MemberId> {
+    pub fn transfer_target(&self) -> Option<MemberId> {
         match &self.state {
             State::Leader(leader_state) => leader_state.transfer.map(|transfer| transfer.to),
             _ => None,

@@ -66,7 +66,7 @@ impl Raft {
         }
         if self.is_election_timed_out(now) {
             if matches!(&self.state, State::Candidate(tally) if !tally.has_rejection) {
-                self.extend_vote_timeout((2 * self.vote_extension_millis).max(self.options.heartbeat_millis));
+                self.extend_vote_timeout((2 * self.extra_vote_wait_millis).max(self.options.heartbeat_millis));
             }
             return self.start_pre_vote(now, log);
         }
@@ -99,8 +99,8 @@ impl Raft {
     }
 
     fn extend_vote_timeout(&mut self, millis: i64) {
-        self.vote_extension_millis =
-            self.vote_extension_millis.max(millis).min(VOTE_EXTENSION_FACTOR_MAX * self.options.election_max_millis);
+        self.extra_vote_wait_millis =
+            self.extra_vote_wait_millis.max(millis).min(VOTE_EXTENSION_FACTOR_MAX * self.options.election_max_millis);
     }
 
     fn new_tally(&self, now: Moment, is_transfer: bool) -> VoteTally {
@@ -339,7 +339,7 @@ impl Raft {
             let save_millis = now.since(tally.started_at);
             // Allow for two writes: a voter may have to save the term first and then its vote.
             self.extend_vote_timeout(2 * save_millis);
-            self.election_at = now.plus(self.draw_vote_timeout_millis() + self.vote_extension_millis);
+            self.election_at = now.plus(self.draw_vote_timeout_millis() + self.extra_vote_wait_millis);
             self.count_vote(now, self.me, self.is_vote_trusted(now));
         }
     }

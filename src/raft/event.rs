@@ -76,7 +76,7 @@ pub enum Event {
         reason: String,
     },
     /// The leader's marker for this term is in the log, so the leader may now accept writes.
-    TermOpened {
+    MarkerAppended {
         /// The term given in [`Action::Lead`].
         term: Term,
         /// Where the epoch begins.
@@ -103,7 +103,7 @@ pub enum Event {
     /// On a leader: a member has opened a new replication link, which will report its own offset. Offsets from the
     /// member's older links no longer count, because the member may have lost that data. The caller must not pass on
     /// further reports from those links.
-    LinkOpened {
+    FollowerLinkOpened {
         /// The member that opened the link.
         member: MemberId,
         /// Term of the replication link.
@@ -127,7 +127,7 @@ pub enum Event {
     /// The local log is durable, as its flush mode defines it, up to `end`.
     ///
     /// A leader counts only the `Durable` events that follow its [`Action::Lead`]. The caller must therefore send one
-    /// together with [`Event::TermOpened`], even if the offset has not changed.
+    /// together with [`Event::MarkerAppended`], even if the offset has not changed.
     ///
     /// A follower needs these events only if it may have lost data that it had acknowledged. They then show when the
     /// follower has caught up again.
@@ -178,7 +178,7 @@ pub enum MemberChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Become the leader of this term: start the epoch at the end of the log, append the marker, then report
-    /// [`Event::TermOpened`] and [`Event::Durable`].
+    /// [`Event::MarkerAppended`] and [`Event::Durable`].
     Lead {
         /// The term, which is also the number of the new epoch.
         term: Term,

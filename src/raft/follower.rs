@@ -38,7 +38,7 @@ impl Raft {
         }
         self.become_follower(now, Some(from));
         self.last_leader_contact = Some(now);
-        self.vote_extension_millis = 0;
+        self.extra_vote_wait_millis = 0;
         self.reset_election_timer(now);
         self.adopt_membership(now, membership);
         self.leader_committed = self.leader_committed.max(committed);

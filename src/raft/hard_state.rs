@@ -57,8 +57,8 @@ impl HardState {
         lines.push_str(match self.suspected_log_loss {
             None => "",
             Some(SuspectedLogLoss::Tail) => "doubt=tail\n",
-            Some(SuspectedLogLoss::Unknown) => "doubt=anything\n",
-            Some(SuspectedLogLoss::WholeLog) => "doubt=log\n",
+            Some(SuspectedLogLoss::AnyData) => "doubt=anything\n",
+            Some(SuspectedLogLoss::DiscardPending) => "doubt=log\n",
         });
         let crc = crc32fast::hash(lines.as_bytes());
         format!("{lines}crc={crc}\n")
@@ -94,8 +94,8 @@ impl HardState {
         }
         let suspected_log_loss = match next_value("doubt") {
             Ok("tail") => Some(SuspectedLogLoss::Tail),
-            Ok("log") => Some(SuspectedLogLoss::WholeLog),
-            Ok(_) => Some(SuspectedLogLoss::Unknown),
+            Ok("log") => Some(SuspectedLogLoss::DiscardPending),
+            Ok(_) => Some(SuspectedLogLoss::AnyData),
             Err(_) => None,
         };
         Ok(HardState { term, voted_for, membership: Membership { id, voters, learners }, suspected_log_loss })
@@ -138,8 +138,8 @@ mod tests {
         assert_round_trip(&hard_state, text);
         for (suspected_log_loss, line) in [
             (SuspectedLogLoss::Tail, "doubt=tail\n"),
-            (SuspectedLogLoss::Unknown, "doubt=anything\n"),
-            (SuspectedLogLoss::WholeLog, "doubt=log\n"),
+            (SuspectedLogLoss::AnyData, "doubt=anything\n"),
+            (SuspectedLogLoss::DiscardPending, "doubt=log\n"),
         ] {
             assert_round_trip(
                 &HardState { suspected_log_loss: Some(suspected_log_loss), ..hard_state.clone() },

@@ -41,7 +41,7 @@ pub(super) struct LeaderState {
     /// When the current set of voters took effect. It serves as the last response time of a voter that has not
     /// responded yet. New voters thus have one election timeout to respond before the leader steps down for lack of a
     /// majority.
-    pub(super) voters_since: Moment,
+    pub(super) membership_effective_at: Moment,
     pub(super) term_start: Option<TermStart>,
     /// Durable offset of the leader's own log, as reported in this term.
     pub(super) durable: PhysicalOffset,
@@ -65,14 +65,14 @@ impl Raft {
         );
         self.leader = None;
         self.last_leader_contact = None;
-        self.vote_extension_millis = 0;
+        self.extra_vote_wait_millis = 0;
         self.hard_state.membership.id.term = self.hard_state.term;
         // The leader's log is now authoritative for the group, so any suspicion that it has lost data no longer
         // matters.
         self.hard_state.suspected_log_loss = None;
         self.state = State::Leader(LeaderState {
             elected_at: now,
-            voters_since: now,
+            membership_effective_at: now,
             term_start: None,
             durable: PhysicalOffset(0),
             progress: BTreeMap::new(),
@@ -155,7 +155,7 @@ impl Raft {
     }
 
     /// Records that the marker, the first record of the term, is in the log.
-    pub(super) fn on_term_opened(&mut self, term: Term, start: PhysicalOffset, end: PhysicalOffset) {
+    pub(super) fn on_marker_appended(&mut self, term: Term, start: PhysicalOffset, end: PhysicalOffset) {
         if let State::Leader(leader_state) = &mut self.state
             && term == self.hard_state.term
         {
@@ -183,7 +183,7 @@ impl Raft {
     }
 
     /// Returns the offset that a majority of the voters has reached.
-    pub(super) fn replicated_end(&self, leader_state: &LeaderState) -> PhysicalOffset {
+    pub(super) fn majority_matched_offset(&self, leader_state: &LeaderState) -> PhysicalOffset {
         let matched = leader_state.progress.iter().map(|(member, progress)| (*member, progress.matched)).collect();
         majority_matched(&self.saved_hard_state.membership, self.me, leader_state.durable, &matched)
     }
@@ -204,7 +204,7 @@ impl Raft {
     pub(super) fn advance_leader(&mut self, now: Moment, log: LogEnd) {
         let State::Leader(leader_state) = &self.state else { return };
         let marker_end = leader_state.term_start.map(|start| start.marker_end);
-        let committed = advance_commit(self.committed, self.replicated_end(leader_state), marker_end, log);
+        let committed = advance_commit(self.committed, self.majority_matched_offset(leader_state), marker_end, log);
         self.commit(committed);
         self.advance_transfer(now, log);
     }

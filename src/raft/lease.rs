@@ -31,14 +31,14 @@ impl Raft {
     }
 
     /// Returns when the leader must step down if it gets no further acknowledgements. Every voter is treated as having
-    /// acknowledged at `voters_since`, the time of the election or of the last membership change. This gives new voters
+    /// acknowledged at `membership_effective_at`, the election or the last membership change. This gives new voters
     /// a full election timeout to respond.
     pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
         let acked_send_time = |member: MemberId| {
             let sent_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
-            Some(sent_at.map_or(leader_state.voters_since, |sent_at| sent_at.max(leader_state.voters_since)))
+            Some(sent_at.map_or(leader_state.membership_effective_at, |sent_at| sent_at.max(leader_state.membership_effective_at)))
         };
-        self.quorum_acked_send_time(now, acked_send_time).unwrap_or(leader_state.voters_since).plus(self.options.election_min_millis)
+        self.quorum_acked_send_time(now, acked_send_time).unwrap_or(leader_state.membership_effective_at).plus(self.options.election_min_millis)
     }
 
     /// Returns whether this voter has received a leader's heartbeat so recently that it must still refuse to vote.

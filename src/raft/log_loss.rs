@@ -19,7 +19,7 @@
 //! protocol of Viewstamped Replication Revisited, 4.3, is similar, but assumes that more state is lost.)
 //!
 //! While the member catches up, the offsets that it reports are accurate and count towards commits. Offsets that it
-//! reported before the restart do not ([`super::Event::LinkOpened`]).
+//! reported before the restart do not ([`super::Event::FollowerLinkOpened`]).
 
 use super::core::State;
 use super::{LogEnd, MemberId, Membership, Raft, Term};
@@ -38,10 +38,10 @@ pub enum SuspectedLogLoss {
     Tail,
     /// Any data may be lost: the directory is new, emptied or corrupt, or the log was discarded. The member may also
     /// have forgotten for whom it voted.
-    Unknown,
+    AnyData,
     /// The whole log will be discarded at the next start, because the leader has already deleted the data that this
     /// member would have to replicate next.
-    WholeLog,
+    DiscardPending,
 }
 
 /// Recovery progress of a member with suspected log loss.
@@ -82,7 +82,7 @@ impl Raft {
         match self.hard_state.suspected_log_loss {
             None => true,
             Some(SuspectedLogLoss::Tail) => now >= self.recovery.needs_all_voters_until,
-            Some(SuspectedLogLoss::Unknown | SuspectedLogLoss::WholeLog) => false,
+            Some(SuspectedLogLoss::AnyData | SuspectedLogLoss::DiscardPending) => false,
         }
     }
 
@@ -93,7 +93,7 @@ impl Raft {
     /// This is safe because a voter that has known a leader has a newer membership and refuses this candidate. If a
     /// majority votes for it, the group never had a leader and has no data to lose.
     pub(super) fn has_never_known_leader(&self) -> bool {
-        self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
+        self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::AnyData)
             && self.saved_hard_state.membership.id.term == Term(0)
     }
 
@@ -104,7 +104,7 @@ impl Raft {
     pub(super) fn should_ignore_leader(&self, now: Moment, term: Term, membership: &Membership) -> bool {
         let has_voted = term == self.hard_state.term && self.hard_state.voted_for.is_some();
         let others_form_quorum = membership.voters.len() > 2 && membership.voters.contains(&self.me);
-        let has_lost_state = self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown);
+        let has_lost_state = self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::AnyData);
         has_lost_state
             && others_form_quorum
             && !has_voted
@@ -125,7 +125,7 @@ impl Raft {
         // `leader_start`, so there can be no gap if this member has committed data beyond that offset. A leader that
         // still reports one must belong to another group, and the report is ignored.
         if term == self.hard_state.term && self.leader.is_some() && self.committed <= leader_start {
-            self.hard_state.suspected_log_loss = Some(SuspectedLogLoss::WholeLog);
+            self.hard_state.suspected_log_loss = Some(SuspectedLogLoss::DiscardPending);
         }
     }
 
@@ -137,7 +137,7 @@ impl Raft {
     /// Clears the suspected log loss once the member durably holds everything that the leader had when the replication
     /// link opened.
     pub(super) fn clear_log_loss_if_caught_up(&mut self, log: LogEnd) {
-        if matches!(self.hard_state.suspected_log_loss, None | Some(SuspectedLogLoss::WholeLog))
+        if matches!(self.hard_state.suspected_log_loss, None | Some(SuspectedLogLoss::DiscardPending))
             || matches!(self.state, State::Leader(_))
             || self.leader.is_none()
         {
@@ -154,8 +154,8 @@ impl Raft {
         }
     }
 
-    /// Handles [`super::Event::LinkOpened`] by forgetting the offset that the member's older links reported.
-    pub(super) fn on_link_opened(&mut self, member: MemberId, term: Term) {
+    /// Handles [`super::Event::FollowerLinkOpened`] by forgetting the offset that the member's older links reported.
+    pub(super) fn on_follower_link_opened(&mut self, member: MemberId, term: Term) {
         if let State::Leader(leader_state) = &mut self.state
             && term == self.hard_state.term
             && let Some(progress) = leader_state.progress.get_mut(&member)

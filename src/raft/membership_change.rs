@@ -87,7 +87,7 @@ impl Raft {
         }
         // The marker is the first record of the leader's term.
         let has_committed_in_term = leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
-        let majority_has_committed_data = self.replicated_end(leader_state) >= self.committed;
+        let majority_has_committed_data = self.majority_matched_offset(leader_state) >= self.committed;
         let is_membership_saved_locally = self.hard_state.membership == self.saved_hard_state.membership;
         if !(has_committed_in_term && majority_has_committed_data && is_membership_saved_locally && self.is_membership_saved_by_majority(leader_state)) {
             return Err(ChangeRefused::PreviousChangePending);
@@ -122,7 +122,7 @@ impl Raft {
         // Heartbeats carry the membership. Send one now, because no further change is possible until a majority has
         // saved this membership.
         leader_state.next_heartbeat_at = now;
-        leader_state.voters_since = now;
+        leader_state.membership_effective_at = now;
         self.tick_leader(now);
     }
 }

@@ -16,8 +16,8 @@
 //!            +--- a higher term; no majority responds; --  Leader
 //!                 leadership transfer; disk failure
 //!
-//!   Message, Saved, TermOpened, Matched, Durable ... --> handle --> Save, Send, Lead, Follow, Commit ...
-//!   time ----------------------------------------------> tick ---->
+//!   Message, Saved, MarkerAppended, Matched, Durable ... --> handle --> Save, Send, Lead, Follow, Commit ...
+//!   time --------------------------------------------------> tick ---->
 //! ```
 //!
 //! | Raft (Ongaro, Ousterhout 2014) | This implementation | Section |
@@ -32,7 +32,7 @@
 //! | matchIndex\[\] | [`Event::Matched`], only from links of the current term | 5.3, 5.4.2 |
 //! | commitIndex | [`Action::Commit`]: `commit.rs` | 5.3, 5.4.2 |
 //! | lastApplied | the offset up to which consume queues are built, at most the commit offset | 5.3 |
-//! | no-op at the start of a term | the marker, [`Event::TermOpened`] | 8 |
+//! | no-op at the start of a term | the marker, [`Event::MarkerAppended`] | 8 |
 //! | pre-vote; leader steps down without a quorum | `election.rs`; `lease.rs` | thesis 9.6; 6.2 |
 //! | transfer, TimeoutNow | [`Event::TransferLeadership`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |

@@ -7,7 +7,7 @@
 //!
 //! In the messages, `asked` is the term for which a pre-vote was requested, `takes_over` marks a leadership transfer,
 //! and `has_room` says that the sender has disk space. `Event::Matched` reports how far a member's log matches the
-//! leader's, and `Event::TermOpened` that a new leader has appended the first record of its term.
+//! leader's, and `Event::MarkerAppended` that a new leader has appended the first record of its term.
 
 use super::*;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -164,7 +164,7 @@ fn a_sole_voter_leads_at_once() {
     let lead = [Action::Lead { term: Term(3) }, Action::Save { hard_state: with_new_membership_term }];
     assert_eq!(handle(&mut raft, 50, Event::Saved { hard_state: elected }), lead);
     assert!(!raft.may_accept_writes(Moment(50)));
-    handle(&mut raft, 50, Event::TermOpened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
+    handle(&mut raft, 50, Event::MarkerAppended { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
     assert!(raft.may_accept_writes(Moment(50)) && raft.may_accept_writes(Moment(50_000)));
     let durable = handle(&mut raft, 50, Event::Durable { end: PhysicalOffset(100) });
     assert_eq!(durable, [Action::Commit { end: PhysicalOffset(100) }]);
@@ -228,7 +228,7 @@ fn an_added_voter_gets_an_election_timeout_to_respond() {
         }
     };
     save_all(&mut raft, 0, pending);
-    handle(&mut raft, 0, Event::TermOpened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
+    handle(&mut raft, 0, Event::MarkerAppended { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
     handle(&mut raft, 0, Event::Durable { end: PhysicalOffset(100) });
     let pending = handle(&mut raft, 60_000, Event::ChangeMembership { change: MemberChange::AddVoter(MemberId(1)) });
     save_all(&mut raft, 60_000, pending);
@@ -241,7 +241,7 @@ fn an_added_voter_gets_an_election_timeout_to_respond() {
 }
 
 /// Returns member 0 of three, started at time 0. It has followed a leader before, and may since have lost the end of
-/// its log (`Tail`) or any of its data, including its vote (`Unknown`).
+/// its log (`Tail`) or any of its data, including its vote (`AnyData`).
 fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
     let mut hard_state = HardState {
         term: Term(2),
@@ -290,7 +290,7 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
     // After 40 s without a leader, the member assumes that a majority has lost power. It then votes normally, because
     // waiting for all voters would block the group forever if one never returns.
     check(SuspectedLogLoss::Tail, 40_000, true);
-    check(SuspectedLogLoss::Unknown, 1_000_000, false);
+    check(SuspectedLogLoss::AnyData, 1_000_000, false);
 }
 
 #[test]
@@ -345,8 +345,8 @@ fn conditional_votes_count_only_when_unanimous() {
     check(None, &[], &[1, 2], Role::Leader);
     check(Some(SuspectedLogLoss::Tail), &[1], &[], Role::PreCandidate);
     check(Some(SuspectedLogLoss::Tail), &[1, 2], &[], Role::Leader);
-    check(Some(SuspectedLogLoss::Unknown), &[1], &[2], Role::Leader);
-    check(Some(SuspectedLogLoss::Unknown), &[], &[1], Role::PreCandidate);
+    check(Some(SuspectedLogLoss::AnyData), &[1], &[2], Role::Leader);
+    check(Some(SuspectedLogLoss::AnyData), &[], &[1], Role::PreCandidate);
 }
 
 #[test]
@@ -389,7 +389,7 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
 #[test]
 fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     let hard_state = HardState {
-        suspected_log_loss: Some(SuspectedLogLoss::Unknown),
+        suspected_log_loss: Some(SuspectedLogLoss::AnyData),
         membership: member().membership().clone(),
         ..HardState::default()
     };

@@ -9,7 +9,7 @@ use crate::protocol::frame;
 pub(super) const BASE_CHARGED_BYTES: usize = 160;
 
 /// Returns an upper bound on the length of a command's frame. JSON escaping may expand one byte of text to six.
-pub(super) fn frame_length_max(command: &Command) -> usize {
+pub(super) fn frame_length_upper_bound(command: &Command) -> usize {
     let body = command.body.len();
     body + (charged_bytes(command) - body).saturating_mul(6)
 }
@@ -22,7 +22,7 @@ pub(super) fn charged_bytes(command: &Command) -> usize {
 
 /// Returns the response, or an error response if the upper bound on its length exceeds the maximum frame length.
 pub(super) fn replace_with_error_if_too_long(response: Command) -> Command {
-    let length = frame_length_max(&response);
+    let length = frame_length_upper_bound(&response);
     if length <= frame::MAX_FRAME {
         return response;
     }

@@ -115,7 +115,7 @@ impl Driver {
         let frames_before = self.frames_received();
         loop {
             let mut work = self.connection.take_work(std::mem::take(&mut self.written_bytes), &mut self.socket);
-            for grant in work.granted_reads.drain(..) {
+            for grant in work.granted_store_reads.drain(..) {
                 // Backpressure delays store reads for this connection until the peer has received earlier responses.
                 // Each grant lets one such read begin. The send fails only if the waiting task has ended because the
                 // process is stopping.
@@ -273,7 +273,7 @@ impl Driver {
                 Err(error) => return Err(self.on_decode_error(&error)),
             }
         };
-        self.inbound.compact_and_account(dispatched_count > 0, self.connection.inbound_budgets());
+        self.inbound.compact_and_update_budgets(dispatched_count > 0, self.connection.inbound_budgets());
         self.connection
             .activity()
             .has_partial_frame

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 
 use super::Transport;
-use super::proxy_header::{self, Detected};
+use super::proxy_header::{self, HeaderDetection};
 use crate::env::{AcceptedConnection, Stream, TlsMode, TlsServer};
 
 /// Inspects each new connection of a port before remoting handles it, for example to perform the TLS handshake or to
@@ -60,10 +60,10 @@ async fn take_proxy_header(stream: &mut Stream, transport: &Transport) -> io::Re
     loop {
         let bytes = stream.look_ahead(inspected_bytes + 1).await?;
         match proxy_header::detect(bytes) {
-            Detected::Absent => return Ok(()),
-            Detected::Incomplete => inspected_bytes = bytes.len(),
-            Detected::Invalid(reason) => return Err(io::Error::new(io::ErrorKind::InvalidData, reason)),
-            Detected::Header { length, source } => {
+            HeaderDetection::Absent => return Ok(()),
+            HeaderDetection::Incomplete => inspected_bytes = bytes.len(),
+            HeaderDetection::Invalid(reason) => return Err(io::Error::new(io::ErrorKind::InvalidData, reason)),
+            HeaderDetection::Header { length, source } => {
                 stream.skip(length);
                 if let Some(source) = source.filter(|_| transport.accepts_proxy_header(stream.remote())) {
                     stream.set_remote(source);

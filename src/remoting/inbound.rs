@@ -13,7 +13,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::Limits;
 use super::budget::{Budget, PortBudget};
-use super::proxy_header::{self, Detected};
+use super::proxy_header::{self, HeaderDetection};
 use crate::env::{Stream, TLS_FIRST_BYTE};
 use crate::protocol::command::Command;
 use crate::protocol::frame::{self, FrameError, UnreadableFrame};
@@ -231,10 +231,10 @@ impl Inbound {
                 return Ok(Decoded::FirstByte { uses_tls: first == TLS_FIRST_BYTE });
             }
             match proxy_header::detect(&self.buffer) {
-                Detected::Incomplete => return Ok(Decoded::Incomplete),
-                Detected::Invalid(reason) => return Err(DecodeError::ProxyHeader(reason)),
-                Detected::Absent => self.stage = Stage::Handshake,
-                Detected::Header { length, source } => {
+                HeaderDetection::Incomplete => return Ok(Decoded::Incomplete),
+                HeaderDetection::Invalid(reason) => return Err(DecodeError::ProxyHeader(reason)),
+                HeaderDetection::Absent => self.stage = Stage::Handshake,
+                HeaderDetection::Header { length, source } => {
                     self.buffer.advance(length);
                     self.stage = Stage::Handshake;
                     if let Some(source) = source {
@@ -253,7 +253,7 @@ impl Inbound {
 
     /// Called after decoding. Copies the undecoded bytes to a new buffer, so that they do not keep the memory of the
     /// decoded frames alive, and updates the budgets.
-    pub(super) fn compact_and_account(&mut self, has_consumed_frames: bool, budget: InboundBudgets<'_>) {
+    pub(super) fn compact_and_update_budgets(&mut self, has_consumed_frames: bool, budget: InboundBudgets<'_>) {
         if self.big_frame_bytes > 0 && (has_consumed_frames || self.buffer.is_empty()) {
             budget.big_frames.release(std::mem::take(&mut self.big_frame_bytes));
         }
@@ -274,7 +274,7 @@ impl Inbound {
     /// Frees the buffer and releases its budget when the connection has ended.
     pub(super) fn clear(&mut self, budget: InboundBudgets<'_>) {
         self.buffer = BytesMut::new();
-        self.compact_and_account(false, budget);
+        self.compact_and_update_budgets(false, budget);
     }
 }
 

@@ -118,7 +118,7 @@ impl Endpoint {
     fn poll_outbox(&mut self, context: &Context<'_>) -> bool {
         let delivered_bytes = std::mem::take(&mut self.delivered_bytes);
         let work = self.connection.poll_local(delivered_bytes, self.pending.is_empty(), context.waker());
-        for grant in work.granted_reads {
+        for grant in work.granted_store_reads {
             // Backpressure delays message reads for this connection until the peer has received earlier responses. Each
             // grant lets one such read begin. The send fails only if the process is stopping.
             let _send_result = grant.send(());

@@ -18,7 +18,7 @@ const V2_REST_BYTES_MAX: usize = 4096;
 
 /// The result of checking a connection's first bytes for a PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Detected {
+pub(super) enum HeaderDetection {
     /// Not a PROXY header; the connection starts with a frame.
     Absent,
     /// The bytes so far are a prefix of a header.
@@ -29,13 +29,13 @@ pub(super) enum Detected {
     Invalid(&'static str),
 }
 
-pub(super) fn detect(input: &[u8]) -> Detected {
+pub(super) fn detect(input: &[u8]) -> HeaderDetection {
     if matches_prefix(input, V1_START) {
         detect_v1(input)
     } else if matches_prefix(input, V2_START) {
         detect_v2(input)
     } else {
-        Detected::Absent
+        HeaderDetection::Absent
     }
 }
 
@@ -44,59 +44,59 @@ fn matches_prefix(input: &[u8], start: &[u8]) -> bool {
     input.iter().zip(start).all(|(have, want)| have == want)
 }
 
-fn detect_v1(input: &[u8]) -> Detected {
+fn detect_v1(input: &[u8]) -> HeaderDetection {
     let head = &input[..input.len().min(V1_LENGTH_MAX)];
     let Some(line_length) = head.windows(2).position(|pair| pair == b"\r\n") else {
         return if input.len() < V1_LENGTH_MAX {
-            Detected::Incomplete
+            HeaderDetection::Incomplete
         } else {
-            Detected::Invalid("PROXY v1 header without end of line in 107 bytes")
+            HeaderDetection::Invalid("PROXY v1 header without end of line in 107 bytes")
         };
     };
     let Ok(line) = std::str::from_utf8(&head[..line_length]) else {
-        return Detected::Invalid("PROXY v1 header is not ASCII");
+        return HeaderDetection::Invalid("PROXY v1 header is not ASCII");
     };
     let length = line_length + 2;
     let words: Vec<&str> = line.split(' ').collect();
     match words.as_slice() {
-        ["PROXY", "UNKNOWN", ..] => Detected::Header { length, source: None },
+        ["PROXY", "UNKNOWN", ..] => HeaderDetection::Header { length, source: None },
         ["PROXY", "TCP4" | "TCP6", source, _, port, _] => match (source.parse::<IpAddr>(), port.parse::<u16>()) {
-            (Ok(ip), Ok(port)) => Detected::Header { length, source: Some(SocketAddr::new(ip, port)) },
-            _ => Detected::Invalid("PROXY v1 header with an unreadable source address"),
+            (Ok(ip), Ok(port)) => HeaderDetection::Header { length, source: Some(SocketAddr::new(ip, port)) },
+            _ => HeaderDetection::Invalid("PROXY v1 header with an unreadable source address"),
         },
-        _ => Detected::Invalid("PROXY v1 header is neither TCP4, TCP6 nor UNKNOWN"),
+        _ => HeaderDetection::Invalid("PROXY v1 header is neither TCP4, TCP6 nor UNKNOWN"),
     }
 }
 
-fn detect_v2(input: &[u8]) -> Detected {
+fn detect_v2(input: &[u8]) -> HeaderDetection {
     let Some((fixed, rest)) = input.split_first_chunk::<V2_FIXED_BYTES>() else {
-        return Detected::Incomplete;
+        return HeaderDetection::Incomplete;
     };
     let [.., version_command, family, high, low] = *fixed;
     let rest_length = usize::from(u16::from_be_bytes([high, low]));
     if version_command >> 4 != 2 {
-        return Detected::Invalid("PROXY v2 header of another version");
+        return HeaderDetection::Invalid("PROXY v2 header of another version");
     }
     if rest_length > V2_REST_BYTES_MAX {
-        return Detected::Invalid("PROXY v2 header of more than 4096 bytes");
+        return HeaderDetection::Invalid("PROXY v2 header of more than 4096 bytes");
     }
     let Some(addresses) = rest.get(..rest_length) else {
-        return Detected::Incomplete;
+        return HeaderDetection::Incomplete;
     };
     let length = V2_FIXED_BYTES + rest_length;
     // Command 0 is LOCAL and 1 is PROXY. The address families are 0 (unspecified), 1 (IPv4), 2 (IPv6) and 3 (Unix).
     match (version_command & 0x0f, family >> 4) {
-        (0, _) | (1, 0 | 3) => Detected::Header { length, source: None },
+        (0, _) | (1, 0 | 3) => HeaderDetection::Header { length, source: None },
         (1, 1) => header_with_source(length, source_v4(addresses)),
         (1, 2) => header_with_source(length, source_v6(addresses)),
-        _ => Detected::Invalid("PROXY v2 header with an unknown command or address family"),
+        _ => HeaderDetection::Invalid("PROXY v2 header with an unknown command or address family"),
     }
 }
 
-fn header_with_source(length: usize, source: Option<SocketAddr>) -> Detected {
+fn header_with_source(length: usize, source: Option<SocketAddr>) -> HeaderDetection {
     match source {
-        Some(_) => Detected::Header { length, source },
-        None => Detected::Invalid("PROXY v2 header is too short for its addresses"),
+        Some(_) => HeaderDetection::Header { length, source },
+        None => HeaderDetection::Invalid("PROXY v2 header is too short for its addresses"),
     }
 }
 
@@ -121,12 +121,12 @@ fn source_v6(addresses: &[u8]) -> Option<SocketAddr> {
 mod tests {
     use super::*;
 
-    fn check(input: &[u8], expected: Detected) {
+    fn check(input: &[u8], expected: HeaderDetection) {
         assert_eq!(detect(input), expected, "{}", String::from_utf8_lossy(input));
     }
 
-    fn header(length: usize, source: &str) -> Detected {
-        Detected::Header { length, source: Some(source.parse().unwrap()) }
+    fn header(length: usize, source: &str) -> HeaderDetection {
+        HeaderDetection::Header { length, source: Some(source.parse().unwrap()) }
     }
 
     /// Builds a v2 header. `command` 0x21 is PROXY and 0x20 is LOCAL. `family` 0x11 is TCP over IPv4, and 0x21 over
@@ -141,25 +141,25 @@ mod tests {
 
     #[test]
     fn frames_are_not_headers() {
-        check(&[0, 0, 0, 20, 0, 0], Detected::Absent);
-        check(b"GET / HTTP/1.1", Detected::Absent);
-        check(b"PROXIMITY", Detected::Absent);
-        check(b"\r\n\r\nquit", Detected::Absent);
+        check(&[0, 0, 0, 20, 0, 0], HeaderDetection::Absent);
+        check(b"GET / HTTP/1.1", HeaderDetection::Absent);
+        check(b"PROXIMITY", HeaderDetection::Absent);
+        check(b"\r\n\r\nquit", HeaderDetection::Absent);
     }
 
     #[test]
     fn parses_v1_headers() {
         check(b"PROXY TCP4 10.0.0.1 10.0.0.2 5000 10911\r\nrest", header(41, "10.0.0.1:5000"));
         check(b"PROXY TCP6 ::1 ::2 5000 10911\r\n", header(31, "[::1]:5000"));
-        check(b"PROXY UNKNOWN\r\n", Detected::Header { length: 15, source: None });
+        check(b"PROXY UNKNOWN\r\n", HeaderDetection::Header { length: 15, source: None });
         check(
             b"PROXY TCP4 10.0.0.300 10.0.0.2 5000 1\r\n",
-            Detected::Invalid("PROXY v1 header with an unreadable source address"),
+            HeaderDetection::Invalid("PROXY v1 header with an unreadable source address"),
         );
-        check(b"PROXY UDP4\r\n", Detected::Invalid("PROXY v1 header is neither TCP4, TCP6 nor UNKNOWN"));
+        check(b"PROXY UDP4\r\n", HeaderDetection::Invalid("PROXY v1 header is neither TCP4, TCP6 nor UNKNOWN"));
         check(
             &[b"PROXY ".as_slice(), &[b'x'; 200]].concat(),
-            Detected::Invalid("PROXY v1 header without end of line in 107 bytes"),
+            HeaderDetection::Invalid("PROXY v1 header without end of line in 107 bytes"),
         );
     }
 
@@ -171,10 +171,10 @@ mod tests {
         v6[15] = 1;
         v6[32..34].copy_from_slice(&5000u16.to_be_bytes());
         check(&v2(0x21, 0x21, &v6), header(52, "[::1]:5000"));
-        check(&v2(0x20, 0, &[]), Detected::Header { length: 16, source: None });
-        check(&v2(0x21, 0x11, &v4[..8]), Detected::Invalid("PROXY v2 header is too short for its addresses"));
-        check(&v2(0x31, 0x11, &v4), Detected::Invalid("PROXY v2 header of another version"));
-        check(&v2(0x21, 0x11, &[0; 5000]), Detected::Invalid("PROXY v2 header of more than 4096 bytes"));
+        check(&v2(0x20, 0, &[]), HeaderDetection::Header { length: 16, source: None });
+        check(&v2(0x21, 0x11, &v4[..8]), HeaderDetection::Invalid("PROXY v2 header is too short for its addresses"));
+        check(&v2(0x31, 0x11, &v4), HeaderDetection::Invalid("PROXY v2 header of another version"));
+        check(&v2(0x21, 0x11, &[0; 5000]), HeaderDetection::Invalid("PROXY v2 header of more than 4096 bytes"));
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
         let v4 = [10, 0, 0, 1, 10, 0, 0, 2, 0x13, 0x88, 0, 1];
         for whole in [b"PROXY TCP4 1.2.3.4 5.6.7.8 1 2\r\n".to_vec(), v2(0x21, 0x11, &v4)] {
             for end in 0..whole.len() {
-                check(&whole[..end], Detected::Incomplete);
+                check(&whole[..end], HeaderDetection::Incomplete);
             }
         }
     }

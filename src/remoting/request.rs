@@ -148,7 +148,7 @@ impl ReplySlot {
     /// Sends the response, after setting its `opaque`, response flag, header serialization, version and language. The
     /// response to a oneway request is dropped.
     pub fn respond(mut self, response: Command) {
-        self.finish(response, false, Writer::Task);
+        self.finish(response, false, Writer::ConnectionTask);
     }
 
     /// Former name of [`Self::respond`].
@@ -159,7 +159,7 @@ impl ReplySlot {
 
     /// Like `respond`, but the connection's task builds the response.
     pub fn respond_lazily(mut self, response: Box<dyn LazyResponse>) {
-        self.deliver(Outgoing::Lazy(self.echo, response), false, Writer::Task);
+        self.deliver(Outgoing::Lazy(self.echo, response), false, Writer::ConnectionTask);
     }
 
     /// Former name of [`Self::respond_lazily`].
@@ -209,7 +209,7 @@ impl ReplySlot {
         if std::mem::take(&mut self.holds_read_permit)
             && let Some(Target::Connection(connection)) = &self.target
         {
-            connection.end_read(None);
+            connection.end_store_read(None);
         }
     }
 
@@ -221,7 +221,7 @@ impl ReplySlot {
             return true;
         }
         if let Some(Target::Connection(connection)) = &self.target {
-            self.holds_read_permit = connection.begin_read().await;
+            self.holds_read_permit = connection.begin_store_read().await;
             return self.holds_read_permit;
         }
         true
@@ -236,7 +236,7 @@ impl ReplySlot {
     /// Like [`Self::acquire_read_permit`], but returns `false` instead of waiting.
     pub fn try_acquire_read_permit(&mut self) -> bool {
         if let Some(Target::Connection(connection)) = &self.target {
-            self.holds_read_permit = self.holds_read_permit || connection.try_begin_read();
+            self.holds_read_permit = self.holds_read_permit || connection.try_begin_store_read();
             return self.holds_read_permit;
         }
         true
@@ -336,7 +336,7 @@ impl Drop for ReplySlot {
             let remark = "the request was given up before a response was sent, because its handler is stopping or has \
                  failed; try again";
             let code = response::SYSTEM_ERROR;
-            self.finish(Command { code, remark: Some(remark.to_owned()), ..Command::default() }, true, Writer::Task);
+            self.finish(Command { code, remark: Some(remark.to_owned()), ..Command::default() }, true, Writer::ConnectionTask);
         }
     }
 }

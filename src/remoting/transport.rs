@@ -156,7 +156,7 @@ impl Transport {
 
     /// Sets the number of connections that other servers and admin tools may open above the connection limit. It is 0
     /// at first.
-    pub(crate) fn set_server_reserve(&self, connections: u64) {
+    pub(crate) fn set_reserved_server_connections(&self, connections: u64) {
         self.server_reserve.set_limit(connections);
     }
 

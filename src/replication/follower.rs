@@ -225,7 +225,7 @@ impl Follower {
             && header.at != expected
         {
             if self.term.is_some() && !self.has_received_frame && header.at > expected {
-                return Err(LinkCloseReason::LogGap { end: expected, first: header.at });
+                return Err(LinkCloseReason::FollowerMustResync { end: expected, first: header.at });
             }
             return Err(LinkCloseReason::UnexpectedOffset { at: header.at, expected });
         }
@@ -255,7 +255,7 @@ impl Follower {
         let dialect = match self.state {
             // The follower connects only once its whole log is durable. A Java leader treats the offset in the hello as
             // an acknowledgement, so that offset must not cover bytes that a power failure could lose.
-            State::Disconnected { .. } if log.durable < log.end => {
+            State::Disconnected { .. } if log.acknowledgeable_end < log.end => {
                 return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MAX_MILLIS) });
             }
             State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MAX_MILLIS => {
@@ -284,9 +284,9 @@ impl Follower {
             return Ok(Step::Wait { until: idle_deadline });
         }
         let heartbeat_at = self.last_sent.plus(self.options.heartbeat_millis);
-        // Report only bytes that are durable and known to match the leader's log. `log.durable` may still include bytes
+        // Report only bytes that are durable and known to match the leader's log. The log may still include bytes
         // that the handshake has decided to truncate, and `next_frame_offset` includes bytes that are not appended yet.
-        let end = self.next_frame_offset.map_or(log.durable, |next| log.durable.min(next));
+        let end = self.next_frame_offset.map_or(log.acknowledgeable_end, |next| log.acknowledgeable_end.min(next));
         if self.reported_offset.is_none_or(|reported| reported < end) || now >= heartbeat_at || now < self.last_sent {
             let end = self.reported_offset.map_or(end, |reported| reported.max(end));
             (self.reported_offset, self.last_sent) = (Some(end), now);
@@ -317,7 +317,7 @@ impl Follower {
 fn close_reason_without_common_epoch(log: &LogState, leader_epochs: &Epochs) -> LinkCloseReason {
     match (log.epochs.list().first(), leader_epochs.list().first()) {
         (Some(own_oldest), Some(leader_oldest)) if own_oldest.start < leader_oldest.start => {
-            LinkCloseReason::LogGap { end: log.end, first: leader_oldest.start }
+            LinkCloseReason::FollowerMustResync { end: log.end, first: leader_oldest.start }
         }
         _ => LinkCloseReason::NoCommonEpoch,
     }
@@ -351,12 +351,12 @@ mod tests {
         LogState {
             min_offset: PhysicalOffset(0),
             end: PhysicalOffset(end),
-            durable: PhysicalOffset(durable),
+            acknowledgeable_end: PhysicalOffset(durable),
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new(epochs(list))),
             epochs_saved: true,
             rejected_writes: 0,
-            leader_contacts: None,
+            leader_contact_count: None,
             accepts_followers: true,
             term: None,
             controller_mode: None,
@@ -470,7 +470,7 @@ mod tests {
     fn a_member_behind_the_leaders_retention_reports_a_log_gap() {
         let log_with = |end: i64, list: &[(i32, i64)]| LogState { term: Some(Term(3)), ..log(end, end, list) };
         let log_gap =
-            |end, first| Err(LinkCloseReason::LogGap { end: PhysicalOffset(end), first: PhysicalOffset(first) });
+            |end, first| Err(LinkCloseReason::FollowerMustResync { end: PhysicalOffset(end), first: PhysicalOffset(first) });
         let welcome = |list: &[(i32, i64)]| Welcome {
             end: PhysicalOffset(9_000),
             epochs: epochs(list),

@@ -66,7 +66,7 @@ pub struct FollowerTask<T> {
     /// The broker's current information about the leader.
     pub leader_source: watch::Receiver<T>,
     /// Extracts the leader's endpoint from the value in `leader_source`.
-    pub locate: fn(&T) -> LeaderEndpoint,
+    pub leader_endpoint_of: fn(&T) -> LeaderEndpoint,
     /// Timeouts and limits of the link.
     pub options: LinkOptions,
     /// The follower's broker id.
@@ -74,7 +74,7 @@ pub struct FollowerTask<T> {
     /// The TLS settings and credentials for the link.
     pub security: LinkSecurity,
     /// The kind of the link, which decides whether the leader must authenticate.
-    pub kind: LinkKind,
+    pub link_kind: LinkKind,
 }
 
 /// Why a link ended.
@@ -124,7 +124,7 @@ impl<T> FollowerTask<T> {
                     unreachable!("a disconnected follower neither reports nor closes a link")
                 }
             }
-            let leader = (self.locate)(&self.leader_source.borrow_and_update());
+            let leader = (self.leader_endpoint_of)(&self.leader_source.borrow_and_update());
             // The leader information and the log state are published separately, so wait until both show a known leader
             // and the same term.
             if !leader.is_known()
@@ -149,7 +149,7 @@ impl<T> FollowerTask<T> {
                 DisconnectReason::Closed(LinkCloseReason::LeaderLogShorter { .. }) => {
                     self.notify_broker(LinkEvent::Truncate { to: state.min_offset, term: None }).await?;
                 }
-                DisconnectReason::Closed(LinkCloseReason::LogGap { first, .. }) => {
+                DisconnectReason::Closed(LinkCloseReason::FollowerMustResync { first, .. }) => {
                     if let Some(term) = leader.term {
                         self.notify_broker(LinkEvent::LogGap { term, leader_start: *first }).await?;
                     }
@@ -215,7 +215,7 @@ impl<T> FollowerTask<T> {
             return Ok((link, Dialect::Ours, accepted.welcome.reign));
         }
         let address = leader.address.as_deref().ok_or(DisconnectReason::NoLeader)?;
-        let connecting = async { self.security.secure(self.kind, address, Stream::connect(address).await?).await };
+        let connecting = async { self.security.secure_outgoing(self.link_kind, address, Stream::connect(address).await?).await };
         let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
         let mut stream = connecting.await.map_err(|_| DisconnectReason::Timeout)?.map_err(LinkError::from)?;
         let state = self.log_state.borrow_and_update().clone();
@@ -289,7 +289,7 @@ impl<T> FollowerTask<T> {
         let term = welcome.reign.map(|leader_info| leader_info.term);
         self.adopt_epochs(epochs, term).await?;
         match term {
-            Some(term) => self.notify_broker(LinkEvent::LogsCompared { term, end: welcome.end }).await,
+            Some(term) => self.notify_broker(LinkEvent::LogsCompared { term, leader_end: welcome.end }).await,
             None => Ok(()),
         }
     }
@@ -336,7 +336,7 @@ impl<T> FollowerTask<T> {
                 }
                 changed = self.leader_source.changed() => {
                     changed.map_err(|_| DisconnectReason::BrokerStopped)?;
-                    if (self.locate)(&self.leader_source.borrow_and_update()) != *leader {
+                    if (self.leader_endpoint_of)(&self.leader_source.borrow_and_update()) != *leader {
                         return Err(DisconnectReason::LeaderChanged);
                     }
                 }

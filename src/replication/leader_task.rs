@@ -18,7 +18,7 @@ use super::LinkEvent;
 use super::link::security::{LinkKind, LinkSecurity};
 use super::link::tcp::{self, FollowerHello, Listener};
 use super::link::{Frame, FrameSink, LinkError, ReportSource, auto_switch, local};
-use super::progress::{Replica, Session, SessionId};
+use super::progress::{FollowerIdentity, Session, SessionId};
 use super::rate::Rate;
 use super::sender::{LinkCloseReason, LinkOptions, LogState, Sender, Step};
 use crate::env::mailbox::{self, Receiver};
@@ -45,7 +45,7 @@ pub struct Traffic {
 impl Traffic {
     /// Returns the bytes sent in the last complete second.
     #[must_use]
-    pub fn per_second(&self, now: Moment) -> u64 {
+    pub fn bytes_per_second(&self, now: Moment) -> u64 {
         self.rate.lock().unwrap_or_else(PoisonError::into_inner).per_second(now)
     }
 
@@ -225,7 +225,7 @@ impl LeaderTask {
             FollowerHello::Java(_) if !self.log_state.borrow().accepts_followers => {
                 return self.log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
             }
-            FollowerHello::Java(report) => (Dialect::Java, Replica::Host(remote.ip()), None, Some(report)),
+            FollowerHello::Java(report) => (Dialect::Java, FollowerIdentity::Host(remote.ip()), None, Some(report)),
             FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
                 self.forward_hello_to_broker(hello, remote.ip()).await;
                 let welcome = match self.build_welcome(hello) {
@@ -240,7 +240,7 @@ impl LeaderTask {
                     return self.log_rejection(remote, &error);
                 }
                 let replica_with_id =
-                    if follower_hello == FollowerHello::Native(hello) { Replica::Broker } else { Replica::Learner };
+                    if follower_hello == FollowerHello::Native(hello) { FollowerIdentity::Broker } else { FollowerIdentity::Learner };
                 (Dialect::Ours, replica_with_id(hello.broker), hello.term, None)
             }
         };
@@ -259,7 +259,7 @@ impl LeaderTask {
         if !log.accepts_followers {
             return self.log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: log.term, current_term: log.term });
         }
-        let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
+        let replica = if is_learner { FollowerIdentity::Learner(broker) } else { FollowerIdentity::Broker(broker) };
         // `from_last_file` asks for Java's behaviour, in which an empty slave receives only the newest file. On this
         // link, the dialect only selects that start offset; the wire format is AutoSwitchHA either way.
         let dialect = if from_last_file { Dialect::Java } else { Dialect::Ours };
@@ -283,7 +283,7 @@ impl LeaderTask {
         if connect_request.reply.send(accepted).is_err() {
             return;
         }
-        let replica = Replica::Broker(connect_request.hello.broker);
+        let replica = FollowerIdentity::Broker(connect_request.hello.broker);
         self.run_session(
             Dialect::Ours,
             (replica, None, term),
@@ -299,7 +299,7 @@ impl LeaderTask {
     async fn forward_hello_to_broker(&self, hello: Hello, host: IpAddr) {
         if hello.term.is_none() {
             let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
-            let event = LinkEvent::SlaveConnected { slave: hello.broker, address, end: hello.end };
+            let event = LinkEvent::SlaveHandshake { slave: hello.broker, address, end: hello.end };
             // The event does not matter if the broker has stopped.
             let _send_result = self.link_events.send(event).await;
         }
@@ -332,7 +332,7 @@ impl LeaderTask {
     async fn run_session(
         self: Arc<Self>,
         dialect: Dialect,
-        (replica, remote, term): (Replica, Option<SocketAddr>, Option<Term>),
+        (replica, remote, term): (FollowerIdentity, Option<SocketAddr>, Option<Term>),
         first_report: Option<Report>,
         mut reports: ReportSource,
         mut frames: FrameSink,
@@ -396,7 +396,7 @@ struct ActiveSession<'a> {
     leader: &'a Arc<LeaderTask>,
     id: SessionId,
     /// The follower's identity, its address (`None` if the follower runs in this process), and the term of the link.
-    peer: (Replica, Option<SocketAddr>, Option<Term>),
+    peer: (FollowerIdentity, Option<SocketAddr>, Option<Term>),
     sender: Sender,
     traffic: Arc<Traffic>,
     is_announced_to_broker: bool,
@@ -465,13 +465,13 @@ impl ActiveSession<'_> {
         let end = self.sender.on_report(now, report, log)?;
         self.publish_next_offset();
         let event = if self.is_announced_to_broker {
-            LinkEvent::Reported { session: self.id, end }
+            LinkEvent::FollowerAcked { session: self.id, end }
         } else {
             self.is_announced_to_broker = true;
             let (replica, remote, term) = self.peer;
             tracing::info!(broker = %self.leader.broker_label, ?replica, remote = remote.map(tracing::field::display), from = %self.traffic.next_offset(), "slave started replicating");
-            let session = Session { replica, remote, since: now, start_offset: end, acknowledged: end, term };
-            LinkEvent::FollowerOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
+            let session = Session { replica, remote, opened_at: now, start_offset: end, acknowledged: end, term };
+            LinkEvent::FollowerSessionOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };
         self.leader.link_events.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
     }

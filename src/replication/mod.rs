@@ -54,7 +54,7 @@ use progress::{Session, SessionId};
 #[derive(Debug)]
 pub enum LinkEvent {
     /// A slave has sent its handshake to a static master. The master may still reject it.
-    SlaveConnected {
+    SlaveHandshake {
         /// The slave's broker id.
         slave: BrokerId,
         /// The address on which the slave serves requests, if it sent one.
@@ -64,7 +64,7 @@ pub enum LinkEvent {
         end: PhysicalOffset,
     },
     /// A follower has reported its start offset, which opens its session: the leader's record of that link.
-    FollowerOpened {
+    FollowerSessionOpened {
         /// The follower's session.
         session: SessionId,
         /// The follower's identity and offsets.
@@ -73,7 +73,7 @@ pub enum LinkEvent {
         traffic: Arc<Traffic>,
     },
     /// A follower has reported that it has the log up to `end`.
-    Reported {
+    FollowerAcked {
         /// The follower's session.
         session: SessionId,
         /// The reported offset, already validated against what was sent.
@@ -113,7 +113,7 @@ pub enum LinkEvent {
         /// The term of the link.
         term: Term,
         /// End offset of the leader's log when it accepted the link.
-        end: PhysicalOffset,
+        leader_end: PhysicalOffset,
     },
     /// The log must be truncated before the leader's bytes can be appended.
     Truncate {

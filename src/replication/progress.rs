@@ -30,7 +30,7 @@ pub struct SessionId(pub u64);
 
 /// The identity of the replica behind a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Replica {
+pub enum FollowerIdentity {
     /// A broker that has sent its id within the group.
     Broker(BrokerId),
     /// A broker in Controller mode whose acknowledgements are never awaited (`asyncLearner`). `Progress` counts it like
@@ -41,13 +41,13 @@ pub enum Replica {
     Host(IpAddr),
 }
 
-impl Replica {
+impl FollowerIdentity {
     /// Returns the label used in metrics: the broker id or the host.
     #[must_use]
     pub fn name(&self) -> String {
         match self {
-            Replica::Broker(id) | Replica::Learner(id) => id.to_string(),
-            Replica::Host(host) => host.to_string(),
+            FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id) => id.to_string(),
+            FollowerIdentity::Host(host) => host.to_string(),
         }
     }
 }
@@ -56,11 +56,11 @@ impl Replica {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
     /// The replica at the other end.
-    pub replica: Replica,
+    pub replica: FollowerIdentity,
     /// The follower's socket address; `None` for a broker of the same process.
     pub remote: Option<SocketAddr>,
     /// When the session was opened.
-    pub since: Moment,
+    pub opened_at: Moment,
     /// The follower's end offset when the session was opened.
     pub start_offset: PhysicalOffset,
     /// The highest offset that the follower has reported.
@@ -76,8 +76,8 @@ impl Session {
     pub fn name(&self) -> String {
         match (self.remote, self.replica) {
             (Some(remote), _) => remote.to_string(),
-            (None, Replica::Broker(id) | Replica::Learner(id)) => format!("broker {id} of this process"),
-            (None, Replica::Host(host)) => host.to_string(),
+            (None, FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id)) => format!("broker {id} of this process"),
+            (None, FollowerIdentity::Host(host)) => host.to_string(),
         }
     }
 }
@@ -121,13 +121,13 @@ impl Progress {
     /// Returns the acknowledged offset of each replica, highest first.
     #[must_use]
     pub fn replica_offsets(&self) -> Vec<PhysicalOffset> {
-        let mut replicas: BTreeMap<Replica, PhysicalOffset> = BTreeMap::new();
+        let mut replicas: BTreeMap<FollowerIdentity, PhysicalOffset> = BTreeMap::new();
         for session in self.sessions.values() {
             let offset = replicas.entry(session.replica).or_insert(session.acknowledged);
             *offset = match session.replica {
-                Replica::Broker(_) | Replica::Learner(_) => session.acknowledged.max(*offset),
+                FollowerIdentity::Broker(_) | FollowerIdentity::Learner(_) => session.acknowledged.max(*offset),
                 // Only a host's newest link is known to belong to a live slave, and it comes last in the iteration.
-                Replica::Host(_) => session.acknowledged,
+                FollowerIdentity::Host(_) => session.acknowledged,
             };
         }
         let mut offsets: Vec<PhysicalOffset> = replicas.into_values().collect();
@@ -150,7 +150,7 @@ impl Progress {
     #[must_use]
     pub fn in_sync_count_without_learners(&self, end: PhysicalOffset, gap_max: i64) -> usize {
         let mut non_learners = self.clone();
-        non_learners.sessions.retain(|_, session| !matches!(session.replica, Replica::Learner(_)));
+        non_learners.sessions.retain(|_, session| !matches!(session.replica, FollowerIdentity::Learner(_)));
         non_learners.in_sync_count(end, gap_max)
     }
 
@@ -165,11 +165,11 @@ impl Progress {
 mod tests {
     use super::*;
 
-    fn session(replica: Replica, acknowledged: i64) -> Session {
+    fn session(replica: FollowerIdentity, acknowledged: i64) -> Session {
         Session {
             replica,
             remote: None,
-            since: Moment(0),
+            opened_at: Moment(0),
             start_offset: PhysicalOffset(0),
             acknowledged: PhysicalOffset(acknowledged),
             term: None,
@@ -177,7 +177,7 @@ mod tests {
     }
 
     /// Builds the progress from (session id, replica, acknowledged offset).
-    fn progress(sessions: &[(u64, Replica, i64)]) -> Progress {
+    fn progress(sessions: &[(u64, FollowerIdentity, i64)]) -> Progress {
         let mut progress = Progress::default();
         for &(id, replica, acknowledged) in sessions {
             progress.on_opened(SessionId(id), session(replica, acknowledged));
@@ -198,8 +198,8 @@ mod tests {
 
     #[test]
     fn a_broker_counts_once_however_many_links_it_has() {
-        let broker_1 = Replica::Broker(BrokerId(1));
-        let mut progress = progress(&[(7, broker_1, 900), (9, broker_1, 950), (8, Replica::Broker(BrokerId(2)), 400)]);
+        let broker_1 = FollowerIdentity::Broker(BrokerId(1));
+        let mut progress = progress(&[(7, broker_1, 900), (9, broker_1, 950), (8, FollowerIdentity::Broker(BrokerId(2)), 400)]);
         check(&progress, &[950, 400]);
         progress.on_report(SessionId(8), PhysicalOffset(960));
         progress.on_report(SessionId(9), PhysicalOffset(940));
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_learner_is_not_an_in_sync_slave() {
-        let progress = progress(&[(1, Replica::Broker(BrokerId(1)), 900), (2, Replica::Learner(BrokerId(2)), 900)]);
+        let progress = progress(&[(1, FollowerIdentity::Broker(BrokerId(1)), 900), (2, FollowerIdentity::Learner(BrokerId(2)), 900)]);
         assert_eq!(progress.in_sync_count(PhysicalOffset(900), 20), 2);
         assert_eq!(progress.in_sync_count_without_learners(PhysicalOffset(900), 20), 1);
     }
@@ -220,10 +220,10 @@ mod tests {
     #[test]
     fn java_slaves_of_one_host_count_once_by_their_newest_link() {
         let (host, other) = (IpAddr::from([10, 0, 0, 7]), IpAddr::from([10, 0, 0, 8]));
-        let links = [(1, Replica::Host(host), 900), (2, Replica::Host(host), 300), (3, Replica::Host(other), 500)];
+        let links = [(1, FollowerIdentity::Host(host), 900), (2, FollowerIdentity::Host(host), 300), (3, FollowerIdentity::Host(other), 500)];
         let mut progress = progress(&links);
         check(&progress, &[500, 300]);
-        progress.on_opened(SessionId(4), session(Replica::Host(host), 0));
+        progress.on_opened(SessionId(4), session(FollowerIdentity::Host(host), 0));
         check(&progress, &[500, 0]);
     }
 }

@@ -48,7 +48,7 @@ pub struct LogState {
     pub end: PhysicalOffset,
     /// Offset up to which this broker may acknowledge data when it is a follower: the written end or, with SYNC_FLUSH,
     /// the flushed end.
-    pub durable: PhysicalOffset,
+    pub acknowledgeable_end: PhysicalOffset,
     /// Size of one commit log file in bytes.
     pub segment_bytes: i64,
     /// The log's leader epochs.
@@ -59,7 +59,7 @@ pub struct LogState {
     pub rejected_writes: u64,
     /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader or does
     /// not know yet whether its log matches the leader's.
-    pub leader_contacts: Option<u64>,
+    pub leader_contact_count: Option<u64>,
     /// Whether followers are accepted. It is false while a static master is still checking whether its slaves have data
     /// that it lacks, and in DLedger or Controller mode whenever the broker does not lead.
     pub accepts_followers: bool,
@@ -131,7 +131,7 @@ pub enum LinkCloseReason {
     },
     /// An elected leader (DLedger or Controller mode) has deleted what the follower needs next.
     #[error("the member's log ends at {end}, but the leader's begins at {first}: the member resyncs from there")]
-    LogGap {
+    FollowerMustResync {
         /// The end of the follower's log.
         end: PhysicalOffset,
         /// Start offset of the leader's log.
@@ -321,7 +321,7 @@ impl Sender {
         let Some(next) = self.next_frame_offset else { return Ok(Step::Wait { until: deadline }) };
         if next < log.min_offset {
             return Err(match self.term {
-                Some(_) => LinkCloseReason::LogGap { end: next, first: log.min_offset },
+                Some(_) => LinkCloseReason::FollowerMustResync { end: next, first: log.min_offset },
                 None => LinkCloseReason::FollowerTooFarBehind { follower: next, first: log.min_offset },
             });
         }
@@ -400,12 +400,12 @@ mod tests {
         LogState {
             min_offset: PhysicalOffset(min_offset),
             end: PhysicalOffset(end),
-            durable: PhysicalOffset(end),
+            acknowledgeable_end: PhysicalOffset(end),
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new([epoch(1, 0), epoch(3, 2_150)])),
             epochs_saved: true,
             rejected_writes: 0,
-            leader_contacts: None,
+            leader_contact_count: None,
             accepts_followers: true,
             term: None,
             controller_mode: None,

@@ -408,7 +408,7 @@ impl Core {
         notify_changed_groups(&self.metadata, &mut self.clients, &self.context, actions);
         self.persist_due_files(actions);
         self.notify_table_watchers(actions);
-        if let Some(content) = self.ha.log.epoch_log.take_unsaved(steady) {
+        if let Some(content) = self.ha.log.epoch_log.begin_write(steady) {
             actions.push(Action::SaveEpochs { content });
         }
         if let Some(content) = self.ha.group.slaves.begin_write(steady) {

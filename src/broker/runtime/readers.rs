@@ -293,7 +293,7 @@ impl Readers {
             // Exchange each permit, which reserved an estimated size, for a charge, which counts the bytes actually
             // read against the connection's outbound capacity.
             let charge = |permit: ReadPermit| {
-                let bytes = event.scanned_bytes_for(permit.connection());
+                let bytes = event.scanned_bytes_for(permit.connection_id());
                 permit.into_charge(bytes)
             };
             let charges = permits.into_iter().map(charge).collect();

@@ -97,19 +97,19 @@ impl ReplicationTaskSpawner<'_> {
         }
     }
 
-    /// Creates the task that replicates the commit log. `locate` extracts the address to connect to from `source`.
-    fn new_follower<T>(&self, source: watch::Receiver<T>, locate: fn(&T) -> LeaderEndpoint) -> FollowerTask<T> {
+    /// Creates the task that replicates the commit log. `leader_endpoint_of` extracts the address from `source`.
+    fn new_follower<T>(&self, source: watch::Receiver<T>, leader_endpoint_of: fn(&T) -> LeaderEndpoint) -> FollowerTask<T> {
         FollowerTask {
             broker_label: Arc::clone(self.broker_label),
             env: self.env.clone(),
             log_state: self.log_state.clone(),
             link_events: self.link_events.clone(),
             leader_source: source,
-            locate,
+            leader_endpoint_of,
             options: link_options(self.config),
             id: self.role_and_id.1,
             security: self.security.clone(),
-            kind: if self.config.dledger.is_some() { LinkKind::DledgerReplication } else { LinkKind::Replication },
+            link_kind: if self.config.dledger.is_some() { LinkKind::DledgerReplication } else { LinkKind::Replication },
         }
     }
 

@@ -397,7 +397,7 @@ pub fn open(
     }
     if let Some(dledger) = &config.dledger {
         let suspected_loss = match store.has_lost_committed_data() {
-            true => Some(SuspectedLogLoss::Unknown),
+            true => Some(SuspectedLogLoss::AnyData),
             false => boot_marker.may_have_lost_power.then_some(SuspectedLogLoss::Tail),
         };
         let hard_state = open_raft_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;

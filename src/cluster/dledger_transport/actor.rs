@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::plan::{Action, ContainerId, DialError, NextHop, StreamId, TransportPlan};
 use super::stream::{self, StreamTask};
-use super::{Counters, GroupMember, MemberSink};
+use super::{Counters, GroupMemberKey, MemberSink};
 use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::sleep_or_pending;
@@ -32,9 +32,9 @@ const BATCH_MAX: usize = 256;
 
 /// An input of the transport actor.
 pub(super) enum Event {
-    MemberStarted { group_member: GroupMember, peers: Vec<Peer>, member: Arc<dyn MemberSink> },
-    PeersChanged { group_member: GroupMember, peers: Vec<Peer> },
-    MemberStopped { group_member: GroupMember },
+    MemberStarted { group_member: GroupMemberKey, peers: Vec<Peer>, sink: Arc<dyn MemberSink> },
+    PeersChanged { group_member: GroupMemberKey, peers: Vec<Peer> },
+    MemberStopped { group_member: GroupMemberKey },
     Accepted { container: ContainerId, stream: Stream },
     Dialed { address: String, container: ContainerId, stream: Stream },
     DialFailed { address: String, failure: DialError },
@@ -47,7 +47,7 @@ pub(super) struct TransportActor {
     task_name: Arc<str>,
     plan: TransportPlan,
     /// The members in this process, each with the sink that receives its messages.
-    members: BTreeMap<GroupMember, Arc<dyn MemberSink>>,
+    members: BTreeMap<GroupMemberKey, Arc<dyn MemberSink>>,
     /// The queue of outgoing envelopes of each open stream.
     streams: BTreeMap<StreamId, Sender<Envelope>>,
     roster: watch::Sender<Arc<Roster>>,
@@ -118,8 +118,8 @@ impl TransportActor {
         let now = self.now();
         let mut actions = Vec::new();
         match event {
-            Event::MemberStarted { group_member, peers, member } => {
-                self.members.insert(group_member.clone(), member);
+            Event::MemberStarted { group_member, peers, sink } => {
+                self.members.insert(group_member.clone(), sink);
                 self.plan.add_member(group_member, peers, now);
                 self.publish_roster();
             }
@@ -161,7 +161,7 @@ impl TransportActor {
     /// Routes an envelope sent by a member of this process.
     fn route_outgoing(&self, envelope: Envelope) {
         let Envelope { group, from, to, message } = &envelope;
-        let member_of_group = |member| GroupMember { group: Arc::clone(group), member };
+        let member_of_group = |member| GroupMemberKey { group: Arc::clone(group), member };
         let (sender, recipient) = (member_of_group(*from), member_of_group(*to));
         let next_hop = if self.members.contains_key(&sender) { self.plan.next_hop(&recipient) } else { NextHop::None };
         let counter = match next_hop {
@@ -183,7 +183,7 @@ impl TransportActor {
     /// Delivers an envelope received from another container.
     fn deliver_incoming(&self, stream: StreamId, Envelope { group, from, to, message }: Envelope) {
         let (sender, recipient) =
-            (GroupMember { group: Arc::clone(&group), member: from }, GroupMember { group, member: to });
+            (GroupMemberKey { group: Arc::clone(&group), member: from }, GroupMemberKey { group, member: to });
         let is_from_known_peer = self.plan.is_stream_of(stream, &sender) && self.plan.has_peer(&recipient, from);
         match self.members.get(&recipient).filter(|_| is_from_known_peer) {
             Some(member) => {

@@ -81,7 +81,7 @@ pub(crate) trait MemberSink: Send + Sync {
 
 /// Identifies one member of one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct GroupMember {
+pub(crate) struct GroupMemberKey {
     /// `dLegerGroup`.
     pub(crate) group: Arc<str>,
     /// The member's id within the group.
@@ -168,7 +168,7 @@ impl DledgerTransport {
     /// Registers a member that has started.
     pub(crate) async fn register(
         &self,
-        group_member: &GroupMember,
+        group_member: &GroupMemberKey,
         peers: Vec<Peer>,
         sink: Arc<dyn MemberSink>,
         local_link: &LocalLink,
@@ -179,16 +179,16 @@ impl DledgerTransport {
                 .or_default()
                 .insert(group_member.member, local_link.clone());
         });
-        self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, member: sink }).await;
+        self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, sink }).await;
     }
 
     /// Replaces the peers of a member.
-    pub(crate) async fn update_peers(&self, group_member: &GroupMember, peers: Vec<Peer>) {
+    pub(crate) async fn update_peers(&self, group_member: &GroupMemberKey, peers: Vec<Peer>) {
         self.send_event(Event::PeersChanged { group_member: group_member.clone(), peers }).await;
     }
 
     /// Unregisters a member whose tasks have all ended.
-    pub(crate) async fn unregister(&self, group_member: &GroupMember) {
+    pub(crate) async fn unregister(&self, group_member: &GroupMemberKey) {
         self.local_links.send_modify(|local_links| {
             if let Some(group) = local_links.get_mut(&group_member.group) {
                 group.remove(&group_member.member);
@@ -204,7 +204,7 @@ impl DledgerTransport {
     }
 
     /// Returns the local links of the other members of a group in this process.
-    pub(crate) fn local_peers(&self, group_member: &GroupMember) -> BTreeMap<MemberId, LocalLink> {
+    pub(crate) fn links_to_local_members(&self, group_member: &GroupMemberKey) -> BTreeMap<MemberId, LocalLink> {
         let mut others = self.local_links.borrow().get(&group_member.group).cloned().unwrap_or_default();
         others.remove(&group_member.member);
         others

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::GroupMember;
+use super::GroupMemberKey;
 use crate::config::Peer;
 use crate::protocol::raft::{Incarnation, MemberId, Roster};
 
@@ -38,7 +38,7 @@ pub(super) enum Action {
     /// Close the stream; there is no need to call [`TransportPlan::on_stream_closed`] afterwards.
     Close { stream: StreamId },
     /// Notify the local member `to` that `member` has stopped.
-    NotifyStopped { to: GroupMember, member: MemberId },
+    NotifyStopped { to: GroupMemberKey, member: MemberId },
 }
 
 /// Where an envelope goes.
@@ -92,7 +92,7 @@ struct DialTarget {
 #[derive(Debug)]
 pub(super) struct TransportPlan {
     container_id: ContainerId,
-    local_members: BTreeMap<GroupMember, LocalMember>,
+    local_members: BTreeMap<GroupMemberKey, LocalMember>,
     containers: BTreeMap<ContainerId, RemoteContainer>,
     dial_targets: BTreeMap<String, DialTarget>,
     last_stream_id: u64,
@@ -107,21 +107,21 @@ impl TransportPlan {
 
     /// Returns the roster of local members to send to other containers.
     pub(super) fn roster(&self) -> Roster {
-        let entry = |(group_member, local_member): (&GroupMember, &LocalMember)| {
+        let entry = |(group_member, local_member): (&GroupMemberKey, &LocalMember)| {
             ((group_member.group.clone(), group_member.member), local_member.incarnation)
         };
         Roster(self.local_members.iter().map(entry).collect())
     }
 
     /// Adds a local member that has started.
-    pub(super) fn add_member(&mut self, group_member: GroupMember, peers: Vec<Peer>, now: Duration) {
+    pub(super) fn add_member(&mut self, group_member: GroupMemberKey, peers: Vec<Peer>, now: Duration) {
         self.last_incarnation += 1;
         self.local_members.insert(group_member, LocalMember { peers, incarnation: Incarnation(self.last_incarnation) });
         self.update_dial_targets(now);
     }
 
     /// Replaces the peers of a local member.
-    pub(super) fn update_peers(&mut self, group_member: &GroupMember, peers: Vec<Peer>, now: Duration) {
+    pub(super) fn update_peers(&mut self, group_member: &GroupMemberKey, peers: Vec<Peer>, now: Duration) {
         if let Some(local_member) = self.local_members.get_mut(group_member) {
             local_member.peers = peers;
         }
@@ -129,7 +129,7 @@ impl TransportPlan {
     }
 
     /// Removes a local member that has stopped.
-    pub(super) fn remove_member(&mut self, group_member: &GroupMember, now: Duration, actions: &mut Vec<Action>) {
+    pub(super) fn remove_member(&mut self, group_member: &GroupMemberKey, now: Duration, actions: &mut Vec<Action>) {
         if self.local_members.remove(group_member).is_some() {
             self.notify_stopped(group_member, actions);
             self.update_dial_targets(now);
@@ -187,12 +187,12 @@ impl TransportPlan {
         if failure != DialError::Refused {
             return;
         }
-        let peer_at_address = |(group_member, local_member): (&GroupMember, &LocalMember)| {
+        let peer_at_address = |(group_member, local_member): (&GroupMemberKey, &LocalMember)| {
             let peer = local_member.peers.iter().find(|peer| peer.address == address)?;
-            Some(GroupMember { group: group_member.group.clone(), member: MemberId(peer.member) })
+            Some(GroupMemberKey { group: group_member.group.clone(), member: MemberId(peer.member) })
         };
-        let has_no_stream = |group_member: &GroupMember| self.stream_of(group_member).is_none();
-        let members: Vec<GroupMember> =
+        let has_no_stream = |group_member: &GroupMemberKey| self.stream_of(group_member).is_none();
+        let members: Vec<GroupMemberKey> =
             self.local_members.iter().filter_map(peer_at_address).filter(has_no_stream).collect();
         for group_member in members {
             self.remove_from_rosters(&group_member, None, actions);
@@ -207,12 +207,12 @@ impl TransportPlan {
         let previous_roster = std::mem::replace(&mut container.roster, roster.clone());
         for ((group, member), incarnation) in &previous_roster.0 {
             if roster.0.get(&(group.clone(), *member)) != Some(incarnation) {
-                self.notify_stopped(&GroupMember { group: group.clone(), member: *member }, actions);
+                self.notify_stopped(&GroupMemberKey { group: group.clone(), member: *member }, actions);
             }
         }
         // A member listed by two containers has left the one that listed it earlier.
         for (group, member) in roster.0.keys() {
-            self.remove_from_rosters(&GroupMember { group: group.clone(), member: *member }, Some(id), actions);
+            self.remove_from_rosters(&GroupMemberKey { group: group.clone(), member: *member }, Some(id), actions);
         }
         self.update_dial_targets(now);
         self.close_unneeded_streams(actions);
@@ -232,7 +232,7 @@ impl TransportPlan {
     }
 
     /// Returns the route to a member.
-    pub(super) fn next_hop(&self, group_member: &GroupMember) -> NextHop {
+    pub(super) fn next_hop(&self, group_member: &GroupMemberKey) -> NextHop {
         match self.local_members.contains_key(group_member) {
             true => NextHop::Local,
             false => self.stream_of(group_member).map_or(NextHop::None, NextHop::Stream),
@@ -240,7 +240,7 @@ impl TransportPlan {
     }
 
     /// Returns whether `to` is a member of this process and has `from` among its peers.
-    pub(super) fn has_peer(&self, to: &GroupMember, from: MemberId) -> bool {
+    pub(super) fn has_peer(&self, to: &GroupMemberKey, from: MemberId) -> bool {
         to.member != from
             && self
                 .local_members
@@ -250,7 +250,7 @@ impl TransportPlan {
 
     /// Returns whether `stream` leads to the container that hosts `from`. Envelopes of `from` are accepted only on that
     /// stream.
-    pub(super) fn is_stream_of(&self, stream: StreamId, from: &GroupMember) -> bool {
+    pub(super) fn is_stream_of(&self, stream: StreamId, from: &GroupMemberKey) -> bool {
         self.stream_of(from) == Some(stream)
     }
 
@@ -279,7 +279,7 @@ impl TransportPlan {
     }
 
     /// Returns the stream to the container that most recently listed the member.
-    fn stream_of(&self, group_member: &GroupMember) -> Option<StreamId> {
+    fn stream_of(&self, group_member: &GroupMemberKey) -> Option<StreamId> {
         let key = (group_member.group.clone(), group_member.member);
         self.containers
             .values()
@@ -292,7 +292,7 @@ impl TransportPlan {
         let mut addresses_to_dial = BTreeMap::new();
         for (group_member, local_member) in &self.local_members {
             for peer in &local_member.peers {
-                let other = GroupMember { group: group_member.group.clone(), member: MemberId(peer.member) };
+                let other = GroupMemberKey { group: group_member.group.clone(), member: MemberId(peer.member) };
                 if self.next_hop(&other) == NextHop::None {
                     addresses_to_dial.insert(peer.address.clone(), ());
                 }
@@ -317,7 +317,7 @@ impl TransportPlan {
     /// Removes a member from the rosters of all containers but `except`, and reports it as stopped if one listed it.
     fn remove_from_rosters(
         &mut self,
-        group_member: &GroupMember,
+        group_member: &GroupMemberKey,
         except: Option<ContainerId>,
         actions: &mut Vec<Action>,
     ) {
@@ -331,7 +331,7 @@ impl TransportPlan {
     }
 
     /// Notifies the local peers of `stopped` that it has stopped.
-    fn notify_stopped(&self, stopped: &GroupMember, actions: &mut Vec<Action>) {
+    fn notify_stopped(&self, stopped: &GroupMemberKey, actions: &mut Vec<Action>) {
         let others = self.local_members.iter().filter(|(group_member, local_member)| {
             group_member.group == stopped.group
                 && group_member.member != stopped.member
@@ -369,8 +369,8 @@ impl TransportPlan {
 mod tests {
     use super::*;
 
-    fn group_member(group: &str, member: u32) -> GroupMember {
-        GroupMember { group: group.into(), member: MemberId(member) }
+    fn group_member(group: &str, member: u32) -> GroupMemberKey {
+        GroupMemberKey { group: group.into(), member: MemberId(member) }
     }
 
     /// Returns the peers of the test group `g`: member 0 at address `a:1`, member 1 at `b:1` and member 2 at `c:1`.

@@ -38,7 +38,7 @@ struct Container {
 
 /// A member of a test container.
 struct TestMember {
-    group_member: GroupMember,
+    group_member: GroupMemberKey,
     sink: Arc<RecordingSink>,
     tasks: Tasks,
     /// Receives the connections to the member's port that are not Raft streams, and so are handed off to replication.
@@ -72,7 +72,7 @@ impl Container {
     }
 
     async fn join(&self, group: &str, member: u32, peers: &[Peer], listener: TcpListener) -> TestMember {
-        let group_member = GroupMember { group: group.into(), member: MemberId(member) };
+        let group_member = GroupMemberKey { group: group.into(), member: MemberId(member) };
         let (sink, tasks) = (Arc::<RecordingSink>::default(), self.env.tasks.child());
         let (handoff_sender, handoff_receiver) = handoff_channel();
         let member_sink: Arc<dyn MemberSink> = Arc::clone(&sink) as Arc<dyn MemberSink>;
@@ -143,13 +143,13 @@ async fn members_of_one_process_need_no_stream() {
     let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
     one.send_until_received(&zero, 7).await;
     zero.send_until_received(&one, 8).await;
-    let local_links = container.transport.local_peers(&zero.group_member);
+    let local_links = container.transport.links_to_local_members(&zero.group_member);
     assert_eq!(local_links.keys().copied().collect::<Vec<_>>(), [MemberId(1)]);
     one.send(0, 9);
     one.stop().await;
     wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
     assert!(zero.received().contains(&"n1 9".to_owned()), "the last message arrives before the stop notification");
-    assert_eq!(container.transport.local_peers(&zero.group_member).len(), 0);
+    assert_eq!(container.transport.links_to_local_members(&zero.group_member).len(), 0);
 }
 
 #[tokio::test]

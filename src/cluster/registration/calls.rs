@@ -199,7 +199,7 @@ pub(super) fn parse_response(kind: CallKind, registration: &Registration, respon
         return Outcome::DuplicateMaster(DuplicateMaster { reason: error, has_shorter_log });
     }
     match kind {
-        CallKind::Register => return master_from_response(response).map_or(Outcome::Done, Outcome::Master),
+        CallKind::Register => return master_from_response(response).map_or(Outcome::Done, Outcome::SlaveRegistered),
         CallKind::Heartbeat | CallKind::Unregister => return Outcome::Done,
         CallKind::Members => return parse_members(registration, &response.body.to_bytes()),
         CallKind::Query => {}
@@ -211,7 +211,7 @@ pub(super) fn parse_response(kind: CallKind, registration: &Registration, respon
     // Java 4.9 responds without a body for an unknown broker, and may report "unchanged" with a version that differs
     // from this broker's.
     let differs = matches!(name_server_version, Some(Ok(version)) if version != *local_version);
-    Outcome::TopicsDiffer(changed || differs)
+    Outcome::VersionCompared { differs: changed || differs }
 }
 
 /// Extracts the master's addresses from a registration response.

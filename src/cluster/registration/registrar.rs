@@ -411,7 +411,7 @@ impl RegistrarActor {
     fn update_size_limit_error(&self, call: &Call, outcome: &Outcome, size_limit_error: Option<String>) {
         let key = (call.payload.registration.identity.clone(), call.server.clone());
         let Some(reason) = size_limit_error else {
-            if call.kind == CallKind::Register && matches!(outcome, Outcome::Done | Outcome::Master(_)) {
+            if call.kind == CallKind::Register && matches!(outcome, Outcome::Done | Outcome::SlaveRegistered(_)) {
                 self.size_limit_errors.send_modify(|failures| drop(failures.remove(&key)));
             }
             return;

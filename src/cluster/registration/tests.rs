@@ -240,17 +240,17 @@ fn lost_connection_triggers_immediate_registration() {
 fn without_force_register_a_broker_registers_only_when_its_data_version_differs() {
     let start = || [NameServers(&["n"]), UpdateWithoutForceRegister("a"), succeeded("n", "a"), Wait(30)];
     check(
-        start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(false)), Wait(30)]),
+        start().into_iter().chain([Completed("n", "a", Outcome::VersionCompared { differs: false }), Wait(30)]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Query a at n"]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(true)), succeeded("n", "a")]),
+        start().into_iter().chain([Completed("n", "a", Outcome::VersionCompared { differs: true }), succeeded("n", "a")]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &["Register a at n"], &[]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([UpdateWithoutForceRegister("a"), Completed("n", "a", Outcome::TopicsDiffer(false))]),
+        start().into_iter().chain([UpdateWithoutForceRegister("a"), Completed("n", "a", Outcome::VersionCompared { differs: false })]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Register a at n"]],
         &["a at n"],
     );
@@ -492,7 +492,7 @@ fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<S
             ha_address: Some(format!("{name}-ha")),
             local_link: None,
         };
-        let outcome = master.map_or(Outcome::Done, |name| Outcome::Master(upstream_named(name)));
+        let outcome = master.map_or(Outcome::Done, |name| Outcome::SlaveRegistered(upstream_named(name)));
         plan.complete(server, &slave, CallKind::Register, outcome, now(seconds));
         seconds += wait;
     }
@@ -532,7 +532,7 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
     plan.set_name_servers(&["n".into()], now(0));
     plan.update(Registration { identity: slave.clone(), id, force_register: false, ..registration("a") }, now(0));
     let master_outcome =
-        Outcome::Master(MasterAddresses { address: Some("old".to_owned()), ha_address: None, local_link: None });
+        Outcome::SlaveRegistered(MasterAddresses { address: Some("old".to_owned()), ha_address: None, local_link: None });
     let sent_calls = |plan: &mut RegistrationPlan, from: u64, to: u64| {
         let mut sent = Vec::new();
         for seconds in from..to {

@@ -16,13 +16,13 @@ use crate::protocol::raft::{MemberId, Message};
 use crate::replication::link::tcp::Listener;
 
 use super::peers;
-use crate::cluster::dledger_transport::{DledgerTransport, GroupMember, HandoffSender, MemberSink, handoff_channel};
+use crate::cluster::dledger_transport::{DledgerTransport, GroupMemberKey, HandoffSender, MemberSink, handoff_channel};
 
 /// A broker's DLedger membership. It is owned by the broker's lifecycle task, which starts and stops the broker.
 pub(crate) struct DledgerMember {
     transport: DledgerTransport,
     /// The group's name and this member's id, which identify the member in the transport.
-    group_member: GroupMember,
+    group_member: GroupMemberKey,
     /// The listener of the member's DLedger port, and a channel to the broker. The transport accepts the port's
     /// connections and sends those for replication through the channel. `None` once `register` has passed both to the
     /// transport.
@@ -45,9 +45,9 @@ impl DledgerMember {
             return (Listener::Port(port), watch::channel(LocalLinks::default()).1, None);
         };
         let own_id = MemberId(dledger.me);
-        let group_member = GroupMember { group: dledger.group.as_str().into(), member: own_id };
+        let group_member = GroupMemberKey { group: dledger.group.as_str().into(), member: own_id };
         let (handoff_sender, handoff_receiver) = handoff_channel();
-        let (local_links, local_links_receiver) = watch::channel(transport.local_peers(&group_member));
+        let (local_links, local_links_receiver) = watch::channel(transport.links_to_local_members(&group_member));
         let transport = transport.clone();
         let dledger_member = DledgerMember {
             transport,
@@ -70,7 +70,7 @@ impl DledgerMember {
 
     /// Updates the links to local members after a member has started or stopped in this process.
     pub(crate) fn refresh_local_links(&self) {
-        let current_links = self.transport.local_peers(&self.group_member);
+        let current_links = self.transport.links_to_local_members(&self.group_member);
         self.local_links.send_if_modified(|local_links| {
             let changed = *local_links != current_links;
             *local_links = current_links;

@@ -70,7 +70,7 @@ pub struct Registered {
 
 /// The reason why a registration was refused without changing the table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum RegistrationError {
     /// An unknown broker sent a single topic. Java treats that as an incremental registration and refuses it too.
     #[error(
         "register broker failed: broker {name}:{id} is not registered yet and sent a single topic; its first \
@@ -110,11 +110,11 @@ pub enum Refused {
     },
 }
 
-impl Refused {
+impl RegistrationError {
     /// Whether the refusal is due to a full table, so that a retry may succeed, rather than to an invalid request.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        matches!(self, Refused::TooManyBrokers { .. } | Refused::TooManyQueues { .. })
+        matches!(self, RegistrationError::TooManyBrokers { .. } | RegistrationError::TooManyQueues { .. })
     }
 }
 
@@ -125,14 +125,14 @@ impl Table {
     /// that registers under another cluster moves there instead of belonging to both.
     ///
     /// # Errors
-    /// [`Refused`]; the table is unchanged.
+    /// [`RegistrationError`]; the table is unchanged.
     pub fn register(
         &mut self,
         mut registration: Registration,
         connection: ConnectionId,
         now: Duration,
         rules: &Rules,
-    ) -> Result<Registered, Refused> {
+    ) -> Result<Registered, RegistrationError> {
         // Brokers derive retry topic names without a length limit. Skip overlong names, because refusing the whole
         // registration would leave the other topics without routes.
         registration.topics.retain(|topic, config| topic_name(topic, config).len() <= NAME_BYTES_MAX);
@@ -167,7 +167,7 @@ impl Table {
         Ok(Registered { master, notification: min_id_change, is_new, outdated: false })
     }
 
-    fn validate(&self, registration: &Registration) -> Result<(), Refused> {
+    fn validate(&self, registration: &Registration) -> Result<(), RegistrationError> {
         let names = [
             ("clusterName", &registration.cluster),
             ("brokerName", &registration.name),
@@ -179,28 +179,28 @@ impl Table {
         let optional = [("haServerAddr", Some(&registration.ha_address)), ("zone name", registration.zone.as_ref())];
         for (what, name) in optional {
             if let Some(name) = name.filter(|name| name.len() > NAME_BYTES_MAX) {
-                return Err(Refused::BadName { what, len: name.len() });
+                return Err(RegistrationError::BadName { what, len: name.len() });
             }
         }
         for (topic, config) in &registration.topics {
             check_name("a topic", topic_name(topic, config))?;
         }
         if registration.id < MASTER {
-            return Err(Refused::BadId { id: registration.id });
+            return Err(RegistrationError::BadId { id: registration.id });
         }
         let group = self.groups.get(registration.name.as_str());
         let is_known_member = group.is_some_and(|group| group.members.contains_key(&registration.id));
         if !is_known_member && registration.topics.len() == 1 {
-            return Err(Refused::SingleTopic { name: registration.name.clone(), id: registration.id });
+            return Err(RegistrationError::SingleTopic { name: registration.name.clone(), id: registration.id });
         }
         if !is_known_member && self.member_count >= self.limits.members {
-            return Err(Refused::TooManyBrokers { limit: self.limits.members });
+            return Err(RegistrationError::TooManyBrokers { limit: self.limits.members });
         }
         self.check_queue_limit(registration)
     }
 
-    fn check_queue_limit(&self, registration: &Registration) -> Result<(), Refused> {
-        let remaining = self.limits.queues.saturating_sub(self.queue_count);
+    fn check_queue_limit(&self, registration: &Registration) -> Result<(), RegistrationError> {
+        let remaining = self.limits.queues.saturating_sub(self.queue_data_count);
         if registration.topics.len() <= remaining {
             return Ok(());
         }
@@ -209,7 +209,7 @@ impl Table {
         };
         let new_topics =
             registration.topics.iter().filter(|(topic, config)| !is_registered(topic_name(topic, config))).count();
-        if new_topics > remaining { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
+        if new_topics > remaining { Err(RegistrationError::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
     }
 
     /// Detects two brokers that both claim to be the group's master, and returns the address of the one that is already
@@ -316,8 +316,8 @@ impl Table {
             let topic = topic_name(key, config);
             let perm = if read_only { config.perm & !perm::WRITE } else { config.perm };
             let queues = Queues {
-                read: config.read_queue_nums,
-                write: config.write_queue_nums,
+                read_queue_count: config.read_queue_nums,
+                write_queue_count: config.write_queue_nums,
                 perm,
                 sys_flag: config.topic_sys_flag,
             };
@@ -345,7 +345,7 @@ impl Table {
         match entry.queues.get_mut(broker) {
             None => {
                 entry.queues.insert(Arc::clone(broker), queues);
-                self.queue_count += 1;
+                self.queue_data_count += 1;
                 self.revision += 1;
             }
             Some(existing) => {
@@ -360,14 +360,14 @@ impl Table {
     /// Removes the broker name's queues from every topic that is not in `topics`.
     fn retain_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
         let listed_topics: BTreeSet<_> = topics.iter().map(|(key, config)| topic_name(key, config)).collect();
-        let count_before = self.queue_count;
+        let count_before = self.queue_data_count;
         for (topic, entry) in &mut self.topics {
             if !listed_topics.contains(&**topic) && entry.queues.remove(name).is_some() {
                 entry.mappings.remove(name);
-                self.queue_count -= 1;
+                self.queue_data_count -= 1;
             }
         }
-        if self.queue_count != count_before {
+        if self.queue_data_count != count_before {
             self.topics.retain(|_, entry| !entry.queues.is_empty());
             self.revision += 1;
         }
@@ -379,7 +379,7 @@ fn topic_name<'a>(key: &'a str, config: &'a TopicConfig) -> &'a str {
     if config.topic_name.is_empty() { key } else { &config.topic_name }
 }
 
-fn check_name(field: &'static str, name: &str) -> Result<(), Refused> {
+fn check_name(field: &'static str, name: &str) -> Result<(), RegistrationError> {
     let len = name.len();
-    if len == 0 || len > NAME_BYTES_MAX { Err(Refused::BadName { what: field, len }) } else { Ok(()) }
+    if len == 0 || len > NAME_BYTES_MAX { Err(RegistrationError::BadName { what: field, len }) } else { Ok(()) }
 }

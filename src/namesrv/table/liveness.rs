@@ -66,7 +66,7 @@ impl MinBrokerChanged {
 
 /// The result of removing brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Removed {
+pub struct RemovedBrokers {
     /// The brokers that were removed, with their addresses.
     pub brokers: Vec<(BrokerIdentity, String)>,
     /// Notifications for groups whose lowest id has changed.
@@ -101,7 +101,7 @@ impl Table {
 
     /// Unregisters a broker (UNREGISTER_BROKER). As in Java, it is matched by address, because a Controller may have
     /// changed its id.
-    pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> Removed {
+    pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> RemovedBrokers {
         self.remove(rules, |group, member| group.name == name && group.cluster == cluster && member.address == address)
     }
 
@@ -112,16 +112,16 @@ impl Table {
     }
 
     /// Removes every broker whose last registration arrived over a connection that has now closed.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId, rules: &Rules) -> Removed {
+    pub fn on_connection_closed(&mut self, connection: ConnectionId, rules: &Rules) -> RemovedBrokers {
         if !self.broker_connections.remove(&connection) {
-            return Removed::default();
+            return RemovedBrokers::default();
         }
         self.remove(rules, |_, member| member.connection == connection)
     }
 
     /// Removes the brokers whose heartbeat timeout has passed. Their connections stay open, because other brokers may
     /// share them.
-    pub fn expire(&mut self, now: Duration, rules: &Rules) -> Removed {
+    pub fn expire(&mut self, now: Duration, rules: &Rules) -> RemovedBrokers {
         self.remove(rules, |_, member| member.last_seen.saturating_add(member.timeout) < now)
     }
 
@@ -134,8 +134,8 @@ impl Table {
 
     /// Removes the members that `should_remove` selects, and then the groups that are left empty. A group with
     /// `enableActingMaster` that is left without a master becomes read-only.
-    fn remove(&mut self, rules: &Rules, should_remove: impl Fn(&GroupName<'_>, &Member) -> bool) -> Removed {
-        let mut removed = Removed::default();
+    fn remove(&mut self, rules: &Rules, should_remove: impl Fn(&GroupName<'_>, &Member) -> bool) -> RemovedBrokers {
+        let mut removed = RemovedBrokers::default();
         let mut empty_groups: Vec<Arc<str>> = Vec::new();
         let mut masterless_groups: Vec<Arc<str>> = Vec::new();
         for (name, group) in &mut self.groups {
@@ -183,7 +183,7 @@ impl Table {
         }
         for topic in self.topics.values_mut() {
             for name in empty_groups {
-                self.queue_count -= usize::from(topic.queues.remove(name).is_some());
+                self.queue_data_count -= usize::from(topic.queues.remove(name).is_some());
             }
         }
         self.topics.retain(|_, topic| !topic.queues.is_empty());

@@ -39,11 +39,11 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::networks::NetworkAddresses;
 use crate::remoting::ConnectionId;
 
-pub use brokers::{Refused, Registration, TABLE_FULL};
+pub use brokers::{RegistrationError, Registration, TABLE_FULL};
 pub use kv::{KvConfig, KvRefused, ORDER_TOPICS};
-pub use liveness::{MinBrokerChanged, Removed};
+pub use liveness::{MinBrokerChanged, RemovedBrokers};
 pub use routes::filter_by_zone;
-pub use topics::{UnitTopics, WritePermission};
+pub use topics::{UnitTopicFilter, WritePermission};
 
 /// The options that affect responses (Java: `NamesrvConfig`). UPDATE_NAMESRV_CONFIG may change them at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub struct Table {
     /// The number of members of all groups.
     member_count: usize,
     /// The number of queue entries, one for each pair of topic and broker name.
-    queue_count: usize,
+    queue_data_count: usize,
     /// Broker names whose write permission an operator has removed with `mqadmin wipeWritePerm`; registrations do not
     /// restore it.
     unwritable: BTreeSet<Arc<str>>,
@@ -153,9 +153,9 @@ struct Topic {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Queues {
     /// The number of read queues.
-    read: i32,
+    read_queue_count: i32,
     /// The number of write queues.
-    write: i32,
+    write_queue_count: i32,
     perm: i32,
     sys_flag: i32,
 }
@@ -224,6 +224,6 @@ impl Table {
             }
         }
         assert_eq!(self.member_count, self.groups.values().map(|group| group.members.len()).sum::<usize>());
-        assert_eq!(self.queue_count, self.topics.values().map(|topic| topic.queues.len()).sum::<usize>());
+        assert_eq!(self.queue_data_count, self.topics.values().map(|topic| topic.queues.len()).sum::<usize>());
     }
 }

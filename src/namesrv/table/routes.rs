@@ -26,8 +26,8 @@ impl Table {
         for (name, queues) in &entry.queues {
             route.queue_datas.push(QueueData {
                 broker_name: name.to_string(),
-                read_queue_nums: queues.read,
-                write_queue_nums: queues.write,
+                read_queue_nums: queues.read_queue_count,
+                write_queue_nums: queues.write_queue_count,
                 perm: queues.perm,
                 topic_sys_flag: queues.sys_flag,
             });

@@ -156,7 +156,7 @@ impl Scenario {
         self.table.check_invariants();
     }
 
-    fn record_removal(&mut self, removed: Removed) {
+    fn record_removal(&mut self, removed: RemovedBrokers) {
         self.output
             .extend(removed.brokers.iter().map(|(identity, _)| format!("{}:{} gone", identity.name, identity.id)));
         self.output.extend(removed.notifications.into_iter().map(describe_notification));
@@ -483,9 +483,9 @@ fn lists_cluster_unit_and_system_topics() {
         table.topic_names(),
         table.topics_of_cluster("c2"),
         table.topics_of_cluster("c3"),
-        table.unit_topics(UnitTopics::Unit),
-        table.unit_topics(UnitTopics::Subscribed),
-        table.unit_topics(UnitTopics::SubscribedNonUnit),
+        table.unit_topics(UnitTopicFilter::Unit),
+        table.unit_topics(UnitTopicFilter::Subscribed),
+        table.unit_topics(UnitTopicFilter::SubscribedNonUnit),
         table.system_topics(None).0,
     ];
     assert_eq!(

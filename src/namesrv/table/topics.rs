@@ -16,7 +16,7 @@ const FLAG_UNIT_SUB: i32 = 2;
 
 /// The filter of a request for unit topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UnitTopics {
+pub enum UnitTopicFilter {
     /// Topics that belong to a unit (GET_UNIT_TOPIC_LIST).
     Unit,
     /// Topics that units subscribe to (GET_HAS_UNIT_SUB_TOPIC_LIST).
@@ -87,14 +87,14 @@ impl Table {
     /// Returns the unit topics that match `filter`. As in Java, only the topic's system flag on its first broker is
     /// checked.
     #[must_use]
-    pub fn unit_topics(&self, filter: UnitTopics) -> BTreeSet<String> {
+    pub fn unit_topics(&self, filter: UnitTopicFilter) -> BTreeSet<String> {
         self.topics_where(|topic| {
             let flag = topic.queues.values().next().map_or(0, |queues| queues.sys_flag);
             let (belongs_to_unit, has_unit_subscription) = (flag & FLAG_UNIT != 0, flag & FLAG_UNIT_SUB != 0);
             match filter {
-                UnitTopics::Unit => belongs_to_unit,
-                UnitTopics::Subscribed => has_unit_subscription,
-                UnitTopics::SubscribedNonUnit => has_unit_subscription && !belongs_to_unit,
+                UnitTopicFilter::Unit => belongs_to_unit,
+                UnitTopicFilter::Subscribed => has_unit_subscription,
+                UnitTopicFilter::SubscribedNonUnit => has_unit_subscription && !belongs_to_unit,
             }
         })
     }
@@ -130,7 +130,7 @@ impl Table {
         if count_after == count_before {
             return;
         }
-        self.queue_count -= count_before - count_after;
+        self.queue_data_count -= count_before - count_after;
         self.revision += 1;
         if count_after == 0 {
             self.topics.remove(topic);
@@ -142,7 +142,7 @@ impl Table {
     /// # Errors
     /// [`TopicRefused`]. Java ignores such a request and responds with success, so the caller only logs the error.
     pub fn register_topic(&mut self, topic: &str, queue_datas: &[QueueData]) -> Result<(), TopicRefused> {
-        let free_entries = self.limits.queues.saturating_sub(self.queue_count);
+        let free_entries = self.limits.queues.saturating_sub(self.queue_data_count);
         if topic.is_empty() || topic.len() > super::NAME_BYTES_MAX || queue_datas.len() > free_entries {
             return Err(TopicRefused::InvalidOrFull { topic: topic.to_owned() });
         }
@@ -152,8 +152,8 @@ impl Table {
                 return Err(TopicRefused::UnknownBroker { topic: topic.to_owned(), broker: data.broker_name.clone() });
             };
             let queues = Queues {
-                read: data.read_queue_nums,
-                write: data.write_queue_nums,
+                read_queue_count: data.read_queue_nums,
+                write_queue_count: data.write_queue_nums,
                 perm: data.perm,
                 sys_flag: data.topic_sys_flag,
             };

@@ -11,7 +11,7 @@ use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, version};
 use crate::protocol::command::{Command, FLAG_ONEWAY};
 use crate::protocol::frame;
-use crate::remoting::command_size::frame_length_max;
+use crate::remoting::command_size::frame_length_upper_bound;
 use crate::remoting::outgoing::Outgoing;
 use crate::remoting::{CallError, CloseReason, PushError};
 
@@ -29,7 +29,7 @@ impl Connection {
     }
 
     /// Returns whether the push filter, if there is one, lets the peer receive `command`.
-    pub(crate) fn may_receive(&self, command: &Command) -> bool {
+    pub(crate) fn peer_may_receive(&self, command: &Command) -> bool {
         self.shared.push_filter.get().is_none_or(|filter| filter.allows(self, command))
     }
 
@@ -38,7 +38,7 @@ impl Connection {
     /// # Errors
     /// The connection is closed or its outbox is full; the command is dropped.
     pub fn push(&self, mut command: Command) -> Result<(), PushError> {
-        if !self.may_receive(&command) {
+        if !self.peer_may_receive(&command) {
             return Ok(());
         }
         command.flag = FLAG_ONEWAY;
@@ -68,7 +68,7 @@ impl Connection {
         mut command: Command,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
-        if !self.may_receive(&command) {
+        if !self.peer_may_receive(&command) {
             // `Asked` means that this process closed the connection deliberately.
             return Err(CallError::Closed(CloseReason::Asked));
         }
@@ -138,7 +138,7 @@ impl Connection {
         if let Some(reason) = outbox.closing {
             return Err(PushError::Closed(reason));
         }
-        let length = frame_length_max(command);
+        let length = frame_length_upper_bound(command);
         if length > frame::MAX_FRAME {
             return Err(PushError::TooLong { length });
         }

@@ -23,7 +23,7 @@ pub(super) struct Exemptions {
 impl Connection {
     /// Returns the number of requests in flight that may be held as long polls. They do not count against
     /// `Limits::inflight_per_connection`.
-    pub(crate) fn polls_in_flight(&self) -> usize {
+    pub(crate) fn long_polls_in_flight(&self) -> usize {
         self.shared.exemptions.polls.load(Ordering::SeqCst) as usize
     }
 

@@ -2,8 +2,8 @@
 //! A call is a request to the peer; `calls.rs` has the code that sends them.
 //!
 //! Each connection has one task that reads and writes its socket. The task is "parked" while it has nothing to do, and
-//! "draining" while it finishes its responses before a shutdown. A push is a one-way request to the peer. A "read" in
-//! `begin_read` and related names is a store read for a response, which is throttled to the speed of the peer. A local
+//! "draining" while it finishes its responses before a shutdown. A push is a one-way request to the peer. A store
+//! read for a response is throttled to the speed of the peer. A local
 //! connection is an in-process one, without a socket. A budget is a process-wide memory limit.
 
 mod calls;
@@ -104,7 +104,7 @@ struct ParkedTask {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
     /// The connection's task, which is woken.
-    Task,
+    ConnectionTask,
     /// The caller that produced the response, which writes it shortly afterwards on its own thread.
     Responder,
 }
@@ -118,7 +118,7 @@ pub(super) struct OutboxWork {
     /// Whether the connection is draining and has no requests in flight and nothing to write.
     pub(super) drained: bool,
     /// The waiters whose store reads may now begin. The task notifies them after unlocking the outbox.
-    pub(super) granted_reads: Vec<oneshot::Sender<()>>,
+    pub(super) granted_store_reads: Vec<oneshot::Sender<()>>,
 }
 
 /// The state and wakeup conditions with which the task parks.
@@ -271,7 +271,7 @@ impl Connection {
     /// limit on requests in flight.
     pub(super) fn has_request_capacity(&self) -> bool {
         let limit = self.shared.transport.limits().inflight_per_connection as usize;
-        self.in_flight() < limit + self.polls_in_flight()
+        self.in_flight() < limit + self.long_polls_in_flight()
     }
 
     pub(super) fn begin_request(&self, bytes: usize) {
@@ -296,7 +296,7 @@ impl Connection {
                     outbox.closing.get_or_insert(CloseReason::SlowPeer);
                 }
                 self.enqueue(&mut outbox, response.replace_with_error_if_too_long(), is_throttled);
-                if writer == Writer::Task {
+                if writer == Writer::ConnectionTask {
                     wake_to_write(outbox);
                 }
             }
@@ -344,14 +344,14 @@ impl Connection {
     }
 
     /// Begins a store read for the peer if the throttle allows it without waiting. Returns whether it did.
-    pub(super) fn try_begin_read(&self) -> bool {
+    pub(super) fn try_begin_store_read(&self) -> bool {
         let mut outbox = self.outbox();
         let (queued, limits) = (outbox.bytes, self.read_limits());
         !outbox.closed && outbox.throttle.try_begin(queued, limits)
     }
 
     /// Waits until the throttle allows another store read for the peer. Returns `false` if the peer has disconnected.
-    pub(super) async fn begin_read(&self) -> bool {
+    pub(super) async fn begin_store_read(&self) -> bool {
         let grant = {
             let mut outbox = self.outbox();
             if outbox.closed {
@@ -410,7 +410,7 @@ impl Connection {
     fn collect_work(&self, outbox: &mut Outbox, take_commands: bool) -> OutboxWork {
         let queued = outbox.bytes;
         OutboxWork {
-            granted_reads: outbox.throttle.grant_waiting(queued, self.read_limits()),
+            granted_store_reads: outbox.throttle.grant_waiting(queued, self.read_limits()),
             commands: if take_commands { std::mem::take(&mut outbox.commands) } else { VecDeque::new() },
             queued_bytes: outbox.bytes,
             closing: outbox.closing,

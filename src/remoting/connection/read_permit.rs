@@ -30,12 +30,12 @@ pub(crate) struct OutboundCharge {
 impl Connection {
     /// Returns a permit if one is available without waiting.
     pub(crate) fn try_acquire_read_permit(&self) -> Option<ReadPermit> {
-        self.try_begin_read().then(|| ReadPermit { connection: self.clone(), bytes_read: None })
+        self.try_begin_store_read().then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
     /// Waits for a permit. Returns `None` if the peer has disconnected.
     pub(crate) async fn acquire_read_permit(&self) -> Option<ReadPermit> {
-        self.begin_read().await.then(|| ReadPermit { connection: self.clone(), bytes_read: None })
+        self.begin_store_read().await.then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
     /// Charges bytes that are already in memory to this peer. The charge always succeeds, even if it exceeds the
@@ -54,7 +54,7 @@ impl Connection {
     }
 
     /// Ends a store read. `bytes_read` is the size of its response, if it has one.
-    pub(in crate::remoting) fn end_read(&self, bytes_read: Option<usize>) {
+    pub(in crate::remoting) fn end_store_read(&self, bytes_read: Option<usize>) {
         self.outbox().throttle.end(bytes_read, &self.shared.transport.outbound_budget);
         self.wake_waiting_reads();
     }
@@ -69,7 +69,7 @@ impl Connection {
 }
 
 impl ReadPermit {
-    pub(crate) fn connection(&self) -> ConnectionId {
+    pub(crate) fn connection_id(&self) -> ConnectionId {
         self.connection.id()
     }
 
@@ -91,7 +91,7 @@ impl ReadPermit {
 
 impl Drop for ReadPermit {
     fn drop(&mut self) {
-        self.connection.end_read(self.bytes_read);
+        self.connection.end_store_read(self.bytes_read);
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::challenge::{self, MARKER, denied};
+use super::challenge::{self, CHALLENGE_START_BYTE, denied};
 use crate::auth::Credentials;
 use crate::auth::audit::{AuditRecord, AuditVerdict};
 use crate::config::{PortAccess, Security};
@@ -127,10 +127,10 @@ impl LinkSecurity {
         if let Some((mode, server)) = &self.0.tls_server {
             stream = server.negotiate(*mode, stream).await?;
         }
-        // `MARKER` is the first byte of a challenge. Sent alone by a server, it asks the peer for credentials.
-        let starts_challenge = stream.first_byte().await? == MARKER;
+        // Sent alone by a server, `CHALLENGE_START_BYTE` asks the peer for credentials.
+        let starts_challenge = stream.first_byte().await? == CHALLENGE_START_BYTE;
         if starts_challenge {
-            challenge::respond(&mut stream, &self.0.accepted_credentials, &*self.0.env.entropy).await?;
+            challenge::run_as_acceptor(&mut stream, &self.0.accepted_credentials, &*self.0.env.entropy).await?;
         }
         Ok(AcceptedLink { stream, is_authenticated: starts_challenge })
     }
@@ -145,7 +145,7 @@ impl LinkSecurity {
             return Ok(stream);
         }
         let refusal = async {
-            stream.write_all(&[MARKER]).await?;
+            stream.write_all(&[CHALLENGE_START_BYTE]).await?;
             stream.shutdown().await?;
             // Closing with unread input would reset the connection, which can discard the marker.
             tokio::io::copy(&mut (&mut stream).take(REFUSAL_BYTES_MAX), &mut tokio::io::sink()).await
@@ -161,7 +161,7 @@ impl LinkSecurity {
     ///
     /// # Errors
     /// One of the two steps fails, or the connection ends.
-    pub async fn secure(&self, kind: LinkKind, address: &str, mut stream: Stream) -> io::Result<Stream> {
+    pub async fn secure_outgoing(&self, kind: LinkKind, address: &str, mut stream: Stream) -> io::Result<Stream> {
         if let Some(tls) = &self.0.tls_client {
             stream = tls.connect(address, stream).await?;
         }
@@ -171,7 +171,7 @@ impl LinkSecurity {
         if let Some(credentials) = &self.0.security.credentials
             && (peer_requires_credentials || self.needs_credentials(kind, stream.remote().ip()))
         {
-            challenge::start(&mut stream, credentials, &*self.0.env.entropy).await?;
+            challenge::run_as_dialer(&mut stream, credentials, &*self.0.env.entropy).await?;
             self.remember_protected_peer(address);
         }
         Ok(stream)
@@ -184,7 +184,7 @@ impl LinkSecurity {
     pub async fn send_first_message(&self, address: &str, stream: &mut Stream, message: &[u8]) -> io::Result<()> {
         stream.write_all(message).await?;
         stream.flush().await?;
-        if stream.first_byte().await? != MARKER {
+        if stream.first_byte().await? != CHALLENGE_START_BYTE {
             return Ok(());
         }
         if self.0.security.credentials.is_none() {

@@ -63,7 +63,7 @@ async fn authenticates(security: &str, port: u16) -> TestResult<bool> {
     let (config, _) = Config::load(Path::new("container.toml"), text.as_bytes(), &container::host_env())?;
     let links = LinkSecurity::new(&container::environment(&config.container)?, &config.security, None, None);
     Ok(links
-        .secure(LinkKind::Replication, &loopback_address(port), Stream::connect(loopback_address(port)).await?)
+        .secure_outgoing(LinkKind::Replication, &loopback_address(port), Stream::connect(loopback_address(port)).await?)
         .await
         .is_ok())
 }

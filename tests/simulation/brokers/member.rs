@@ -21,7 +21,7 @@ use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::Follower;
 use mqcontainer::replication::leader_task::Traffic;
-use mqcontainer::replication::progress::{Replica, Session, SessionId};
+use mqcontainer::replication::progress::{FollowerIdentity, Session, SessionId};
 use mqcontainer::replication::sender::{LogState, Sender};
 use mqcontainer::store::Progress;
 
@@ -218,7 +218,7 @@ impl RunningBroker {
         self.log = self.machine.log_state();
         self.log.rejected_writes += self.refused_frames;
         match self.bug {
-            Some(Bug::ReportBeforeFlush) => self.log.durable = self.log.end,
+            Some(Bug::ReportBeforeFlush) => self.log.acknowledgeable_end = self.log.end,
             Some(Bug::AcceptFollowersEarly) => self.log.accepts_followers = true,
             Some(Bug::SendNothingNew) => self.log.end = self.log.end.min(PhysicalOffset(40_000)),
             _ => {}
@@ -314,12 +314,12 @@ impl RunningBroker {
             if self.bug == Some(Bug::CountLinks) { BrokerId(1_000 + link.0.cast_signed()) } else { broker };
         let session = SessionId(link.0);
         let link_event = if is_first {
-            let replica = Replica::Broker(counted_as);
+            let replica = FollowerIdentity::Broker(counted_as);
             let session_info =
-                Session { replica, remote: None, since: now.steady, start_offset: end, acknowledged: end, term: None };
-            LinkEvent::FollowerOpened { session, info: session_info, traffic: Arc::new(Traffic::default()) }
+                Session { replica, remote: None, opened_at: now.steady, start_offset: end, acknowledged: end, term: None };
+            LinkEvent::FollowerSessionOpened { session, info: session_info, traffic: Arc::new(Traffic::default()) }
         } else {
-            LinkEvent::Reported { session, end }
+            LinkEvent::FollowerAcked { session, end }
         };
         self.push_input(Input::Replication(link_event));
     }

@@ -151,7 +151,7 @@ impl Member {
     }
 
     fn save_epochs(&mut self) {
-        if let Some(text) = self.log.epoch_log.take_unsaved(self.now.steady) {
+        if let Some(text) = self.log.epoch_log.begin_write(self.now.steady) {
             std::fs::write(self.root.join("epochs"), text).unwrap();
             self.log.epoch_log.on_write_finished(self.now.steady, true);
         }
@@ -194,7 +194,7 @@ impl Member {
             self.log.epoch_log.adopt(Epochs::clone(leader_epochs));
             self.save_epochs();
             self.handle_event(Event::LeaderLinkEstablished { term, end: leader_end });
-            leader.handle_event(Event::LinkOpened { member: self.id, term });
+            leader.handle_event(Event::FollowerLinkOpened { member: self.id, term });
         }
         if let Some(bytes) =
             leader.store.view().read_log_bytes(own_end, REPLICATION_BYTES_MAX, ReadMode::Blocking).unwrap()

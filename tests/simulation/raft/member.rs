@@ -100,7 +100,7 @@ impl Machine {
         if self.lost_log.as_ref().is_none_or(|(_, informed_leaders)| !informed_leaders.is_empty()) {
             self.lost_log = Some((before, BTreeSet::new()));
         }
-        if self.hard_state.suspected_log_loss != Some(SuspectedLogLoss::Unknown) {
+        if self.hard_state.suspected_log_loss != Some(SuspectedLogLoss::AnyData) {
             self.hard_state.suspected_log_loss = Some(suspected_loss);
         }
     }

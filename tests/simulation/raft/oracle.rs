@@ -189,7 +189,7 @@ impl NativeCluster {
                         member.log.epochs.begin(Epoch { number: term.0, start });
                         self.tag += 1;
                         let end = PhysicalOffset(member.log.append(term.0, self.tag, 10).end);
-                        events.push_back(Some(Event::TermOpened { term, start, end }));
+                        events.push_back(Some(Event::MarkerAppended { term, start, end }));
                         events.push_back(Some(Event::Durable { end }));
                     }
                     Action::Commit { .. } | Action::MembershipChanged { .. } => {}

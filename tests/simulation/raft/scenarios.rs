@@ -66,7 +66,7 @@ impl TestNode {
         assert_eq!((self.raft.role(), self.raft.term()), (Role::Leader, requested_term));
         let start = self.log.end;
         self.log = log(requested_term.0, start.0 + 10);
-        self.event(Some(Event::TermOpened { term: requested_term, start, end: self.log.end }));
+        self.event(Some(Event::MarkerAppended { term: requested_term, start, end: self.log.end }));
         self.event(Some(Event::Durable { end: self.log.end }));
     }
 
@@ -262,7 +262,7 @@ fn ack_from_before_a_log_loss_is_discarded() {
     let mut node = TestNode::new(2, 100);
     node.win_election();
     node.acknowledge(1, 3, 110);
-    node.event(Some(Event::LinkOpened { member: MemberId(1), term: Term(3) }));
+    node.event(Some(Event::FollowerLinkOpened { member: MemberId(1), term: Term(3) }));
     node.acknowledge(1, 3, 50);
     node.acknowledge(2, 3, 110);
     assert_eq!(node.committed, 0, "two of five hold the marker");

@@ -28,7 +28,7 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::raft::MemberId;
 use crate::raft;
 use crate::remoting::Request;
-use crate::replication::progress::Replica;
+use crate::replication::progress::FollowerIdentity;
 
 /// How long a new master waits for its replicas. After that, it assumes that they are down or do not replicate users. A
 /// DLedger leader keeps waiting until a majority of its group has been connected long enough to report their users.
@@ -278,12 +278,12 @@ pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
     };
     let mut links = std::collections::BTreeMap::new();
     for (_, session) in ha.log.progress.sessions() {
-        let age = Duration::from_millis(u64::try_from(context.time.steady.since(session.since)).unwrap_or(0));
+        let age = Duration::from_millis(u64::try_from(context.time.steady.since(session.opened_at)).unwrap_or(0));
         links.insert(session.replica, age);
     }
     let id = |replica| match replica {
-        Replica::Broker(id) | Replica::Learner(id) => Some(id),
-        Replica::Host(_) => None,
+        FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id) => Some(id),
+        FollowerIdentity::Host(_) => None,
     };
     ReplicaGroupView { mode, links: links.into_iter().map(|(replica, age)| (id(replica), age)).collect() }
 }

@@ -22,7 +22,7 @@ use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset, QueueId, QueueOffse
 use crate::protocol::requests::Port;
 use crate::replication::LinkEvent;
 use crate::replication::epochs::Epochs;
-use crate::replication::progress::{Replica, Session, SessionId};
+use crate::replication::progress::{FollowerIdentity, Session, SessionId};
 use crate::store::NewMessage;
 
 /// The configuration of a group of three brokers in which slaves may act as master.
@@ -93,15 +93,15 @@ fn message(broker: &TestBroker, topic: &str, properties: String) -> NewMessage {
 /// Opens a replication link from a slave to this master.
 fn connect_slave(broker: &mut TestBroker, slave: i64) {
     let info = Session {
-        replica: Replica::Broker(BrokerId(slave)),
+        replica: FollowerIdentity::Broker(BrokerId(slave)),
         remote: None,
-        since: Moment(0),
+        opened_at: Moment(0),
         start_offset: PhysicalOffset(0),
         acknowledged: PhysicalOffset(0),
         term: None,
     };
     let session = SessionId(slave.unsigned_abs());
-    broker.handle_event(Event::Replication(LinkEvent::FollowerOpened { session, info, traffic: Arc::default() }));
+    broker.handle_event(Event::Replication(LinkEvent::FollowerSessionOpened { session, info, traffic: Arc::default() }));
 }
 
 /// Completes an escape with the given result. `then`, taken from the `Action::Escape`, says what the broker does next.
@@ -483,7 +483,7 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
                 Follows(slave) => connect_slave(&mut broker, slave),
                 Handshake(slave, end) => {
                     let (slave, end) = (BrokerId(slave), PhysicalOffset(end));
-                    broker.handle_event(Event::Replication(LinkEvent::SlaveConnected { slave, address: None, end }));
+                    broker.handle_event(Event::Replication(LinkEvent::SlaveHandshake { slave, address: None, end }));
                 }
             }
             assert_eq!(

@@ -144,7 +144,7 @@ impl Core {
     fn slave_links(&self, term: Term) -> SmallVec<[SlaveLink; 4]> {
         let sessions = self.ha.log.progress.sessions().filter(|(_, session)| session.term == Some(term));
         let link = |(_, session): (_, &progress::Session)| {
-            let progress::Replica::Broker(slave) = session.replica else { return None };
+            let progress::FollowerIdentity::Broker(slave) = session.replica else { return None };
             let has_metadata = !self.responses.slave_sync.is_behind(self.context.time.steady, slave, self.revisions());
             Some(SlaveLink { slave, acked_offset: session.acknowledged, has_metadata })
         };

@@ -72,7 +72,7 @@ impl BootMarker {
 pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
     let hard_state =
         disk.read(path).ok().and_then(|content| HardState::from_file(&String::from_utf8_lossy(&content)).ok());
-    hard_state.is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog))
+    hard_state.is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending))
 }
 
 /// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next. The
@@ -128,13 +128,13 @@ pub fn open_raft_state(
     // Only a leader creates a membership with a term above 0. A member that has saved one has therefore had that
     // leader's epoch in its log, so a log without epochs must have been emptied since.
     let was_log_emptied = newest_epoch.is_none() && hard_state.membership.id.term > Term(0);
-    // `WholeLog` marks a pending discard, which has been carried out by now. `Unknown` means that any data may be lost.
-    let suspected_loss = if was_log_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {
-        Some(SuspectedLogLoss::Unknown)
+    // A pending discard has been carried out by now.
+    let suspected_loss = if was_log_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending) {
+        Some(SuspectedLogLoss::AnyData)
     } else {
         suspected_loss
     };
-    if hard_state.suspected_log_loss != Some(SuspectedLogLoss::Unknown) && suspected_loss.is_some() {
+    if hard_state.suspected_log_loss != Some(SuspectedLogLoss::AnyData) && suspected_loss.is_some() {
         tracing::warn!(path = %path.display(), suspected_loss = suspected_loss.map(tracing::field::debug), "this member may have lost acknowledged messages; until it has caught up, its vote counts only in a \
              unanimous election");
         hard_state.suspected_log_loss = suspected_loss;
@@ -157,7 +157,7 @@ fn initial_hard_state(saved: Option<HardState>, newest_epoch: Option<Term>, conf
     // disk that has since been replaced.
     let new_state = || HardState {
         membership: initial_membership(config),
-        suspected_log_loss: Some(SuspectedLogLoss::Unknown),
+        suspected_log_loss: Some(SuspectedLogLoss::AnyData),
         ..HardState::default()
     };
     let mut hard_state = saved.unwrap_or_else(new_state);
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn term_starts_above_master_epochs_and_is_otherwise_kept() {
         let membership = Membership::initial([0, 1, 2].map(MemberId));
-        let log_loss = Some(SuspectedLogLoss::Unknown);
+        let log_loss = Some(SuspectedLogLoss::AnyData);
         let new_state = |term: i32| HardState {
             term: Term(term),
             voted_for: None,

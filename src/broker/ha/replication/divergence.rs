@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::broker::ha::member_group::Members;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
-use crate::replication::progress::{Progress, Replica};
+use crate::replication::progress::{Progress, FollowerIdentity};
 
 /// A slave that has not started to replicate after this many handshakes counts as diverged.
 const HANDSHAKES_MAX: u32 = 3;
@@ -43,10 +43,10 @@ struct Handshakes {
 
 /// Returns whether `replica`, the peer of a replication link, is the group member with this id and address. A Java
 /// slave sends no id, so it is matched by host.
-pub(crate) fn replica_matches_member(replica: Replica, member: BrokerId, address: &str) -> bool {
+pub(crate) fn replica_matches_member(replica: FollowerIdentity, member: BrokerId, address: &str) -> bool {
     match replica {
-        Replica::Broker(id) | Replica::Learner(id) => id == member,
-        Replica::Host(host) => address.rsplit_once(':').is_some_and(|(member_host, _)| member_host == host.to_string()),
+        FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id) => id == member,
+        FollowerIdentity::Host(host) => address.rsplit_once(':').is_some_and(|(member_host, _)| member_host == host.to_string()),
     }
 }
 
@@ -65,8 +65,8 @@ impl DivergenceDetector {
     }
 
     /// Records that a slave is replicating, which proves that it has nothing that this master lacks.
-    pub(super) fn on_slave_replicating(&mut self, replica: Replica) {
-        if let Replica::Broker(slave) = replica {
+    pub(super) fn on_slave_replicating(&mut self, replica: FollowerIdentity) {
+        if let FollowerIdentity::Broker(slave) = replica {
             self.handshakes.remove(&slave);
         }
         self.stop_awaiting(|slave, address| replica_matches_member(replica, slave, address));

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::replication::leader_task::Traffic;
-use crate::replication::progress::{Progress, Replica, Session, SessionId};
+use crate::replication::progress::{Progress, FollowerIdentity, Session, SessionId};
 use crate::replication::rate::Rate;
 
 /// The state of the replication links to the other members of a broker's group.
 #[derive(Debug, Default)]
 pub struct ReplicationLinks {
     /// The last acknowledged offset of each follower whose link has closed.
-    pub disconnected: BTreeMap<Replica, PhysicalOffset>,
+    pub disconnected: BTreeMap<FollowerIdentity, PhysicalOffset>,
     /// The traffic statistics of each follower's link.
     pub traffic: BTreeMap<SessionId, Arc<Traffic>>,
     /// The address of the leader from which this broker currently replicates.
@@ -46,12 +46,12 @@ impl ReplicationLinks {
     }
 
     /// Records that a follower has connected, by removing it from `disconnected`. A Java slave is identified only by
-    /// its IP address (`Replica::Host`), which may change when it restarts. If the address is not listed, this method
+    /// its IP address (`FollowerIdentity::Host`), which may change when it restarts. If it is not listed, this method
     /// assumes such a change and removes one of the disconnected Java slaves instead.
-    pub(crate) fn on_opened(&mut self, replica: Replica) {
+    pub(crate) fn on_opened(&mut self, replica: FollowerIdentity) {
         if self.disconnected.remove(&replica).is_none()
-            && let Replica::Host(_) = replica
-            && let Some(previous_host) = self.disconnected.keys().copied().find(|known| matches!(known, Replica::Host(_)))
+            && let FollowerIdentity::Host(_) = replica
+            && let Some(previous_host) = self.disconnected.keys().copied().find(|known| matches!(known, FollowerIdentity::Host(_)))
         {
             self.disconnected.remove(&previous_host);
         }

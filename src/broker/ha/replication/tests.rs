@@ -12,7 +12,7 @@ use crate::protocol::codes::request::*;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::json;
 use crate::replication::LinkEvent;
-use crate::replication::progress::{Replica, Session, SessionId};
+use crate::replication::progress::{FollowerIdentity, Session, SessionId};
 
 fn sync_master(config: &str) -> TestBroker {
     let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 3\n{config}"));
@@ -32,20 +32,20 @@ fn current_log_end(broker: &TestBroker) -> PhysicalOffset {
 fn open_link(test_broker: &mut TestBroker, session: u64, broker_id: i64) {
     let end = current_log_end(test_broker);
     let info = Session {
-        replica: Replica::Broker(BrokerId(broker_id)),
+        replica: FollowerIdentity::Broker(BrokerId(broker_id)),
         remote: None,
-        since: Moment(0),
+        opened_at: Moment(0),
         start_offset: end,
         acknowledged: end,
         term: None,
     };
-    let opened = LinkEvent::FollowerOpened { session: SessionId(session), info, traffic: Arc::default() };
+    let opened = LinkEvent::FollowerSessionOpened { session: SessionId(session), info, traffic: Arc::default() };
     test_broker.handle_event(Event::Replication(opened));
 }
 
 /// Simulates the follower on link `session` acknowledging the log up to `end`.
 fn report_offset(broker: &mut TestBroker, session: u64, end: PhysicalOffset) {
-    broker.handle_event(Event::Replication(LinkEvent::Reported { session: SessionId(session), end }));
+    broker.handle_event(Event::Replication(LinkEvent::FollowerAcked { session: SessionId(session), end }));
 }
 
 /// Takes the response to a request and returns its code.
@@ -153,10 +153,10 @@ fn the_lag_of_a_disconnected_follower_keeps_growing() {
 #[test]
 fn a_java_slave_on_a_new_host_replaces_the_disconnected_one() {
     let mut links = ReplicationLinks::default();
-    let host = |number: u8| Replica::Host([10, 0, 0, number].into());
-    links.disconnected = [(host(1), PhysicalOffset(7)), (Replica::Broker(BrokerId(1)), PhysicalOffset(8))].into();
+    let host = |number: u8| FollowerIdentity::Host([10, 0, 0, number].into());
+    links.disconnected = [(host(1), PhysicalOffset(7)), (FollowerIdentity::Broker(BrokerId(1)), PhysicalOffset(8))].into();
     links.on_opened(host(2));
-    assert_eq!(links.disconnected.keys().copied().collect::<Vec<_>>(), [Replica::Broker(BrokerId(1))]);
+    assert_eq!(links.disconnected.keys().copied().collect::<Vec<_>>(), [FollowerIdentity::Broker(BrokerId(1))]);
 }
 
 #[test]

@@ -262,7 +262,7 @@ fn estimated_entry_count(response: &Command) -> usize {
 /// because an elected leader has all committed data.
 fn is_log_replicating(log: &LogState, contacts_at_failure: u64) -> bool {
     let is_dledger_member = log.term.is_some() && log.controller_mode.is_none();
-    is_dledger_member || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)
+    is_dledger_member || log.leader_contact_count.is_some_and(|contact_count| contact_count > contacts_at_failure)
 }
 
 /// Returns the link's current contact count if the request failed, and the unchanged `contacts_at_failure` otherwise.
@@ -271,7 +271,7 @@ fn updated_contacts_at_failure<T, E>(
     log: &watch::Receiver<LogState>,
     contacts_at_failure: u64,
 ) -> u64 {
-    if response.is_ok() { contacts_at_failure } else { log.borrow().leader_contacts.unwrap_or(contacts_at_failure) }
+    if response.is_ok() { contacts_at_failure } else { log.borrow().leader_contact_count.unwrap_or(contacts_at_failure) }
 }
 
 /// Waits for the response to the request in flight. Never completes if there is none.

@@ -148,7 +148,7 @@ impl ActorHost {
     /// group may contain producers that lack the right to receive this check. They are skipped, because a transaction
     /// is checked only a limited number of times and each such attempt would be wasted.
     fn check_transaction(&self, mut producers: Vec<ConnectionId>, index: usize, command: Command) {
-        producers.retain(|id| self.connections.get(id).is_some_and(|connection| connection.may_receive(&command)));
+        producers.retain(|id| self.connections.get(id).is_some_and(|connection| connection.peer_may_receive(&command)));
         if let Some(position) = index.checked_rem(producers.len()) {
             self.notify_client(producers[position], command);
         }

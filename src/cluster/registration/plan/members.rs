@@ -15,14 +15,14 @@ pub(super) struct MemberPoll {
     /// Whether the latest query failed.
     is_failing: bool,
     /// Whether at least one query has succeeded or failed.
-    has_completed: bool,
+    has_completed_once: bool,
     /// The latest response; `None` if the latest query failed.
     response: Option<Members>,
 }
 
 impl MemberPoll {
     pub fn new(now: Duration) -> MemberPoll {
-        MemberPoll { due_at: now, in_flight: false, is_failing: false, has_completed: false, response: None }
+        MemberPoll { due_at: now, in_flight: false, is_failing: false, has_completed_once: false, response: None }
     }
 
     /// Returns when the next query is due, or `None` while one is in flight.
@@ -52,14 +52,14 @@ impl MemberPoll {
         let first_failure = response.is_none() && !self.is_failing;
         self.in_flight = false;
         self.is_failing = response.is_none();
-        self.has_completed = true;
+        self.has_completed_once = true;
         self.response = response;
         first_failure
     }
 
     /// Whether at least one query has succeeded or failed.
-    pub fn has_completed(&self) -> bool {
-        self.has_completed
+    pub fn has_completed_once(&self) -> bool {
+        self.has_completed_once
     }
 
     pub fn response(&self) -> Option<&Members> {

@@ -81,9 +81,9 @@ pub(super) enum Outcome {
     /// A register or unregister request succeeded, or a heartbeat was sent.
     Done,
     /// A slave's registration succeeded and returned its master.
-    Master(MasterAddresses),
+    SlaveRegistered(MasterAddresses),
     /// Result of a data version query: whether the NameServer's topics differ or are missing.
-    TopicsDiffer(bool),
+    VersionCompared { differs: bool },
     /// The group's members, from a member query.
     Members(Members),
     /// The NameServer responded with an error, or its response could not be parsed.
@@ -129,7 +129,7 @@ struct BrokerEntry {
 }
 
 impl BrokerEntry {
-    fn acting_master(&self) -> Option<&ActingMasterOptions> {
+    fn acting_master_options(&self) -> Option<&ActingMasterOptions> {
         self.payload.registration.acting_master.as_ref()
     }
 
@@ -141,7 +141,7 @@ impl BrokerEntry {
     }
 
     fn is_pre_online(&self) -> bool {
-        self.acting_master().is_some_and(|options| options.is_pre_online)
+        self.acting_master_options().is_some_and(|options| options.is_pre_online)
     }
 }
 
@@ -164,7 +164,7 @@ impl Health {
         match outcome {
             // A heartbeat is oneway, so sending it proves nothing about the NameServer.
             Outcome::Done if kind == CallKind::Heartbeat => {}
-            Outcome::Done | Outcome::Master(_) | Outcome::TopicsDiffer(_) | Outcome::Members(_) => {
+            Outcome::Done | Outcome::SlaveRegistered(_) | Outcome::VersionCompared { .. } | Outcome::Members(_) => {
                 self.reachable = Some(true);
                 self.last_success = Some(now);
             }
@@ -321,7 +321,7 @@ impl RegistrationPlan {
                 let (response, error) = match outcome {
                     Outcome::Members(members) => (Some(members), None),
                     Outcome::Failed(error) | Outcome::Unreachable(error) => (None, Some(error)),
-                    Outcome::Done | Outcome::Master(_) | Outcome::TopicsDiffer(_) | Outcome::DuplicateMaster(_) => {
+                    Outcome::Done | Outcome::SlaveRegistered(_) | Outcome::VersionCompared { .. } | Outcome::DuplicateMaster(_) => {
                         (None, None)
                     }
                 };
@@ -330,7 +330,7 @@ impl RegistrationPlan {
                 // A failure is logged only with `enableSlaveActingMaster`. Other groups do not depend on the query, and
                 // NameServers before 5.0 do not support it.
                 let should_log = is_first_failure
-                    && self.brokers.get(identity).is_some_and(|broker| broker.acting_master().is_some());
+                    && self.brokers.get(identity).is_some_and(|broker| broker.acting_master_options().is_some());
                 return error.filter(|_| should_log).map(LogEvent::Failed);
             }
             CallKind::Register | CallKind::Query | CallKind::Heartbeat => {}
@@ -338,14 +338,14 @@ impl RegistrationPlan {
         let broker = self.brokers.get(identity)?;
         let (was_registered, had_failed) = (state.registered_revision.is_some(), state.failures > 0);
         state.apply(kind, revision, &outcome, broker, now.monotonic);
-        if let Outcome::Master(master) = &outcome {
+        if let Outcome::SlaveRegistered(master) = &outcome {
             self.masters.insert(identity.clone(), master.clone());
         }
         if let Outcome::DuplicateMaster(duplicate) = &outcome {
             self.duplicates.insert(identity.clone(), duplicate.clone());
         }
         match outcome {
-            Outcome::Done | Outcome::Master(_) if kind == CallKind::Register && !was_registered => {
+            Outcome::Done | Outcome::SlaveRegistered(_) if kind == CallKind::Register && !was_registered => {
                 Some(LogEvent::Registered)
             }
             Outcome::Failed(error)
@@ -367,7 +367,7 @@ impl RegistrationPlan {
             return;
         }
         let states = self.servers.values().filter_map(|server| server.states.get(identity));
-        if !self.members.contains_key(identity) && !states.clone().all(|state| state.member_poll.has_completed()) {
+        if !self.members.contains_key(identity) && !states.clone().all(|state| state.member_poll.has_completed_once()) {
             return;
         }
         if let Some(members) = members::union(states.filter_map(|state| state.member_poll.response())) {
@@ -382,7 +382,7 @@ impl RegistrationPlan {
         self.servers.values().all(|server| {
             server.states.get(identity).is_none_or(|state| {
                 let has_revision = state.registered_revision.is_some_and(|registered| registered >= revision);
-                state.failures > 0 || has_revision && (!polls_members || state.member_poll.has_completed())
+                state.failures > 0 || has_revision && (!polls_members || state.member_poll.has_completed_once())
             })
         })
     }

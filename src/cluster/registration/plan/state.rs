@@ -95,7 +95,7 @@ impl RegistrationState {
             self.in_flight = Some((kind, broker.map_or(0, |broker| broker.revision)));
         }
         // Only a broker with `enableSlaveActingMaster` sends heartbeats.
-        let options = broker.and_then(BrokerEntry::acting_master);
+        let options = broker.and_then(BrokerEntry::acting_master_options);
         let heartbeat =
             options.filter(|options| self.next_heartbeat(options).is_some_and(|due| due <= now)).map(|options| {
                 self.heartbeat_in_flight = true;
@@ -133,7 +133,7 @@ impl RegistrationState {
 
     /// Returns when the next call is due.
     pub fn next_due(&self, broker: &BrokerEntry) -> Option<Duration> {
-        let options = broker.acting_master();
+        let options = broker.acting_master_options();
         let registration_due = (self.in_flight.is_none() && !broker.is_pre_online()).then_some(self.registration_due);
         let heartbeat_due = options.and_then(|options| self.next_heartbeat(options));
         let member_query_due = broker.member_poll_interval().and_then(|_| self.member_poll.next_due());
@@ -167,8 +167,8 @@ impl RegistrationState {
         let next_due = if revision == broker.revision { now + period } else { now };
         match (kind, outcome) {
             (CallKind::Heartbeat, Outcome::Done) => {}
-            (_, Outcome::Done | Outcome::Master(_) | Outcome::Members(_)) => {
-                if let Some(options) = broker.acting_master().filter(|_| !self.maybe_registered) {
+            (_, Outcome::Done | Outcome::SlaveRegistered(_) | Outcome::Members(_)) => {
+                if let Some(options) = broker.acting_master_options().filter(|_| !self.maybe_registered) {
                     self.heartbeat_due = now + options.heartbeat_interval;
                 }
                 self.registered_revision = Some(revision);
@@ -176,11 +176,11 @@ impl RegistrationState {
                 self.failures = 0;
                 self.registration_due = next_due;
             }
-            (_, Outcome::TopicsDiffer(false)) => {
+            (_, Outcome::VersionCompared { differs: false }) => {
                 self.failures = 0;
                 self.registration_due = next_due;
             }
-            (_, Outcome::TopicsDiffer(true)) => {
+            (_, Outcome::VersionCompared { differs: true }) => {
                 self.registered_revision = None;
                 self.registration_due = now;
             }

@@ -91,7 +91,7 @@ impl World {
                 }
                 Output::Probe { address, probe } => self.probe(process, &address, probe),
                 Output::Save { content } => self.save(process, content),
-                Output::Reconfigured { .. } => unreachable!("no simulated Controller has a configStorePath"),
+                Output::SaveConfigChanges { .. } => unreachable!("no simulated Controller has a configStorePath"),
             }
         }
         self.wake_at(process, deadline);

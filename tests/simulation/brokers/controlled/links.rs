@@ -19,7 +19,7 @@ use mqcontainer::protocol::raft::Term;
 use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::{Follower, Step};
-use mqcontainer::replication::progress::{Replica, Session, SessionId};
+use mqcontainer::replication::progress::{FollowerIdentity, Session, SessionId};
 use mqcontainer::replication::sender::{LogState, Sender, Step as SenderStep};
 use mqcontainer::store::ReadMode;
 
@@ -63,11 +63,11 @@ struct Downlink {
     to: ProcessRef,
     sender: Sender,
     /// Identity of the slave, held until the broker is notified of the new session.
-    unannounced: Option<Replica>,
+    unannounced: Option<FollowerIdentity>,
 }
 
 enum LinkMessage {
-    Hello(Hello, Replica),
+    Hello(Hello, FollowerIdentity),
     Welcome(Welcome),
     Frame(TransferHeader, Bytes),
     Report(Report),
@@ -164,16 +164,16 @@ impl World {
             LinkMessage::Report(report) => {
                 let (link, session) = (down.get_mut(&id)?, SessionId(id));
                 let end = link.sender.on_report(now, report, log).ok()?;
-                let link_event = link.unannounced.take().map_or(LinkEvent::Reported { session, end }, |replica| {
+                let link_event = link.unannounced.take().map_or(LinkEvent::FollowerAcked { session, end }, |replica| {
                     let session_info = Session {
                         replica,
                         remote: None,
-                        since: now,
+                        opened_at: now,
                         start_offset: end,
                         acknowledged: end,
                         term: log.term,
                     };
-                    LinkEvent::FollowerOpened { session, info: session_info, traffic: Arc::default() }
+                    LinkEvent::FollowerSessionOpened { session, info: session_info, traffic: Arc::default() }
                 });
                 self.push_link_input(broker, link_event);
             }
@@ -256,7 +256,7 @@ impl World {
         let up = up.as_mut()?;
         let (link, term) = ((up.to, up.id), up.term);
         if bug == Some(Bug::ReportBeforeFlush) {
-            log.durable = log.end;
+            log.acknowledgeable_end = log.end;
         }
         match &up.stage {
             Stage::Truncating(_, to, rejected_before) if log.end < *to || log.rejected_writes != *rejected_before => {
@@ -270,7 +270,7 @@ impl World {
             Stage::AdoptingEpochs(welcome) if log.epochs_saved && log.epochs.list() == welcome.epochs => {
                 let (end, leader_info) = (welcome.end, welcome.reign);
                 up.stage = Stage::Open;
-                self.push_link_input(broker, LinkEvent::LogsCompared { term, end });
+                self.push_link_input(broker, LinkEvent::LogsCompared { term, leader_end: end });
                 self.push_link_input(
                     broker,
                     LinkEvent::LeaderConnected { leader: String::new(), dialect: Dialect::Ours, leader_info },
@@ -303,7 +303,7 @@ impl World {
         follower.set_term(Some(term));
         *up = Some(Uplink { id, to, term, stage: Stage::Open });
         let hello = follower.on_connected(now, log);
-        let to_replica = if log.controller_mode.unwrap().is_learner { Replica::Learner } else { Replica::Broker };
+        let to_replica = if log.controller_mode.unwrap().is_learner { FollowerIdentity::Learner } else { FollowerIdentity::Broker };
         self.send_link_message(broker, (to, id), LinkMessage::Hello(hello, to_replica(hello.broker)));
     }
 

@@ -92,7 +92,7 @@ impl RunningBroker {
     pub(super) fn inject_after_turn(&mut self, bug: Bug, now: Now, effects: &mut TurnEffects) {
         match bug {
             Bug::CommitAll => self.machine.store.commit(self.machine.store.written()),
-            Bug::ReportBeforeFlush => self.log.durable = self.log.end,
+            Bug::ReportBeforeFlush => self.log.acknowledgeable_end = self.log.end,
             Bug::IgnoreDiskFailure => {
                 effects.failed = effects.failed.take().filter(|failure| failure.lost_committed_data)
             }

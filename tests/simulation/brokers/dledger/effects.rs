@@ -148,7 +148,7 @@ impl World {
     /// had an error or the broker is discarding its log to resync.
     fn on_broker_failure(&mut self, member: usize, reason: &str) -> Result<(), String> {
         let node = &self.nodes[member];
-        if node.saved_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {
+        if node.saved_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending) {
             self.trace(|| format!("n{member} discards its log: {reason}"));
             self.coverage.record("logs discarded for a resync");
             self.crash(member, Crash::Process);

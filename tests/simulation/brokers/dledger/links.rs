@@ -13,7 +13,7 @@ use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::Step;
 use mqcontainer::replication::leader_task::Traffic;
-use mqcontainer::replication::progress::{Replica, Session, SessionId};
+use mqcontainer::replication::progress::{FollowerIdentity, Session, SessionId};
 use mqcontainer::replication::sender::{LinkCloseReason, Sender, Step as SenderStep};
 use mqcontainer::store::ReadMode;
 
@@ -131,12 +131,12 @@ impl World {
         let Ok(end) = sender.on_report(now, report, &log) else { return self.break_link(id) };
         let (term, session) = (*term, SessionId(id));
         let link_event = match std::mem::replace(has_reported, true) {
-            true => LinkEvent::Reported { session, end },
+            true => LinkEvent::FollowerAcked { session, end },
             false => {
-                let replica = Replica::Broker(BrokerId(i64::try_from(follower).unwrap() + 1));
+                let replica = FollowerIdentity::Broker(BrokerId(i64::try_from(follower).unwrap() + 1));
                 let session_info =
-                    Session { replica, remote: None, since: now, start_offset: end, acknowledged: end, term };
-                LinkEvent::FollowerOpened {
+                    Session { replica, remote: None, opened_at: now, start_offset: end, acknowledged: end, term };
+                LinkEvent::FollowerSessionOpened {
                     session,
                     info: session_info,
                     traffic: std::sync::Arc::new(Traffic::default()),
@@ -185,7 +185,7 @@ impl World {
     fn on_link_closed(&mut self, id: u64, follower: usize, closed: &LinkCloseReason) {
         let term = self.nodes[follower].running.as_ref().and_then(|running| running.link_target.0);
         self.break_link(id);
-        if let (LinkCloseReason::LogGap { first, .. }, Some(term)) = (closed, term) {
+        if let (LinkCloseReason::FollowerMustResync { first, .. }, Some(term)) = (closed, term) {
             self.push_input(follower, Input::Replication(LinkEvent::LogGap { term, leader_start: *first }));
         }
     }
@@ -286,7 +286,7 @@ impl World {
             running.has_reported_following = true;
             let leader = format!("{:?}", running.link_target.1);
             if let Some(term) = term {
-                self.push_input(member, Input::Replication(LinkEvent::LogsCompared { term, end }));
+                self.push_input(member, Input::Replication(LinkEvent::LogsCompared { term, leader_end: end }));
             }
             self.push_input(
                 member,

@@ -188,7 +188,7 @@ impl World {
         self.members[member]
             .running
             .as_ref()
-            .is_some_and(|running| running.machine.log_state().leader_contacts.is_some())
+            .is_some_and(|running| running.machine.log_state().leader_contact_count.is_some())
     }
 
     /// Checks a master when it first accepts followers, which begins a new epoch. After a pre-online phase, it must

@@ -220,7 +220,7 @@ impl World {
         let slave = &self.members[follower];
         let end = slave.running.as_ref().map_or(PhysicalOffset(0), |running| running.log.end);
         let address = Some(format!("127.0.0.1:{}", slave.config.ports.main));
-        let greeting = LinkEvent::SlaveConnected { slave: slave.config.identity.id, address, end };
+        let greeting = LinkEvent::SlaveHandshake { slave: slave.config.identity.id, address, end };
         let Some(running) = &mut self.members[leader].running else { return Ok(()) };
         let incarnation = running.incarnation;
         if !running.log.accepts_followers {

@@ -535,7 +535,7 @@ impl World {
             running.on_follow_action(upstream, config);
         }
         let (incarnation, failure) = (running.incarnation, running.machine.take_failure());
-        let durable_end = running.machine.log_state().durable.0;
+        let durable_end = running.machine.log_state().acknowledgeable_end.0;
         self.durable_ends[member] = self.durable_ends[member].max(durable_end);
         self.check_new_leader(member)?;
         self.check_quarantine(member)?;

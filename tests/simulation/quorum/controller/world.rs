@@ -335,7 +335,7 @@ impl World {
                 let Node { pending_write, write_millis, .. } = &mut self.nodes[from];
                 assert!(pending_write.replace((deliver_at + *write_millis, content)).is_none());
             }
-            Output::Reconfigured { .. } => unreachable!("no simulated Controller has a configStorePath"),
+            Output::SaveConfigChanges { .. } => unreachable!("no simulated Controller has a configStorePath"),
         }
     }
 }

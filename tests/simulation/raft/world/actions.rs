@@ -76,7 +76,7 @@ impl World {
             _ => (start, self.machines[member].log.end()),
         };
         let (start, end) = (World::position(start), World::position(end));
-        self.handle_event(member, Event::TermOpened { term: Term(term), start, end })?;
+        self.handle_event(member, Event::MarkerAppended { term: Term(term), start, end })?;
         self.report_durable(member)
     }
 

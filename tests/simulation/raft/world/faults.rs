@@ -219,9 +219,9 @@ impl World {
         let (rng, machine) = (&mut self.loss_rng, &mut self.machines[member]);
         match wipes_disk {
             true => {
-                machine.lose_acknowledged_data(SuspectedLogLoss::Unknown, |log| *log = Log::default());
+                machine.lose_acknowledged_data(SuspectedLogLoss::AnyData, |log| *log = Log::default());
                 machine.hard_state = HardState {
-                    suspected_log_loss: Some(SuspectedLogLoss::Unknown),
+                    suspected_log_loss: Some(SuspectedLogLoss::AnyData),
                     ..machine.initial_hard_state.clone()
                 };
                 self.votes.forget(member);

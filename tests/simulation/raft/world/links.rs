@@ -209,7 +209,7 @@ impl World {
                 informed_leaders.insert(member);
             }
             if self.bug != Some(Bug::CountLostAck) {
-                self.handle_event(member, Event::LinkOpened { member: id(from), term: Term(term) })?;
+                self.handle_event(member, Event::FollowerLinkOpened { member: id(from), term: Term(term) })?;
             }
         }
         // The member and term to which the acknowledgement is credited. Injected bugs alter them.

@@ -348,14 +348,14 @@ impl World {
         if self.bug == Some(Bug::VoteWithoutLogCheck) && is_vote_request {
             log = mqcontainer::raft::LogEnd::default();
         }
-        let before = (process.raft.role(), process.raft.term(), process.raft.successor());
+        let before = (process.raft.role(), process.raft.term(), process.raft.transfer_target());
         let mut actions = Vec::new();
         match event {
             Some(event) => process.raft.handle(local_time, event, log, &mut actions),
             None => process.raft.tick(local_time, log, &mut actions),
         }
         let after = (process.raft.role(), process.raft.term());
-        let aborts_transfer = process.raft.successor().is_none() && before.2.is_some();
+        let aborts_transfer = process.raft.transfer_target().is_none() && before.2.is_some();
         match after {
             (Role::Follower, term) if before.0 == Role::Leader && term == before.1 && before.2.is_none() => {
                 self.coverage.hit("stopped without a majority");

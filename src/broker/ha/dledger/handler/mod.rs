@@ -32,12 +32,12 @@ use crate::protocol::raft::{MemberId, Term};
 use crate::protocol::requests::Requirement;
 use crate::quorum::{Effect, LogExtent};
 use crate::raft::Event;
-use crate::replication::progress::{Replica, SessionId};
+use crate::replication::progress::{FollowerIdentity, SessionId};
 use crate::store::{Append, AppendError, Appended};
 
 /// Returns the DLedger member id of a follower. Its broker id is the member id plus 1.
-pub(in crate::broker) fn dledger_member_id(replica: Replica) -> Option<MemberId> {
-    let Replica::Broker(BrokerId(id)) = replica else { return None };
+pub(in crate::broker) fn dledger_member_id(replica: FollowerIdentity) -> Option<MemberId> {
+    let FollowerIdentity::Broker(BrokerId(id)) = replica else { return None };
     u32::try_from(id - 1).ok().map(MemberId)
 }
 
@@ -178,12 +178,12 @@ impl Core {
     pub(in crate::broker) fn report_link_opened_to_raft(
         &mut self,
         now: Millis,
-        replica: Replica,
+        replica: FollowerIdentity,
         term: Option<Term>,
         actions: &mut Vec<Action>,
     ) {
         if let (Some(member), Some(term)) = (dledger_member_id(replica), term) {
-            self.handle_raft_event(now, Event::LinkOpened { member, term }, actions);
+            self.handle_raft_event(now, Event::FollowerLinkOpened { member, term }, actions);
         }
     }
 

@@ -85,9 +85,9 @@ impl HaState {
                 addr: session.name(),
                 slave_ack_offset: session.acknowledged.0,
                 diff: lag,
-                in_sync: lag < max_gap && !matches!(session.replica, crate::replication::progress::Replica::Learner(_)),
+                in_sync: lag < max_gap && !matches!(session.replica, crate::replication::progress::FollowerIdentity::Learner(_)),
                 transferred_byte_in_second: traffic
-                    .map_or(0, |traffic| traffic.per_second(context.time.steady))
+                    .map_or(0, |traffic| traffic.bytes_per_second(context.time.steady))
                     .cast_signed(),
                 transfer_from_where: traffic.map_or(0, |traffic| traffic.next_offset().0),
             }

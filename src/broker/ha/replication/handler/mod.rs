@@ -16,7 +16,7 @@ use crate::protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use crate::raft;
 use crate::replication::LinkEvent;
 use crate::replication::ack::{self, ReplicaCounts};
-use crate::replication::progress::Replica;
+use crate::replication::progress::FollowerIdentity;
 use crate::replication::sender::LogState;
 use crate::store::Store;
 
@@ -39,11 +39,11 @@ impl Core {
     /// Handles an event from a replication link.
     pub(crate) fn on_replication(&mut self, now: Millis, link_event: LinkEvent, actions: &mut Vec<Action>) {
         match link_event {
-            LinkEvent::SlaveConnected { slave, address, end } => {
+            LinkEvent::SlaveHandshake { slave, address, end } => {
                 self.ha.on_slave_handshake(&self.context, slave, address, end);
                 self.ha.check_handshake_for_divergence(&self.context, slave, end);
             }
-            LinkEvent::FollowerOpened { session, info, traffic } => {
+            LinkEvent::FollowerSessionOpened { session, info, traffic } => {
                 self.ha.on_follower_connected(&self.context, info.replica);
                 self.ha.links.traffic.insert(session, traffic);
                 let (replica, term) = (info.replica, info.term);
@@ -53,7 +53,7 @@ impl Core {
                 self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
                 self.on_follower_ack(now, session, actions);
             }
-            LinkEvent::Reported { session, end } => {
+            LinkEvent::FollowerAcked { session, end } => {
                 self.ha.log.progress.on_report(session, end);
                 self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
                 self.on_follower_ack(now, session, actions);
@@ -104,7 +104,7 @@ impl Core {
             LinkEvent::LogGap { term, leader_start } => {
                 self.handle_raft_event(now, raft::Event::LogGap { term, leader_start }, actions);
             }
-            LinkEvent::LogsCompared { term, end } => self.on_log_compared(now, term, end, actions),
+            LinkEvent::LogsCompared { term, leader_end } => self.on_log_compared(now, term, leader_end, actions),
             // A master accepts a slave's epochs only while it is pre-online and catches up from that slave.
             LinkEvent::AdoptEpochs { .. } => {
                 tracing::warn!(broker = %self.context.identity, "ignoring the epochs of a slave, because this master already leads");
@@ -192,7 +192,7 @@ impl HaState {
     /// Returns the expected followers and their acknowledged offsets. A disconnected follower stays listed for as long
     /// as this broker leads. The offset is `None` for a follower that has not connected since this broker began to
     /// lead.
-    fn followers(&self, context: &BrokerContext) -> BTreeMap<Replica, Option<PhysicalOffset>> {
+    fn followers(&self, context: &BrokerContext) -> BTreeMap<FollowerIdentity, Option<PhysicalOffset>> {
         if context.is_slave() {
             return BTreeMap::new();
         }
@@ -203,7 +203,7 @@ impl HaState {
             }
             None => self.group.slaves.ids().collect(),
         };
-        let mut followers: BTreeMap<_, _> = known.into_iter().map(|id| (Replica::Broker(id), None)).collect();
+        let mut followers: BTreeMap<_, _> = known.into_iter().map(|id| (FollowerIdentity::Broker(id), None)).collect();
         followers.extend(self.links.disconnected.iter().map(|(replica, end)| (*replica, Some(*end))));
         // While a follower reconnects, its old and new links may both be open. The highest offset that it acknowledged
         // counts.
@@ -217,7 +217,7 @@ impl HaState {
     /// Returns how many bytes each follower is behind, keyed by its broker id, DLedger member number or host.
     pub(crate) fn replica_lags(&self, context: &BrokerContext) -> BTreeMap<String, i64> {
         let (log_start, end) = context.view.log_range();
-        let name = |replica: Replica| match (&self.log.raft_member, dledger_member_id(replica)) {
+        let name = |replica: FollowerIdentity| match (&self.log.raft_member, dledger_member_id(replica)) {
             // DLedger members are identified by their member numbers, as in the configuration.
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
@@ -262,12 +262,12 @@ impl HaState {
         LogState {
             min_offset: context.view.log_range().0,
             end,
-            durable,
+            acknowledgeable_end: durable,
             segment_bytes: context.view.segment_bytes(),
             epochs: Arc::clone(self.log.epoch_log.epochs()),
             epochs_saved: self.log.epoch_log.is_saved(),
             rejected_writes,
-            leader_contacts: self
+            leader_contact_count: self
                 .links
                 .leader_address
                 .as_ref()
@@ -328,9 +328,9 @@ impl HaState {
     }
 
     /// Records that a slave has started to replicate from this master.
-    pub(in crate::broker) fn on_follower_connected(&mut self, context: &BrokerContext, replica: Replica) {
+    pub(in crate::broker) fn on_follower_connected(&mut self, context: &BrokerContext, replica: FollowerIdentity) {
         if !context.is_slave() && !context.config.uses_elections() {
-            if let Replica::Broker(slave) = replica {
+            if let FollowerIdentity::Broker(slave) = replica {
                 self.group.slaves.add(slave);
             }
             self.divergence.on_slave_replicating(replica);
