@@ -24,7 +24,7 @@ mod core;
 mod duplicate_master;
 mod error;
 mod files;
-mod parse_queues;
+mod registration_queues;
 mod push;
 mod request;
 mod service;

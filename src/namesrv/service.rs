@@ -20,7 +20,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::core::{Core, Effects, Response};
 use super::duplicate_master::{self, ConflictDecision};
 use super::files::{File, Files};
-use super::parse_queues::ParseQueues;
+use super::registration_queues::RegistrationQueues;
 use super::push::{self, BrokerNotifier};
 use super::request::{self, BrokerRequest};
 use super::settings::Settings;
@@ -90,7 +90,7 @@ pub struct Handle {
     /// The request queue of the owner task.
     mailbox: Sender<QueuedRequest>,
     /// Parses large registrations on another thread, and keeps related requests in order.
-    parse_queues: Arc<ParseQueues>,
+    registration_queues: Arc<RegistrationQueues>,
     closed: Arc<ClosedConnections>,
     counts: Arc<SharedCounts>,
     effective_config: watch::Receiver<BTreeMap<String, String>>,
@@ -195,8 +195,8 @@ pub async fn start_with_credentials(
         current_write: None,
     };
     tasks.spawn(TaskKind::NameServer, &task_name, task.run(tasks.clone()));
-    let parse_queues = Arc::default();
-    Ok(Handle { mailbox, parse_queues, closed, counts, effective_config, networks: Arc::default(), tasks })
+    let registration_queues = Arc::default();
+    Ok(Handle { mailbox, registration_queues, closed, counts, effective_config, networks: Arc::default(), tasks })
 }
 
 impl Handle {
@@ -264,17 +264,17 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, request: Request) {
-        // Large registrations are parsed on another thread. `parse_queues` keeps related requests from overtaking them.
+        // Large registrations are parsed on another thread. `registration_queues` keeps related requests in order.
         if request::is_topic_deletion(&request.command) {
             let handle = self.clone();
-            return self.parse_queues.submit_after_all(Computation::new(0, move || handle.parse_and_queue(request)));
+            return self.registration_queues.submit_after_all(Computation::new(0, move || handle.parse_and_queue(request)));
         }
         let Some(broker_name) = request::affected_broker_name(&request.command).map(str::to_owned) else {
             return self.parse_and_queue(request);
         };
         let (handle, topic_count) = (self.clone(), request::estimate_topic_count(&request.command));
         let parse = Computation::new(topic_count, move || handle.parse_and_queue(request));
-        self.parse_queues.submit(&self.tasks, broker_name, parse);
+        self.registration_queues.submit(&self.tasks, broker_name, parse);
     }
 
     fn closed(&self, connection: &Connection) {

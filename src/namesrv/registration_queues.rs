@@ -18,12 +18,12 @@ use crate::env::{Computation, ComputePool, TaskKind, Tasks};
 
 /// The requests that wait to be parsed. The transport's limits on unanswered requests bound their number.
 #[derive(Debug, Default)]
-pub(super) struct ParseQueues {
+pub(super) struct RegistrationQueues {
     /// A broker name has an entry exactly while a task works through its queue.
     by_broker_name: Mutex<BTreeMap<String, VecDeque<Computation<()>>>>,
 }
 
-impl ParseQueues {
+impl RegistrationQueues {
     /// Runs `parse` after all earlier computations for this broker name. If there are none and `parse` is too short to
     /// need the compute pool, it runs at once on the calling thread.
     pub(super) fn submit(self: &Arc<Self>, tasks: &Tasks, broker_name: String, parse: Computation<()>) {
@@ -86,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_waits_only_for_earlier_ones_of_its_broker_name() {
-        let (queues, tasks) = (Arc::new(ParseQueues::default()), Tasks::new());
+        let (queues, tasks) = (Arc::new(RegistrationQueues::default()), Tasks::new());
         let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
         let submit = |broker_name: &str, items: usize, label: &'static str| {
             let parsed = Arc::clone(&parsed);
@@ -104,7 +104,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_does_not_block_later_requests_of_the_broker_name() {
-        let (queues, tasks) = (Arc::new(ParseQueues::default()), Tasks::new());
+        let (queues, tasks) = (Arc::new(RegistrationQueues::default()), Tasks::new());
         let (sender, mut parsed) = crate::env::mailbox::oneshot::channel();
         queues.submit(&tasks, "a".to_owned(), Computation::new(INLINE_ITEMS_MAX + 1, || panic!("injected")));
         queues.submit(&tasks, "a".to_owned(), Computation::new(0, move || sender.send(()).unwrap()));
@@ -114,7 +114,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_topic_deletion_waits_for_the_earlier_registrations_of_all_brokers() {
-        let (queues, tasks) = (Arc::new(ParseQueues::default()), Tasks::new());
+        let (queues, tasks) = (Arc::new(RegistrationQueues::default()), Tasks::new());
         let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
         let parse = |items: usize, label: &'static str| {
             let parsed = Arc::clone(&parsed);
