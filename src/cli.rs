@@ -17,8 +17,8 @@ use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser
 
 use crate::config::{self, Config, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
-use crate::env::{Clock, Handshakes, SystemClock, SystemDisk};
-use crate::java_commands::{self, Finished};
+use crate::env::{Clock, HandshakeLimiter, SystemClock, SystemDisk};
+use crate::java_commands::{self, CommandOutcome};
 use crate::observe::{catalogue, logs};
 use crate::protocol::ids::Millis;
 use crate::proxy;
@@ -109,7 +109,7 @@ pub fn main() -> ExitCode {
         Command::Run => run(file, log_filter),
         Command::Check { keys: true, .. } => print(&config::document()),
         Command::Check { ignored_keys: true, .. } => print(&config::ignored_keys()),
-        Command::Check { metrics: true, .. } => print(&catalogue::document()),
+        Command::Check { metrics: true, .. } => print(&catalogue::metrics_reference()),
         Command::Check { built_in: true, .. } => print(config::BUILT_IN),
         Command::Check { .. } => check(file),
         Command::Shell(command) => run_shell_command(*command, file, log_filter),
@@ -149,7 +149,7 @@ fn ignored_config_option() -> Arg {
 /// Runs a shell command. If its arguments name no NameServer, it uses the NameServer from the local configuration.
 fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
     if let Some(log_filter) = log_filter
-        && let Err(error) = logs::start_with_file(None, Some(log_filter), None)
+        && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
     {
         return fail(&error, EXIT_CONFIG);
     }
@@ -161,14 +161,14 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
             Err(format!("cannot take the NameServer from the configuration, so name it with --namesrv: {first}"))
         }
     };
-    let program =
-        commands::Program { host: &host_env, local_namesrv: &local_namesrv, command_line: Arguments::command };
-    shell_exit_code(commands::run(command, &program))
+    let context =
+        commands::CommandContext { host_env: &host_env, local_namesrv: &local_namesrv, command_line: Arguments::command };
+    shell_exit_code(commands::run(command, &context))
 }
 
 fn run_mqadmin(arguments: &mqadmin::Arguments, log_filter: Option<&str>) -> ExitCode {
     if let Some(log_filter) = log_filter
-        && let Err(error) = logs::start_with_file(None, Some(log_filter), None)
+        && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
     {
         return fail(&error, EXIT_CONFIG);
     }
@@ -201,7 +201,7 @@ fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log_filter: O
         }
     }
     if let Some(log_filter) = log_filter
-        && let Err(error) = logs::start_with_file(None, Some(log_filter), None)
+        && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
     {
         return fail(&error, EXIT_CONFIG);
     }
@@ -230,7 +230,7 @@ fn import(arguments: &import::Arguments) -> ExitCode {
     let host_env = container::host_env();
     let mut report = logs::print_stderr;
     let now = Millis(SystemClock::new().now_millis());
-    let mut context = import::ImportContext { disk: Arc::new(SystemDisk), host_env: &host_env, now, log: &mut report };
+    let mut context = import::ImportContext { disk: Arc::new(SystemDisk), host_env: &host_env, now, print_line: &mut report };
     match import::run(arguments, &mut context) {
         Ok(summary) => print(&summary),
         Err(error) => fail(&error, EXIT_FAILED),
@@ -253,7 +253,7 @@ fn run(file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
         Ok(loaded) => loaded,
         Err(errors) => return report_config_errors(&errors),
     };
-    if let Err(error) = logs::start_with_file(config.container.log.as_ref(), log_filter, env_filter.as_deref()) {
+    if let Err(error) = logs::start_with_optional_file(config.container.log.as_ref(), log_filter, env_filter.as_deref()) {
         return fail(&error, EXIT_CONFIG);
     }
     for warning in &warnings.0 {
@@ -264,8 +264,8 @@ fn run(file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
 
 fn run_java_command(command: java_commands::Command, log_filter: Option<&str>) -> ExitCode {
     match java_commands::run(command, log_filter) {
-        Ok(Finished::Printed(text)) => print(&text),
-        Ok(Finished::Served(outcome)) => server_exit_code(outcome),
+        Ok(CommandOutcome::TextToPrint(text)) => print(&text),
+        Ok(CommandOutcome::ServerEnded(outcome)) => server_exit_code(outcome),
         Err(java_commands::Error::Config(errors)) => report_config_errors(&errors),
         Err(error) => fail(&error, EXIT_CONFIG),
     }
@@ -331,7 +331,7 @@ fn tls_problem(config: &Config) -> Option<String> {
     if let Err(error) = container::ContainerTls::load(config, &SystemDisk) {
         return Some(error.to_string());
     }
-    let error = proxy::load_certificate(config.proxy.as_ref()?, &SystemDisk, &Handshakes::for_tls()).err()?;
+    let error = proxy::load_certificate(config.proxy.as_ref()?, &SystemDisk, &HandshakeLimiter::for_tls()).err()?;
     Some(error.to_string())
 }
 

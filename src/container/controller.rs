@@ -17,7 +17,7 @@ use crate::controller::{self, AppendStats, COMMIT_LATENCY_BUCKETS_MILLIS, GroupS
 use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort, RpcLabels};
 use crate::env::Env;
 use crate::observe::catalogue::{self as series, Family};
-use crate::observe::exposition::{Buckets, Exposition, Source, to_sample};
+use crate::observe::exposition::{Buckets, Exposition, MetricsSource, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 use crate::protocol::codes::response;
 use crate::protocol::requests::Port;
@@ -116,7 +116,7 @@ impl Controller {
 
     /// Returns a callback that adds a snapshot of the Controller's metrics to the `/metrics` response. Request metrics
     /// are recorded separately, by `request_recorder`.
-    pub(super) fn metrics_source(&self) -> Source {
+    pub(super) fn metrics_source(&self) -> MetricsSource {
         let (config, status) = (Arc::clone(&self.config), self.handle.status());
         let id = config.id_of(config.me);
         Box::new(move |out| {
@@ -179,7 +179,7 @@ impl ControllerSamples<'_> {
     fn add_group(&mut self, group: &GroupStatus) {
         let (cluster, name, elections) = (group.cluster.as_str(), group.name.as_str(), group.elections);
         self.add(&series::CONTROLLER_ACTIVE_BROKERS, &[cluster, name], group.alive.len() as u64);
-        self.add(&series::CONTROLLER_GROUP_MASTER, &[cluster, name], group.master.map_or(0, i64::unsigned_abs));
+        self.add(&series::CONTROLLER_ELECTED_MASTER_ID, &[cluster, name], group.master.map_or(0, i64::unsigned_abs));
         self.add(&series::CONTROLLER_ELECTIONS, &[cluster, name, "new_master_elected"], elections.new_master);
         self.add(&series::CONTROLLER_ELECTIONS, &[cluster, name, "keep_current_master"], elections.same_master);
         self.add(&series::CONTROLLER_ELECTIONS, &[cluster, name, "no_master_elected"], elections.without_master);

@@ -93,7 +93,7 @@ pub use supervisor::store_dirs::check_folders;
 pub use supervisor::store_dirs::check_store_dirs;
 
 /// The name under which logs and metrics report the container's admin ports.
-const OWNER: &str = "container";
+const CONTAINER_OWNER: &str = "container";
 
 /// The name under which logs and metrics report the embedded NameServer's port.
 const NAMESRV_OWNER: &str = "namesrv";
@@ -232,11 +232,11 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         env: Env { memory: memory_guard, ..env.clone() },
         dispatch: dispatch.clone(),
         registrar: registrar.clone(),
-        embedded_namesrv_since: config.uses_only_embedded_namesrv().then(|| env.clock.monotonic()),
+        sole_namesrv_started_at: config.uses_only_embedded_namesrv().then(|| env.clock.monotonic()),
         masters: LocalMasters::new(),
         dledger_transport: DledgerTransport::start(env, &link_security),
         link_security,
-        client: Client::new(&OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
+        client: Client::new(&CONTAINER_OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
         security: config.security.clone(),
         access: access.clone(),
         bind: config.container.bind,
@@ -290,7 +290,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
 fn bind_http(config: &Config, tls: &ContainerTls) -> Result<Option<BoundListener>, StartError> {
     let Some(address) = config.http.as_ref().map(|options| options.listen) else { return Ok(None) };
     let listener = BoundListener::bind(address).map_err(|source| StartError::Http { address, source })?;
-    Ok(Some(listener.with_tls(config.tls.http_mode, tls.http.clone())))
+    Ok(Some(listener.with_tls(config.tls.http_mode, tls.http_server.clone())))
 }
 
 fn open_admin_ports(
@@ -304,11 +304,11 @@ fn open_admin_ports(
     if !ports.are_enabled() {
         return Ok(None);
     }
-    let dispatch = dispatch.with_guard(access.create_server_guard(Port::Container, OWNER, &config.security.admin));
+    let dispatch = dispatch.with_guard(access.create_server_guard(Port::Container, CONTAINER_OWNER, &config.security.admin));
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
         let service: Arc<dyn Service> = Arc::new(service.clone());
-        dispatch.open(&OWNER.into(), SocketAddr::new(config.container.bind, port), Some(&admission), service)
+        dispatch.open(&CONTAINER_OWNER.into(), SocketAddr::new(config.container.bind, port), Some(&admission), service)
     };
     Ok(Some([open(ports.main)?, open(ports.fast)?]))
 }

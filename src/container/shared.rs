@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     /// Registers the brokers with the NameServers.
     pub(crate) registrar: Registrar,
     /// Start time (monotonic) of the embedded NameServer, if it is the only NameServer in use.
-    pub(crate) embedded_namesrv_since: Option<Duration>,
+    pub(crate) sole_namesrv_started_at: Option<Duration>,
     /// The masters in this process, so that local slaves can find them.
     pub(crate) masters: LocalMasters,
     /// The TLS settings and credentials of replication links.
@@ -53,9 +53,9 @@ impl Shared {
     /// Returns whether the NameServers' view of other brokers can be trusted. It cannot be trusted while the only
     /// NameServer is the embedded one and has just started, because brokers of other processes may not have registered
     /// yet.
-    pub(crate) fn is_namesrv_warm(&self) -> bool {
+    pub(crate) fn namesrv_knows_other_brokers(&self) -> bool {
         let age = |started_at| self.env.clock.monotonic().saturating_sub(started_at);
-        self.embedded_namesrv_since
+        self.sole_namesrv_started_at
             .is_none_or(|started_at| age(started_at) >= Duration::from_millis(NAMESRV_WARMUP_MILLIS))
     }
 

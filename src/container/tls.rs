@@ -8,25 +8,25 @@ use std::sync::Arc;
 use crate::config::Config;
 use crate::dispatch;
 use crate::dispatch::access::AuditLog;
-use crate::env::{Disk, Env, Handshakes, TlsClient, TlsError, TlsFiles, TlsServer, TlsServerOptions};
+use crate::env::{Disk, Env, HandshakeLimiter, TlsClient, TlsError, TlsFiles, TlsServer, TlsServerOptions};
 use crate::observe::catalogue as series;
-use crate::observe::exposition::{Source, to_sample};
+use crate::observe::exposition::{MetricsSource, to_sample};
 use crate::remoting::TransportSecurity;
 use crate::replication::link::security::LinkSecurity;
 
 /// The TLS servers and the TLS client that `[tls]` configures. The Proxy's ports are not included.
 pub(crate) struct ContainerTls {
     /// Serves the remoting ports.
-    pub(super) server: TlsServer,
+    pub(super) remoting_server: TlsServer,
     /// Serves the HA and DLedger ports. It has its own handshake queue, so that a flood of client handshakes cannot
     /// delay the connections that a failover needs.
     link_server: TlsServer,
     /// Serves the HTTP port.
-    pub(super) http: TlsServer,
+    pub(super) http_server: TlsServer,
     /// `None` if no outgoing connection uses TLS.
     pub(super) client: Option<TlsClient>,
-    /// The queue that limits and counts the TLS handshakes of `server` and `http`.
-    pub(super) handshakes: Arc<Handshakes>,
+    /// The queue that limits and counts the TLS handshakes of `remoting_server` and `http_server`.
+    pub(super) handshakes: Arc<HandshakeLimiter>,
 }
 
 impl ContainerTls {
@@ -36,21 +36,21 @@ impl ContainerTls {
     }
 
     fn read(config: &Config, disk: &dyn Disk) -> Result<ContainerTls, TlsError> {
-        let (tls, handshakes) = (&config.tls, Handshakes::for_tls());
-        let server = TlsServer::load(&tls.server, disk, &handshakes)?;
+        let (tls, handshakes) = (&config.tls, HandshakeLimiter::for_tls());
+        let remoting_server = TlsServer::load(&tls.server, disk, &handshakes)?;
         let http_options = TlsServerOptions { client_auth: tls.http_client_auth, ..tls.server.clone() };
-        let http = match http_options == tls.server {
-            true => server.clone(),
+        let http_server = match http_options == tls.server {
+            true => remoting_server.clone(),
             false => TlsServer::load(&http_options, disk, &handshakes)?,
         };
         let client = (tls.is_enabled || tls.is_ha_enabled).then(|| TlsClient::load(&tls.client, disk)).transpose()?;
-        let link_server = server.with_handshakes(Handshakes::for_tls());
-        Ok(ContainerTls { server, link_server, http, client, handshakes })
+        let link_server = remoting_server.with_handshakes(HandshakeLimiter::for_tls());
+        Ok(ContainerTls { remoting_server, link_server, http_server, client, handshakes })
     }
 
     pub(super) fn for_remoting(&self, config: &Config) -> TransportSecurity {
         let client = self.client.clone().filter(|_| config.tls.is_enabled);
-        TransportSecurity::new(Some((config.tls.mode, self.server.clone())), client)
+        TransportSecurity::new(Some((config.tls.mode, self.remoting_server.clone())), client)
     }
 
     pub(super) fn link_security(&self, config: &Config, env: &Env, audit: AuditLog) -> LinkSecurity {
@@ -68,14 +68,14 @@ impl ContainerTls {
 
     fn files(&self) -> Vec<Arc<TlsFiles>> {
         let client = self.client.as_ref().map(TlsClient::files);
-        let mut files: Vec<_> = [self.server.files(), self.http.files()].into_iter().chain(client).cloned().collect();
+        let mut files: Vec<_> = [self.remoting_server.files(), self.http_server.files()].into_iter().chain(client).cloned().collect();
         files.dedup_by(|a, b| Arc::ptr_eq(a, b));
         files
     }
 
     /// Returns a callback that adds the TLS metrics to a `/metrics` response: certificate expiry times, failed reloads
     /// and handshake outcomes. The metrics also cover `proxy_files`, the Proxy's certificate files.
-    pub(super) fn metrics(&self, proxy_files: Vec<Arc<TlsFiles>>) -> Source {
+    pub(super) fn metrics(&self, proxy_files: Vec<Arc<TlsFiles>>) -> MetricsSource {
         let all_files = [self.files(), proxy_files].concat();
         let mut expiry_times = BTreeMap::new();
         for (path, time) in all_files.iter().flat_map(|files| files.expiry_times()) {
@@ -111,8 +111,8 @@ mod tests {
         let (config, _) =
             Config::load(Path::new("container.toml"), b"[namesrv]", &crate::container::host_env()).unwrap();
         let tls = ContainerTls::read(&config, &SystemDisk).unwrap();
-        assert!(Arc::ptr_eq(tls.link_server.files(), tls.server.files()));
-        assert!(Arc::ptr_eq(tls.server.handshakes(), &tls.handshakes));
+        assert!(Arc::ptr_eq(tls.link_server.files(), tls.remoting_server.files()));
+        assert!(Arc::ptr_eq(tls.remoting_server.handshakes(), &tls.handshakes));
         assert!(!Arc::ptr_eq(tls.link_server.handshakes(), &tls.handshakes));
     }
 }

@@ -63,7 +63,7 @@ pub async fn start(
 ) -> Result<Handle, OpenError> {
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
     // The Controller's share of the I/O pool has weight 1 and allows 2 jobs at a time.
-    let (share, disk, config_copy) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
+    let (share, disk, config_copy) = (env.pool.create_share(1, 2), Arc::clone(&env.disk), config.clone());
     let pool_error =
         |pool_full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(pool_full) };
     let LockedDir { lock, state_file_content } =

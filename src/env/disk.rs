@@ -178,7 +178,7 @@ pub trait Disk: Send + Sync {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
 
     /// Like [`Disk::lock`], but never locks the file's directory, so other files in it can still be locked.
-    fn lock_file(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+    fn lock_file_only(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         self.lock(path)
     }
 

@@ -63,11 +63,11 @@ pub use tasks::{
     let_sockets_be_polled,
 };
 pub use tls::{
-    ClientAuth, Handshakes, KeyPassword, TLS_FIRST_BYTE, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError,
+    ClientAuth, HandshakeLimiter, KeyPassword, TLS_FIRST_BYTE, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError,
     TlsFiles, TlsIdentity, TlsMode, TlsServer, TlsServerOptions,
 };
-pub use usage::{ProcessInfo, Usage};
-pub use write_access::with_write_advice;
+pub use usage::{ProcessInfo, ProcessUsage};
+pub use write_access::with_write_access_hint;
 
 /// The operating system services that every component doing I/O receives at startup.
 #[derive(Clone)]

@@ -247,7 +247,7 @@ impl Disk for SystemDisk {
         Ok(Box::new(SystemLock::exclusive(path, Some(dir))?))
     }
 
-    fn lock_file(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+    fn lock_file_only(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         Ok(Box::new(SystemLock::exclusive(path, None)?))
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Resource usage of one process, or the sum for several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct ProcessUsage {
     /// CPU time, user and system.
     pub cpu: Duration,
     /// Resident memory in bytes.
@@ -14,21 +14,21 @@ pub struct Usage {
     pub threads: u64,
 }
 
-impl Usage {
+impl ProcessUsage {
     /// Returns the current usage of this process.
     ///
     /// # Errors
     /// `/proc` is not available.
-    pub fn now() -> io::Result<Usage> {
-        Usage::read("/proc/self/stat")
+    pub fn of_this_process() -> io::Result<ProcessUsage> {
+        ProcessUsage::read("/proc/self/stat")
     }
 
     /// Returns the current usage of another process.
     ///
     /// # Errors
     /// The process does not exist, or `/proc` is not available.
-    pub fn from_pid(pid: u32) -> io::Result<Usage> {
-        Usage::read(&format!("/proc/{pid}/stat"))
+    pub fn from_pid(pid: u32) -> io::Result<ProcessUsage> {
+        ProcessUsage::read(&format!("/proc/{pid}/stat"))
     }
 
     /// Returns a process's proportional set size (PSS) in bytes. A shared page is divided among the processes that map
@@ -52,8 +52,8 @@ impl Usage {
 
     /// Returns the sum of both usages.
     #[must_use]
-    pub fn plus(self, other: Usage) -> Usage {
-        Usage {
+    pub fn plus(self, other: ProcessUsage) -> ProcessUsage {
+        ProcessUsage {
             cpu: self.cpu + other.cpu,
             resident_bytes: self.resident_bytes + other.resident_bytes,
             threads: self.threads + other.threads,
@@ -61,7 +61,7 @@ impl Usage {
     }
 
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    fn read(path: &str) -> io::Result<Usage> {
+    fn read(path: &str) -> io::Result<ProcessUsage> {
         let stat = std::fs::read_to_string(path)?;
         let ticks_per_sec = rustix::param::clock_ticks_per_second();
         let page_size_bytes = rustix::param::page_size() as u64;
@@ -89,7 +89,7 @@ impl ProcessInfo {
     /// # Errors
     /// `/proc` is not available.
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    pub fn now() -> io::Result<ProcessInfo> {
+    pub fn of_this_process() -> io::Result<ProcessInfo> {
         let (process_stat, system_stat) =
             (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
         let parse_error = || io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat");
@@ -118,12 +118,12 @@ fn parse_start_and_vsize(process_stat: &str, system_stat: &str, ticks_per_second
 
 /// Parses proc_pid_stat(5). Fields 14 and 15 are user and system time, field 20 is the number of threads, and field 24
 /// is the number of resident pages. The name in field 2 may contain spaces.
-fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Usage> {
+fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<ProcessUsage> {
     let (_, after_name) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
     let ticks = number(14)? + number(15)?;
-    Some(Usage {
+    Some(ProcessUsage {
         cpu: Duration::from_millis(ticks.saturating_mul(1_000).checked_div(ticks_per_second)?),
         resident_bytes: number(24)? * page_bytes,
         threads: number(20)?,
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn parses_proc_stat() {
         let line = "77 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 13 0 99 1000000 512 18446744073709551615 1";
-        let expected = Usage { cpu: Duration::from_secs(2), resident_bytes: 512 * 4096, threads: 13 };
+        let expected = ProcessUsage { cpu: Duration::from_secs(2), resident_bytes: 512 * 4096, threads: 13 };
         assert_eq!(parse_usage(line, 100, 4096), Some(expected));
         assert!(!is_zombie_or_dead(line) && is_zombie_or_dead(&line.replace(") S ", ") Z ")) && is_zombie_or_dead(""));
         assert_eq!(parse_usage("", 100, 4096), None);
@@ -181,6 +181,6 @@ mod tests {
             Some((1_700_000_002.5, 1_000_000))
         );
         assert_eq!(parse_start_and_vsize(process_stat, "cpu 1 2\n", 100), None);
-        assert!(ProcessInfo::now().unwrap().open_files > 2);
+        assert!(ProcessInfo::of_this_process().unwrap().open_files > 2);
     }
 }

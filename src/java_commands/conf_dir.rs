@@ -17,7 +17,7 @@ pub(super) trait Directories {
     /// Returns the paths of the entries of `dir`, or none if it cannot be read.
     fn list(&self, dir: &Path) -> Vec<PathBuf>;
     /// Returns whether every user may create entries in `dir` but remove only their own, as in `/tmp`.
-    fn is_world_writable(&self, dir: &Path) -> bool;
+    fn is_shared_dir(&self, dir: &Path) -> bool;
 }
 
 impl Directories for SystemDisk {
@@ -29,7 +29,7 @@ impl Directories for SystemDisk {
         Disk::list(self, dir).unwrap_or_default().into_iter().map(|entry| dir.join(entry.name)).collect()
     }
 
-    fn is_world_writable(&self, dir: &Path) -> bool {
+    fn is_shared_dir(&self, dir: &Path) -> bool {
         is_shared_dir(dir)
     }
 }
@@ -37,7 +37,7 @@ impl Directories for SystemDisk {
 /// More than one directory could hold the configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("both {} and {} exist, so it is unclear which one applies; keep only one", .0.display(), .1.display())]
-pub(crate) struct SeveralMounts(PathBuf, PathBuf);
+pub(crate) struct AmbiguousMountError(PathBuf, PathBuf);
 
 /// The directories that hold configuration files.
 pub(super) struct ConfDir<'a> {
@@ -50,13 +50,13 @@ pub(super) struct ConfDir<'a> {
 }
 
 impl<'a> ConfDir<'a> {
-    pub(super) fn find(host_env: &HostEnv, directories: &'a dyn Directories) -> Result<ConfDir<'a>, SeveralMounts> {
+    pub(super) fn find(host_env: &HostEnv, directories: &'a dyn Directories) -> Result<ConfDir<'a>, AmbiguousMountError> {
         let current_dir = &host_env.current_dir;
         let home = (host_env.var)("ROCKETMQ_HOME").filter(|home| !home.is_empty());
         let home = home.map(|home| normalize_path(&current_dir.join(home)));
         // Do not look for mounts in a directory like `/tmp`, where another user could create one and so replace the
         // configuration.
-        let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_world_writable(parent));
+        let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_shared_dir(parent));
         let mut mounts = parent.map(|parent| directories.list(parent)).unwrap_or_default();
         mounts.retain(|dir| {
             Some(dir) != home.as_ref()
@@ -66,7 +66,7 @@ impl<'a> ConfDir<'a> {
         });
         mounts.sort();
         if let [first, second, ..] = mounts.as_slice() {
-            return Err(SeveralMounts(first.join("conf"), second.join("conf")));
+            return Err(AmbiguousMountError(first.join("conf"), second.join("conf")));
         }
         Ok(ConfDir { directories, current_dir: current_dir.to_owned(), home, mount: mounts.pop() })
     }

@@ -53,11 +53,11 @@ pub(crate) struct RawArguments {
 }
 
 /// How a command ended.
-pub(crate) enum Finished {
+pub(crate) enum CommandOutcome {
     /// The command produced this text for stdout.
-    Printed(String),
+    TextToPrint(String),
     /// The command ran a server, which has now ended.
-    Served(Outcome),
+    ServerEnded(Outcome),
 }
 
 /// The reason why a command failed.
@@ -70,7 +70,7 @@ pub(crate) enum Error {
     #[error("{0}")]
     Config(config::Errors),
     #[error(transparent)]
-    ConfDir(#[from] conf_dir::SeveralMounts),
+    ConfDir(#[from] conf_dir::AmbiguousMountError),
     #[error(transparent)]
     Log(#[from] logs::Error),
     #[error("name the server to stop: {0}")]
@@ -82,7 +82,7 @@ pub(crate) enum Error {
 }
 
 /// Runs `command`. `log_filter` is the value of `--log`.
-pub(crate) fn run(command: Command, log_filter: Option<&str>) -> Result<Finished, Error> {
+pub(crate) fn run(command: Command, log_filter: Option<&str>) -> Result<CommandOutcome, Error> {
     let (server, RawArguments { words }) = match command {
         Command::Mqnamesrv(words) => (Some(JavaServer::NameServer), words),
         Command::Mqbroker(words) => (Some(JavaServer::Broker), words),
@@ -95,7 +95,7 @@ pub(crate) fn run(command: Command, log_filter: Option<&str>) -> Result<Finished
         words.into_iter().map(OsString::into_string).collect::<Result<_, _>>().map_err(Error::NotUtf8)?;
     match server {
         Some(server) => start::run(server, &words, log_filter),
-        None => shutdown::run(&words).map(Finished::Printed),
+        None => shutdown::run(&words).map(CommandOutcome::TextToPrint),
     }
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn mqadmin_host_env() -> Result<HostEnv, Error> {
 }
 
 /// The names under which Java knows one kind of server.
-struct Names {
+struct ServerNames {
     command: &'static str,
     /// The argument of `mqshutdown`.
     role: &'static str,
@@ -118,7 +118,7 @@ struct Names {
 const SERVERS: [JavaServer; 5] =
     [JavaServer::Broker, JavaServer::NameServer, JavaServer::Controller, JavaServer::Proxy, JavaServer::Container];
 
-fn names(server: JavaServer) -> Names {
+fn server_names(server: JavaServer) -> ServerNames {
     let (command, role, log_file) = match server {
         JavaServer::NameServer => ("mqnamesrv", "namesrv", "namesrv.log"),
         JavaServer::Broker => ("mqbroker", "broker", "broker.log"),
@@ -126,7 +126,7 @@ fn names(server: JavaServer) -> Names {
         JavaServer::Controller => ("mqcontroller", "controller", "controller.log"),
         JavaServer::Container => ("mqbrokercontainer", "brokerContainer", "broker.log"),
     };
-    Names { command, role, log_file }
+    ServerNames { command, role, log_file }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::config::{HostEnv, JavaOptions, JavaServer, Override};
 use super::arguments::{
     Arguments, BROKER_CONFIG, BROKER_FILES, CONFIG, ENABLE_PROXY, NAMESRV, PROXY_CONFIG, PROXY_MODE,
 };
-use super::conf_dir::{ConfDir, Directories, SeveralMounts};
+use super::conf_dir::{ConfDir, Directories, AmbiguousMountError};
 use super::system_properties::{PROXY_CONFIG_PATH, SystemProperties, with_variable};
 
 /// The input for loading the configuration.
@@ -31,7 +31,7 @@ impl Plan {
         host_env: HostEnv,
         host_name: String,
         directories: &dyn Directories,
-    ) -> Result<Plan, SeveralMounts> {
+    ) -> Result<Plan, AmbiguousMountError> {
         let properties = SystemProperties::from_environment(&host_env);
         let mut host_env = properties.override_variables(host_env);
         let dir_from_var = |name| (host_env.var)(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -87,7 +87,7 @@ impl Plan {
 pub(super) fn with_mounted_tools_file(
     host_env: HostEnv,
     directories: &dyn Directories,
-) -> Result<HostEnv, SeveralMounts> {
+) -> Result<HostEnv, AmbiguousMountError> {
     let conf = ConfDir::find(&host_env, directories)?;
     Ok(match conf.mount().filter(|mount| directories.exists(&mount.join("conf/tools.yml"))) {
         Some(mount) => with_variable(host_env, "ROCKETMQ_HOME", mount.display().to_string()),

@@ -5,17 +5,17 @@ use std::fmt::Write;
 
 use crate::env::ServerProcess;
 
-use super::{Error, Names, SERVERS, names};
+use super::{Error, ServerNames, SERVERS, server_names};
 
 /// Runs the command and returns its output.
 pub(super) fn run(arguments: &[String]) -> Result<String, Error> {
-    let all_roles = SERVERS.map(|server| names(server).role).join(" | ");
+    let all_roles = SERVERS.map(|server| server_names(server).role).join(" | ");
     let requested = arguments.first().map_or("", String::as_str);
     if matches!(requested, "-h" | "--help") {
         return Ok(format!("Usage: mqshutdown {all_roles}\n"));
     }
-    let names = SERVERS.into_iter().map(names).find(|names| names.role == requested);
-    let Names { command, role, .. } = names.ok_or(Error::UnknownRole(all_roles))?;
+    let names = SERVERS.into_iter().map(server_names).find(|names| names.role == requested);
+    let ServerNames { command, role, .. } = names.ok_or(Error::UnknownRole(all_roles))?;
     let mut output = String::new();
     for server in ServerProcess::find_all()?.iter().filter(|server| server.roles.iter().any(|name| name == role)) {
         server.terminate()?;

@@ -11,7 +11,7 @@ use crate::store::owner;
 use super::arguments::{self, Arguments, HELP, PRINT_ALL, PRINT_IMPORTANT};
 use super::boot_lines::BootLines;
 use super::plan::Plan;
-use super::{Error, Finished, names};
+use super::{Error, CommandOutcome, server_names};
 
 /// Maximum size of one log file in `~/logs/rocketmqlogs`.
 const LOG_FILE_BYTES: u64 = 128 << 20;
@@ -24,11 +24,11 @@ const IMPORTANT_KEYS: &str = "
     brokerName brokerRole deleteWhen fileReservedTime flushDiskType listenPort namesrvAddr storePathCommitLog
     storePathRootDir";
 
-pub(super) fn run(server: JavaServer, raw_arguments: &[String], log_filter: Option<&str>) -> Result<Finished, Error> {
+pub(super) fn run(server: JavaServer, raw_arguments: &[String], log_filter: Option<&str>) -> Result<CommandOutcome, Error> {
     let flags = arguments::flags(server, raw_arguments);
     let arguments = Arguments::parse(flags, raw_arguments)?;
     if arguments.has(HELP) {
-        return Ok(Finished::Printed(arguments::help(names(server).command, flags)));
+        return Ok(CommandOutcome::TextToPrint(arguments::help(server_names(server).command, flags)));
     }
     let Plan { options, host_env, mut warnings } =
         Plan::new(server, &arguments, container::host_env(), env::host_name(), &SystemDisk)?;
@@ -36,7 +36,7 @@ pub(super) fn run(server: JavaServer, raw_arguments: &[String], log_filter: Opti
     if arguments.has(PRINT_ALL) || arguments.has(PRINT_IMPORTANT) {
         let mut values = effective_values(server, &config);
         values.retain(|key, _| arguments.has(PRINT_ALL) || IMPORTANT_KEYS.split_whitespace().any(|it| it == key));
-        return Ok(Finished::Printed(config::properties_text(&values)));
+        return Ok(CommandOutcome::TextToPrint(config::properties_text(&values)));
     }
     start_logging(options.server, &config, &host_env, log_filter)?;
     warnings.extend(config_warnings.0.iter().map(ToString::to_string));
@@ -44,9 +44,9 @@ pub(super) fn run(server: JavaServer, raw_arguments: &[String], log_filter: Opti
         tracing::warn!("{warning}");
     }
 
-    let mut roles = vec![names(options.server).role];
+    let mut roles = vec![server_names(options.server).role];
     if options.server == JavaServer::Proxy && !config.brokers.is_empty() {
-        roles.push(names(JavaServer::Broker).role);
+        roles.push(server_names(JavaServer::Broker).role);
     }
     // Boot lines are the messages that Java's servers print once they have started.
     let (mut boot_lines, clock) = (BootLines::new(options.server, &config), SystemClock::new());
@@ -56,7 +56,7 @@ pub(super) fn run(server: JavaServer, raw_arguments: &[String], log_filter: Opti
         lines
     });
     let process = ProcessOptions { roles, announcer: Some(announcer) };
-    Ok(Finished::Served(container::run_with_options(config, host_env, process)))
+    Ok(CommandOutcome::ServerEnded(container::run_with_options(config, host_env, process)))
 }
 
 /// Loads the configuration. `brokerName` defaults to the host name, but a Docker container gets a new host name
@@ -88,9 +88,9 @@ fn load(options: &JavaOptions, host_env: &HostEnv, warnings: &mut Vec<String>) -
 fn start_logging(server: JavaServer, config: &Config, host_env: &HostEnv, filter: Option<&str>) -> Result<(), Error> {
     let env_filter = (host_env.var)("RUST_LOG");
     if let Some(file) = &config.container.log {
-        return Ok(logs::start_with_file(Some(file), filter, env_filter.as_deref())?);
+        return Ok(logs::start_with_optional_file(Some(file), filter, env_filter.as_deref())?);
     }
-    let path = host_env.home().join("logs/rocketmqlogs").join(names(server).log_file);
+    let path = host_env.home().join("logs/rocketmqlogs").join(server_names(server).log_file);
     let copy = LogFile { path, size: LOG_FILE_BYTES, files: LOG_FILES_KEPT };
     Ok(logs::start_with_copy(&copy, filter, env_filter.as_deref())?)
 }

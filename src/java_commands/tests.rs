@@ -37,7 +37,7 @@ impl Directories for BTreeMap<PathBuf, String> {
         children
     }
 
-    fn is_world_writable(&self, _dir: &Path) -> bool {
+    fn is_shared_dir(&self, _dir: &Path) -> bool {
         false
     }
 }

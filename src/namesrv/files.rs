@@ -129,7 +129,7 @@ impl Files {
     }
 
     fn try_lock_files(&self) -> io::Result<Box<dyn LockGuard>> {
-        let lock = self.disk.lock_file(&self.kv_config_path.with_added_extension("lock"));
+        let lock = self.disk.lock_file_only(&self.kv_config_path.with_added_extension("lock"));
         lock.map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(error.kind(), IN_USE_MESSAGE),
             _ => error,

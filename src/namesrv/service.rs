@@ -30,7 +30,7 @@ use crate::auth::Credentials;
 use crate::config::{self, ClientNetworks};
 use crate::env::mailbox::{self, Receiver, Sender, TrySendError};
 use crate::env::{
-    Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolError, PoolShare, TaskKind, Tasks, with_write_advice,
+    Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolError, PoolShare, TaskKind, Tasks, with_write_access_hint,
 };
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -159,7 +159,7 @@ pub async fn start_with_credentials(
     env: &Env,
     transport: &Arc<Transport>,
 ) -> Result<Handle, StartError> {
-    let share = env.pool.share(1, WRITES_MAX);
+    let share = env.pool.create_share(1, WRITES_MAX);
     let files = Arc::new(Files::new(options.kv_config, Arc::clone(&env.disk)));
     let task_files = Arc::clone(&files);
     let pool_error =
@@ -553,7 +553,7 @@ impl NameServerTask {
         let write = async move {
             let replace = move || {
                 let written = files.replace(file, &content);
-                written.map_err(|error| with_write_advice(error, files.path(file).parent().as_slice()))
+                written.map_err(|error| with_write_access_hint(error, files.path(file).parent().as_slice()))
             };
             share.run(replace).await.map_err(|pool_error| pool_error.to_string())?
         };

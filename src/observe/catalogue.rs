@@ -216,7 +216,7 @@ families! {
         "Appends combined into one commit log write.";
     HELD_PULLS = "mqcontainer_held_pulls" Gauge Broker []
         "Long polls that wait for a message.";
-    FLUSH_WAITERS = "mqcontainer_flush_waiters" Gauge Broker []
+    DURABILITY_WAITERS = "mqcontainer_flush_waiters" Gauge Broker []
         "Responses waiting for a flush or for replication.";
     REPLICAS_IN_SYNC = "mqcontainer_replicas_in_sync" Gauge Broker []
         "Replicas that are less than haMaxGapNotInSync behind this master.";
@@ -362,7 +362,7 @@ families! {
          down.";
     CONTROLLER_APPEND_LATENCY = "dledger_op_latency_microseconds" Histogram Process ["address", "group", "peer_id", "dledger_operation", "dLedger_operation_status"]
         "Time from appending a Controller entry to its commit, measured in whole milliseconds.";
-    CONTROLLER_GROUP_MASTER = "mqcontainer_controller_elected_id" Gauge Process ["address", "group", "peer_id", "cluster", "broker_set"]
+    CONTROLLER_ELECTED_MASTER_ID = "mqcontainer_controller_elected_id" Gauge Process ["address", "group", "peer_id", "cluster", "broker_set"]
         "Id of the replica that the Controller has elected master; 0 while there is none.";
     PROCESS_CPU = "process_cpu_seconds_total" Counter Process []
         "CPU time of the process, user and system, in seconds.";
@@ -398,7 +398,7 @@ This document is generated from `src/observe/catalogue.rs` by `cargo run -- chec
 
 /// Generates the content of docs/reference/metrics.md.
 #[must_use]
-pub fn document() -> String {
+pub fn metrics_reference() -> String {
     let mut markdown = INTRODUCTION.to_owned();
     for family in ALL {
         let scope = match family.scope {
@@ -422,7 +422,7 @@ mod tests {
     #[test]
     fn documentation_matches_the_catalogue() {
         let markdown = include_str!("../../docs/reference/metrics.md");
-        assert!(markdown == document(), "run: cargo run -- check --metrics > docs/reference/metrics.md");
+        assert!(markdown == metrics_reference(), "run: cargo run -- check --metrics > docs/reference/metrics.md");
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl OwnerLabels {
 
 /// Adds the samples of one component. It is called once for each family. It may add all its samples each time, because
 /// the `Exposition` keeps only those of the current family.
-pub type Source = Box<dyn Fn(&mut Exposition) + Send>;
+pub type MetricsSource = Box<dyn Fn(&mut Exposition) + Send>;
 
 /// The part of a response that is being built ("exposition" is Prometheus's term). It collects the samples of one
 /// family at a time. Samples of any other family are ignored.
@@ -214,7 +214,7 @@ fn open_metrics_line(line: &str) -> Option<String> {
 
 /// The body of a `/metrics` response, as an iterator of chunks.
 pub struct ScrapeResponse {
-    sources: Vec<Source>,
+    sources: Vec<MetricsSource>,
     families: std::slice::Iter<'static, &'static Family>,
     /// Index of the source to call next.
     next_source: usize,
@@ -225,7 +225,7 @@ pub struct ScrapeResponse {
 impl ScrapeResponse {
     /// Creates a response with the process-wide series of `process`, followed by those of the sources.
     #[must_use]
-    pub fn new(format: Format, process: &ProcessMetrics, sources: Vec<Source>) -> ScrapeResponse {
+    pub fn new(format: Format, process: &ProcessMetrics, sources: Vec<MetricsSource>) -> ScrapeResponse {
         let mut output = Output { format, text: String::new() };
         output.extend(process.render().lines());
         let mut families = catalogue::ALL.iter();
@@ -274,7 +274,7 @@ mod tests {
         OwnerLabels::new(["c", "broker", name, id, "SLAVE"])
     }
 
-    fn text(format: Format, sources: Vec<Source>) -> String {
+    fn text(format: Format, sources: Vec<MetricsSource>) -> String {
         let chunks: Vec<u8> = ScrapeResponse::new(format, &ProcessMetrics::default(), sources).flatten().collect();
         String::from_utf8(chunks).unwrap()
     }
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn every_backslash_of_a_label_value_is_escaped() {
         for (value, escaped) in [(r"a\\b", r"a\\\\b"), (r#"a\"b"#, r#"a\\\"b"#), ("a\\\nb\\", r"a\\\nb\\")] {
-            let source: Source = Box::new(move |out| {
+            let source: MetricsSource = Box::new(move |out| {
                 out.add(&catalogue::REPLICA_LAG_BYTES, Some(&owner(value, "0")), &[value], 1.0);
                 let buckets = Buckets { bounds: &[1], counts: &[0, 0], sum: 0.0 };
                 out.add_histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
@@ -370,7 +370,7 @@ mod tests {
     /// once.
     #[test]
     fn large_response_is_rendered_in_chunks() {
-        let source = |number: usize| -> Source {
+        let source = |number: usize| -> MetricsSource {
             Box::new(move |out| {
                 let owner = owner(&number.to_string(), "0");
                 for topic in 0..100 {
@@ -394,7 +394,7 @@ mod tests {
 
     #[test]
     fn openmetrics_strips_total_from_headers_and_ends_with_eof() {
-        let source: Source = Box::new(|out| out.add(&catalogue::LOG_SYNCS, None, &[], 7.0));
+        let source: MetricsSource = Box::new(|out| out.add(&catalogue::LOG_SYNCS, None, &[], 7.0));
         let out = text(Format::OpenMetrics, vec![source]);
         let help = catalogue::LOG_SYNCS.help;
         let expected = format!(

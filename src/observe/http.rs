@@ -125,7 +125,7 @@ pub trait Routes: Send + Sync + 'static {
 /// Returns the quality value (0 to 1) that an `Accept` or `Accept-Encoding` header gives `wanted`, or 0 if it is not
 /// listed.
 #[must_use]
-pub fn quality(accept: &str, wanted: &str) -> f32 {
+pub fn accept_quality(accept: &str, wanted: &str) -> f32 {
     let mut best = 0.0_f32;
     for range in accept.split(',') {
         let mut parts = range.split(';').map(str::trim);
@@ -312,7 +312,7 @@ async fn respond(routes: &dyn Routes, request: &Request<Incoming>, source: IpAdd
         }
     };
     let uses_gzip =
-        matches!(route_response.body, Content::Chunks(_)) && quality(header(ACCEPT_ENCODING), "gzip") > 0.0;
+        matches!(route_response.body, Content::Chunks(_)) && accept_quality(header(ACCEPT_ENCODING), "gzip") > 0.0;
     let location = if let Content::Redirect(location) = route_response.body { Some(location) } else { None };
     let mut response = Response::new(Body::new(route_response.body, uses_gzip));
     for (name, value) in SECURITY_HEADERS {
@@ -434,7 +434,7 @@ mod tests {
     #[test]
     fn accept_quality_is_parsed() {
         let check = |accept: &str, wanted: &str, expected: f32| {
-            assert!((quality(accept, wanted) - expected).abs() < 1e-6, "{accept}: {wanted}");
+            assert!((accept_quality(accept, wanted) - expected).abs() < 1e-6, "{accept}: {wanted}");
         };
         let prometheus = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
         check(prometheus, "application/openmetrics-text", 0.6);

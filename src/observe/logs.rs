@@ -60,7 +60,7 @@ static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 /// # Errors
 /// Returns an error if the filter is invalid or the writer thread cannot be started.
 pub fn start(filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
-    start_with_file(None, filter, env_filter)
+    start_with_optional_file(None, filter, env_filter)
 }
 
 /// Starts logging like [`start`], but to `file` if one is given.
@@ -68,7 +68,7 @@ pub fn start(filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error
 /// # Errors
 /// The same as for [`start`]. An unwritable file is not an error: a warning goes to stderr, and the writer
 /// tries to open the file again for each line.
-pub fn start_with_file(file: Option<&LogFile>, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
+pub fn start_with_optional_file(file: Option<&LogFile>, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
     start_outputs(file, None, filter, env_filter)
 }
 
@@ -107,7 +107,7 @@ fn start_outputs(
             let mut file = RotatedFile::new(path, *size, *files);
             if let Err(error) = file.open() {
                 let warning = format!("warning: the log file {} cannot be written ({error})", path.display());
-                stderr.write((crate::env::with_write_advice(warning, path.parent().as_slice()) + "\n").as_bytes());
+                stderr.write((crate::env::with_write_access_hint(warning, path.parent().as_slice()) + "\n").as_bytes());
             }
             Some(Output::start_file("log", file, dropped_lines_notice)?)
         }

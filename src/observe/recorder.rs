@@ -88,7 +88,7 @@ impl ProcessMetrics {
             // pool is full, `recorder.handle()` below calibrates in this task instead.
             let recorder_to_build = Arc::clone(&recorder);
             let (weight, max_jobs) = (1, 1);
-            let _pool_result = pool.share(weight, max_jobs).run(move || drop(recorder_to_build.handle())).await;
+            let _pool_result = pool.create_share(weight, max_jobs).run(move || drop(recorder_to_build.handle())).await;
             let handle = recorder.handle();
             loop {
                 handle.run_upkeep();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Error;
 use crate::config;
-use crate::env::{Disk, Handshakes, TlsFiles, TlsServer};
+use crate::env::{Disk, HandshakeLimiter, TlsFiles, TlsServer};
 
 /// The TLS servers of the two ports. They share their certificate files, but may differ in whether they ask for client
 /// certificates.
@@ -24,7 +24,7 @@ impl ProxyTls {
 }
 
 /// Reads and validates the configured certificate and key files. `handshakes` limits concurrent TLS handshakes.
-pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk, handshakes: &Arc<Handshakes>) -> Result<ProxyTls, Error> {
+pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk, handshakes: &Arc<HandshakeLimiter>) -> Result<ProxyTls, Error> {
     let load =
         |options| TlsServer::load(options, disk, handshakes).map_err(|error| Error::Certificate(error.to_string()));
     let grpc = load(&options.grpc_tls)?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Shared;
 use crate::observe::catalogue as series;
-use crate::observe::exposition::{OwnerLabels, Source, to_sample};
+use crate::observe::exposition::{OwnerLabels, MetricsSource, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 
 pub(super) struct CallMetrics {
@@ -35,7 +35,7 @@ pub struct ProxyMetrics(pub(super) Arc<Shared>);
 impl ProxyMetrics {
     /// Returns a callback that adds the metrics of access control and quotas to a `/metrics` response.
     #[must_use]
-    pub fn access_metrics_callback(&self) -> Source {
+    pub fn access_metrics_callback(&self) -> MetricsSource {
         let ProxyMetrics(shared) = self;
         // The first three labels identify the Proxy: `cluster`, `node_type` and `node_id`. The other two, `broker_id`
         // and `broker_role`, apply only to brokers and stay empty.

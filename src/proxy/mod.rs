@@ -52,7 +52,7 @@ use tokio::sync::Semaphore;
 
 use crate::config;
 use crate::dispatch::{self, Dispatch, OpenPort};
-use crate::env::{ComputeQueue, Env, Handshakes, TaskKind, Tasks};
+use crate::env::{ComputeQueue, Env, HandshakeLimiter, TaskKind, Tasks};
 use crate::observe::recorder::ProcessMetrics;
 use crate::protocol::ids::Millis;
 use crate::remoting::{BACKLOG, Client, Transport, bind};
@@ -119,7 +119,7 @@ impl Proxy {
     ) -> Result<Proxy, Error> {
         let proxy_name: Arc<str> = "proxy".into();
         let process_tls = dispatch.transport().security.server.as_ref();
-        let handshakes = process_tls.map_or_else(Handshakes::for_tls, |(_, tls)| Arc::clone(tls.handshakes()));
+        let handshakes = process_tls.map_or_else(HandshakeLimiter::for_tls, |(_, tls)| Arc::clone(tls.handshakes()));
         let tls = certificate::load(options, &*env.disk, &handshakes)?;
         let address = SocketAddr::new(options.bind, options.grpc_port);
         let listener = bind(address, BACKLOG).map_err(|source| dispatch::Error::Bind {

@@ -108,7 +108,7 @@ impl Port {
         let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.connection_limit());
         // Only the Proxy's ports have a greeter. They serve only clients, so they need no reserved slots for servers.
         if greeter.is_none() {
-            acceptor = acceptor.with_reserve(self.transport.server_reserve());
+            acceptor = acceptor.with_fallback_limit(self.transport.server_reserve());
         }
         let mut sweep = OpenConnections::sweep_timer(self.transport.limits());
         let cancelled = self.tasks.cancelled();

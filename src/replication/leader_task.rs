@@ -23,7 +23,7 @@ use super::rate::Rate;
 use super::sender::{LinkCloseReason, LinkOptions, LogState, Sender, Step};
 use crate::env::mailbox::{self, Receiver};
 use crate::env::{
-    AcceptedConnection, Acceptor, ConnectionLimit, Env, Handshakes, Permit, PoolShare, Stream, TaskKind, WhenFull,
+    AcceptedConnection, Acceptor, ConnectionLimit, Env, HandshakeLimiter, Permit, PoolShare, Stream, TaskKind, WhenFull,
 };
 use crate::protocol::auto_switch::SlaveFrame;
 use crate::protocol::ha::{Dialect, Hello, LeaderInfo, Report, TransferHeader, Welcome};
@@ -163,7 +163,7 @@ impl LeaderTask {
 
     /// Performs the TLS handshake and authentication. Only then does a connection count as a session, so that
     /// unauthenticated peers cannot use up the sessions. `handshakes` limits the number and duration of these attempts.
-    async fn authenticate(self: Arc<Self>, stream: Stream, handshakes: Arc<Handshakes>) {
+    async fn authenticate(self: Arc<Self>, stream: Stream, handshakes: Arc<HandshakeLimiter>) {
         let (remote, security) = (stream.remote(), &self.security);
         let handshake = async { security.admit(security.accept(stream).await?, LinkKind::Replication).await };
         match handshakes.run(remote.ip(), handshake).await {

@@ -95,7 +95,7 @@ fn has_unknown_tls_key(content: &[u8]) -> bool {
 
 /// The settings for connecting to a cluster, combined from all sources.
 #[derive(Clone, Debug)]
-pub struct Connection {
+pub struct ConnectionSettings {
     /// The NameServer addresses, or `None` if the caller's default applies.
     pub namesrv: Option<String>,
     /// The credentials that sign each request.
@@ -109,16 +109,16 @@ pub struct Connection {
 /// The connection settings are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidConnection(String);
+pub struct InvalidConnectionSettings(String);
 
 impl ConnectionOptions {
     /// Combines the flags with the environment and the connection file.
     ///
     /// # Errors
     /// The file cannot be read, or the settings are incomplete.
-    pub fn resolve(&self, host: &HostEnv) -> Result<Connection, InvalidConnection> {
+    pub fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
         let connection = self.access.resolve(host)?;
-        Ok(Connection {
+        Ok(ConnectionSettings {
             namesrv: self.namesrv.clone().or_else(|| env_var(host, "NAMESRV_ADDR")).or(connection.namesrv),
             timeout: self.timeout.unwrap_or(connection.timeout),
             ..connection
@@ -139,11 +139,11 @@ impl AccessOptions {
 
     /// Combines the flags with the environment and the connection file. The NameServer addresses come only from the
     /// file, because these options do not include `--namesrv`.
-    pub(super) fn resolve(&self, host: &HostEnv) -> Result<Connection, InvalidConnection> {
+    pub(super) fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
         let env_var = |name: &str| env_var(host, name);
         let file = match self.connection.clone().or_else(|| env_var("MQCONTAINER_CONNECTION").map(PathBuf::from)) {
             Some(path) => {
-                let invalid = |reason| InvalidConnection(format!("cannot read {}: {reason}", path.display()));
+                let invalid = |reason| InvalidConnectionSettings(format!("cannot read {}: {reason}", path.display()));
                 let content = (host.read)(&path).map_err(|error| invalid(error.to_string()))?;
                 if has_unknown_tls_key(&content) {
                     return Err(invalid(format!("a TLS key is misspelled; the keys are {}", TLS_KEYS.join(", "))));
@@ -168,13 +168,13 @@ impl AccessOptions {
         let credentials = match (access_key, self.secret_key.clone().or(secret_key)) {
             (Some(access_key), Some(secret_key)) => Some(Credentials { access_key, secret_key }),
             (None, None) => None,
-            _ => return Err(InvalidConnection("an access key and a secret key must be given together".to_owned())),
+            _ => return Err(InvalidConnectionSettings("an access key and a secret key must be given together".to_owned())),
         };
-        Ok(Connection { namesrv: file.namesrv_addr, credentials, tls, timeout: DEFAULT_TIMEOUT })
+        Ok(ConnectionSettings { namesrv: file.namesrv_addr, credentials, tls, timeout: DEFAULT_TIMEOUT })
     }
 
-    fn tls_client(&self, host: &HostEnv, file: &ConnectionFile) -> Result<Option<TlsClient>, InvalidConnection> {
-        let invalid = |reason: &str| InvalidConnection(reason.to_owned());
+    fn tls_client(&self, host: &HostEnv, file: &ConnectionFile) -> Result<Option<TlsClient>, InvalidConnectionSettings> {
+        let invalid = |reason: &str| InvalidConnectionSettings(reason.to_owned());
         let path = |flag: &Option<PathBuf>, name: &str, in_file: &Option<PathBuf>| {
             flag.clone().or_else(|| env_var(host, name).map(PathBuf::from)).or_else(|| in_file.clone())
         };
@@ -200,7 +200,7 @@ impl AccessOptions {
         if !self.tls && !is_requested && options == TlsClientOptions::default() {
             return Ok(None);
         }
-        TlsClient::new(&options).map(Some).map_err(|error| InvalidConnection(format!("cannot set up TLS: {error}")))
+        TlsClient::new(&options).map(Some).map_err(|error| InvalidConnectionSettings(format!("cannot set up TLS: {error}")))
     }
 }
 
@@ -209,7 +209,7 @@ pub(super) fn env_var(host: &HostEnv, name: &str) -> Option<String> {
     (host.var)(name).filter(|value| !value.is_empty())
 }
 
-impl Connection {
+impl ConnectionSettings {
     /// Creates an admin client. It must be called within a tokio runtime.
     #[must_use]
     pub fn admin_client(&self) -> AdminClient {

@@ -114,7 +114,7 @@ fn collect_keys(table: &toml::Table, found: &mut BTreeSet<String>) {
 
 #[test]
 fn keys_and_metrics_exist() {
-    let (key_reference, metric_reference) = (config::document(), catalogue::document());
+    let (key_reference, metric_reference) = (config::document(), catalogue::metrics_reference());
     let mut unknown = Vec::new();
     for document in documents() {
         let mut used = BTreeSet::new();

@@ -132,5 +132,5 @@ fn every_field_of_brokers_is_documented() {
 fn key_and_metric_references_are_current() {
     check_page("configuration.md", &config::document());
     check_page("ignored-keys.md", &config::ignored_keys());
-    check_page("metrics.md", &catalogue::document());
+    check_page("metrics.md", &catalogue::metrics_reference());
 }

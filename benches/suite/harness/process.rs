@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::{ChildProcess, Usage, claim_port};
+use mqcontainer::env::{ChildProcess, ProcessUsage, claim_port};
 
 use super::wait_for;
 use crate::Result;
@@ -59,12 +59,12 @@ impl Processes {
     }
 
     pub fn cpu_seconds(&self) -> Result<f64> {
-        self.sum(|pid| Ok(Usage::from_pid(pid)?.cpu.as_secs_f64()))
+        self.sum(|pid| Ok(ProcessUsage::from_pid(pid)?.cpu.as_secs_f64()))
     }
 
     /// Returns the proportional set size, which counts shared pages once.
     pub fn memory_mib(&self) -> Result<f64> {
-        self.sum(|pid| Ok(Usage::proportional_bytes(pid)? as f64 / f64::from(1 << 20)))
+        self.sum(|pid| Ok(ProcessUsage::proportional_bytes(pid)? as f64 / f64::from(1 << 20)))
     }
 
     pub fn disk_read_bytes(&self) -> Result<f64> {

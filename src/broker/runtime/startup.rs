@@ -157,7 +157,7 @@ pub async fn start(
     peers: PeerChannels,
 ) -> Result<StartedBroker, StartError> {
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
-    let io_share = env.pool.share(weight, POOL_JOBS_PER_IO_WEIGHT * weight);
+    let io_share = env.pool.create_share(weight, POOL_JOBS_PER_IO_WEIGHT * weight);
     let (store, mut core, device) = open_on_pool(&config, env, &io_share, progress).await?;
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;

@@ -15,7 +15,7 @@ use super::HandoffSender;
 use super::actor::Event;
 use super::plan::ContainerId;
 use crate::env::mailbox::Sender;
-use crate::env::{AcceptedConnection, Handshakes, Stream, TaskKind, Tasks};
+use crate::env::{AcceptedConnection, HandshakeLimiter, Stream, TaskKind, Tasks};
 use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting};
 use crate::replication::link::security::{LinkKind, LinkSecurity};
 
@@ -61,7 +61,7 @@ impl MemberListener {
     async fn handle_connection(
         self,
         AcceptedConnection { stream, permit }: AcceptedConnection,
-        handshakes: Arc<Handshakes>,
+        handshakes: Arc<HandshakeLimiter>,
     ) {
         let remote = stream.remote();
         let classified = tokio::select! {

@@ -33,7 +33,7 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
     }
     let (disk, config) = (Arc::clone(&env.disk), Arc::clone(broker));
     // Run on the I/O pool, with a scheduling weight of 1 and a limit of one job.
-    let effective = env.pool.share(1, 1).run(move || load_effective_peers(&*disk, &config)).await;
+    let effective = env.pool.create_share(1, 1).run(move || load_effective_peers(&*disk, &config)).await;
     effective.unwrap_or_else(|_pool_full| Arc::clone(broker))
 }
 
@@ -41,7 +41,7 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
 /// list.
 pub(super) async fn save(env: &Env, root: &Path, peers: &[Peer]) {
     let (disk, root, text) = (Arc::clone(&env.disk), root.to_owned(), format_peers(peers));
-    let written = env.pool.share(1, 1).run(move || write_peers_file(&*disk, &root, &text)).await;
+    let written = env.pool.create_share(1, 1).run(move || write_peers_file(&*disk, &root, &text)).await;
     drop(written);
 }
 

@@ -10,26 +10,26 @@ use crate::config::Security;
 
 /// The result of authenticating one request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Caller {
+pub(super) enum AuthOutcome {
     /// The endpoint requires no credentials, the caller's address is exempt from authentication
     /// (`http.unsigned_addresses`), or the credentials are valid.
     Admitted,
     /// The request has no `Authorization` header.
-    Anonymous,
+    MissingCredentials,
     /// The header is malformed, or its credentials are wrong. `user` goes into the audit log. It is set only if the
     /// name is that of a configured user, because an unknown name may be a password typed into the wrong field.
     Invalid { user: Option<String> },
 }
 
 /// Authenticates a request from `source` with this `Authorization` header, which is empty if there is none.
-pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &str) -> Caller {
+pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &str) -> AuthOutcome {
     if !security.http.requires_credentials || security.http.unsigned_addresses.contains(source) {
-        return Caller::Admitted;
+        return AuthOutcome::Admitted;
     }
     if authorization.is_empty() {
-        return Caller::Anonymous;
+        return AuthOutcome::MissingCredentials;
     }
-    let Some((user, password)) = parse_basic(authorization) else { return Caller::Invalid { user: None } };
+    let Some((user, password)) = parse_basic(authorization) else { return AuthOutcome::Invalid { user: None } };
     let (mut is_known_user, mut is_valid) = (false, false);
     // Compare every password, so that the response time does not show which names exist.
     for credentials in security.accepted_credentials().chain(&security.http_user) {
@@ -37,7 +37,7 @@ pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &
         is_known_user |= name_matches;
         is_valid |= name_matches & (credentials.secret_key == password);
     }
-    if is_valid { Caller::Admitted } else { Caller::Invalid { user: is_known_user.then_some(user) } }
+    if is_valid { AuthOutcome::Admitted } else { AuthOutcome::Invalid { user: is_known_user.then_some(user) } }
 }
 
 fn parse_basic(authorization: &str) -> Option<(String, Secret)> {

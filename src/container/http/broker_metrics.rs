@@ -1,6 +1,6 @@
 //! Conversion of a broker's metrics snapshot to series, with the names that a Java 5.5.0 broker exports.
 //!
-//! A `Source` is a callback that adds samples to the `/metrics` response. It is called once for each family (metric
+//! A `MetricsSource` is a callback that adds samples to the `/metrics` response. It is called once for each family (metric
 //! name). In each call, its argument `out` collects only the current family and ignores other samples. `out.wants`
 //! returns whether the current family is one of those given. The `owner` of a sample is the set of labels that
 //! identifies its broker.
@@ -18,7 +18,7 @@ use crate::broker::metrics::snapshot::{
 };
 use crate::broker::transactions::COMMIT_MILLIS_BOUNDS;
 use crate::observe::catalogue::{self as series, Family};
-use crate::observe::exposition::{Buckets, Exposition, OwnerLabels, Source, to_sample};
+use crate::observe::exposition::{Buckets, Exposition, OwnerLabels, MetricsSource, to_sample};
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{language, version};
 use crate::store::timers::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS};
@@ -29,17 +29,17 @@ pub(super) const PROTOCOL: &str = "remoting";
 /// Values of the `storage_type` and `storage_medium` labels.
 const LOCAL_DISK: [&str; 2] = ["local", "disk"];
 
-/// Number of topics, groups or topic-group pairs that one `Source` writes. Other tasks can run only between sources, so
+/// Number of topics, groups or topic-group pairs that one `MetricsSource` writes. Other tasks can run only between sources, so
 /// each must be short.
 const SLICE_LEN: usize = 32;
 
 /// Returns the sources that write all metrics of one broker's snapshot.
-pub(super) fn sources(owner: &OwnerLabels, snapshot: &Arc<Snapshot>) -> Vec<Source> {
-    let source = |add: fn(&mut Exposition, &OwnerLabels, &Snapshot)| -> Source {
+pub(super) fn sources(owner: &OwnerLabels, snapshot: &Arc<Snapshot>) -> Vec<MetricsSource> {
+    let source = |add: fn(&mut Exposition, &OwnerLabels, &Snapshot)| -> MetricsSource {
         let (owner, snapshot) = (owner.clone(), Arc::clone(snapshot));
         Box::new(move |out| add(out, &owner, &snapshot))
     };
-    let slice_source = |start: usize| -> Source {
+    let slice_source = |start: usize| -> MetricsSource {
         let (owner, snapshot) = (owner.clone(), Arc::clone(snapshot));
         Box::new(move |out| {
             add_incoming(out, &owner, slice_at(&snapshot.incoming, start));
@@ -74,7 +74,7 @@ fn add_broker_totals(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snaps
         (&series::TOPIC_NUMBER, snapshot.topics as u64),
         (&series::CONSUMER_GROUP_NUMBER, snapshot.groups as u64),
         (&series::HELD_PULLS, snapshot.held_pulls as u64),
-        (&series::FLUSH_WAITERS, snapshot.durability_waiters as u64),
+        (&series::DURABILITY_WAITERS, snapshot.durability_waiters as u64),
         (&series::PUTS_FAILED, snapshot.puts_failed),
         (&series::PULLS_MISSED, snapshot.pulls_missed),
     ];

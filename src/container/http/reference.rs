@@ -192,7 +192,7 @@ A value that is not known, such as the leader during an election, is `null`.
 ";
 
 /// Returns the handler of `path`, or `None` if there is no such route.
-pub(super) fn handler(path: &str) -> Option<Handler> {
+pub(super) fn handler_for(path: &str) -> Option<Handler> {
     let is_match = |route: &&Route| match path.strip_prefix(route.path) {
         Some("") => true,
         Some(rest) => rest.starts_with('/') && matches!(route.handler, Handler::Ui | Handler::Api),

@@ -12,7 +12,7 @@ use crate::env::Env;
 use crate::observe::exposition::Format;
 use crate::observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFuture};
 
-use super::access::{self, Caller};
+use super::access::{self, AuthOutcome};
 use super::api::Api;
 use super::reference::{self, Handler};
 use super::scrape::Scraper;
@@ -46,8 +46,8 @@ impl ContainerRoutes {
 
     /// Responds to a caller without valid credentials. `/livez` and `/readyz` need no credentials, but `/readyz`
     /// withholds its details.
-    fn respond_unauthenticated(&self, request: HttpRequest<'_>, caller: Caller) -> HttpResponse {
-        let (status, body) = match reference::handler(request.path) {
+    fn respond_unauthenticated(&self, request: HttpRequest<'_>, caller: AuthOutcome) -> HttpResponse {
+        let (status, body) = match reference::handler_for(request.path) {
             Some(Handler::Livez) => (200, "alive\n"),
             Some(Handler::Readyz) => {
                 match self.readyz(http::query_parameter(request.query, "broker").as_deref()).status {
@@ -66,9 +66,9 @@ impl ContainerRoutes {
         HttpResponse { status, content_type: HttpResponse::TEXT, body: body.to_owned().into() }
     }
 
-    fn audit_refusal(&self, source: IpAddr, path: Option<&str>, caller: Caller) {
+    fn audit_refusal(&self, source: IpAddr, path: Option<&str>, caller: AuthOutcome) {
         let (user, reason) = match caller {
-            Caller::Invalid { user } => (user, "unknown user or wrong password"),
+            AuthOutcome::Invalid { user } => (user, "unknown user or wrong password"),
             _ => (None, "no credentials"),
         };
         self.scraper.access.audit().record(AuditRecord {
@@ -149,7 +149,7 @@ impl http::Routes for ContainerRoutes {
     fn handle<'a>(&'a self, request: HttpRequest<'a>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let caller = access::authenticate(&self.security, request.source, request.authorization);
-            if caller != Caller::Admitted {
+            if caller != AuthOutcome::Admitted {
                 return Some(self.respond_unauthenticated(request, caller));
             }
             let text = |body: &str| HttpResponse {
@@ -157,8 +157,8 @@ impl http::Routes for ContainerRoutes {
                 content_type: HttpResponse::TEXT,
                 body: body.to_owned().into(),
             };
-            let response = match reference::handler(request.path)? {
-                Handler::Index if http::quality(request.accept, "text/html") > 0.0 => ui::redirect_from_index(),
+            let response = match reference::handler_for(request.path)? {
+                Handler::Index if http::accept_quality(request.accept, "text/html") > 0.0 => ui::redirect_from_index(),
                 Handler::Ui => ui::file_response(request.path)?,
                 Handler::Api => self.api.respond(request).await,
                 Handler::Index => text(&reference::index()),
@@ -178,8 +178,8 @@ impl http::Routes for ContainerRoutes {
 
 /// Chooses OpenMetrics if the `Accept` header ranks it at least as high as plain text.
 fn negotiate_format(accept: &str) -> (Format, &'static str) {
-    let quality = http::quality(accept, "application/openmetrics-text");
-    if quality > 0.0 && quality >= http::quality(accept, "text/plain") {
+    let quality = http::accept_quality(accept, "application/openmetrics-text");
+    if quality > 0.0 && quality >= http::accept_quality(accept, "text/plain") {
         (Format::OpenMetrics, HttpResponse::OPEN_METRICS)
     } else {
         (Format::Text, HttpResponse::METRICS)

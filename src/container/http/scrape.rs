@@ -1,6 +1,6 @@
 //! Collection of metrics for `/metrics`: takes a snapshot of every broker and combines them with the process's metrics.
 //!
-//! Process-wide metrics go into a long-lived recorder. All others are added by a `Source`, a callback that runs once
+//! Process-wide metrics go into a long-lived recorder. All others are added by a `MetricsSource`, a callback that runs once
 //! for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
 //! identifies its broker or port. A guard enforces the access control and quotas of a port.
 
@@ -13,9 +13,9 @@ use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::dispatch::access::Access;
 use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
-use crate::env::{Env, ProcessInfo, TaskKind, Usage};
+use crate::env::{Env, ProcessInfo, TaskKind, ProcessUsage};
 use crate::observe::catalogue as series;
-use crate::observe::exposition::{Buckets, Exposition, Format, OwnerLabels, ScrapeResponse, Source, to_sample};
+use crate::observe::exposition::{Buckets, Exposition, Format, OwnerLabels, ScrapeResponse, MetricsSource, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 use crate::proxy;
 use crate::raft::Role;
@@ -97,7 +97,7 @@ impl Scraper {
     /// Collects the current metrics and returns the body of the `/metrics` response.
     pub(crate) async fn render(&self, format: Format) -> ScrapeResponse {
         let now = self.env.clock.monotonic();
-        let mut sources: Vec<Source> = Vec::new();
+        let mut sources: Vec<MetricsSource> = Vec::new();
         let mut aggregated_series = 0;
         for (broker, snapshot) in collect_snapshots(&self.supervisor, &self.env).await {
             let owner = owner_labels(&broker);
@@ -141,11 +141,11 @@ impl Scraper {
     }
 
     /// Returns the metrics of the ports that belong to the container, the NameServer and the Controller.
-    fn non_broker_port_metrics(&self) -> Source {
+    fn non_broker_port_metrics(&self) -> MetricsSource {
         let (mut ports, mut guards, mut port_guards) = (Vec::new(), self.access.guards(), Vec::new());
         for port in self.dispatch.ports() {
             let node_type = match &*port.owner {
-                crate::container::OWNER => "container",
+                crate::container::CONTAINER_OWNER => "container",
                 crate::container::NAMESRV_OWNER => "namesrv",
                 controller::OWNER => "controller",
                 _ => continue,
@@ -167,7 +167,7 @@ impl Scraper {
 
     /// Returns the metrics for each NameServer. The list of NameServers can change between scrapes, and the long-lived
     /// recorder cannot remove a series, so these metrics are added at scrape time instead.
-    fn name_server_metrics(&self) -> Source {
+    fn name_server_metrics(&self) -> MetricsSource {
         let servers = self.registrar.status();
         Box::new(move |out| {
             for server in &servers {
@@ -216,10 +216,10 @@ impl Scraper {
 
     /// Records the version and the `process_*` metrics, which need `/proc`. CPU time is returned as a separate source,
     /// because the recorder's counters cannot hold fractions.
-    fn record_process(&self) -> Option<Source> {
+    fn record_process(&self) -> Option<MetricsSource> {
         let gauge = |family| self.metrics.gauge(family, &[]);
         self.metrics.gauge(&series::BUILD_INFO, &[env!("CARGO_PKG_VERSION").into()]).set(1.0);
-        if let Ok(process) = ProcessInfo::now() {
+        if let Ok(process) = ProcessInfo::of_this_process() {
             gauge(&series::PROCESS_START).set(process.start_time_seconds);
             gauge(&series::PROCESS_VIRTUAL_MEMORY).set(to_sample(process.virtual_bytes));
             gauge(&series::PROCESS_FILES).set(to_sample(process.open_files));
@@ -227,7 +227,7 @@ impl Scraper {
                 gauge(&series::PROCESS_FILES_MAX).set(to_sample(max));
             }
         }
-        let usage = Usage::now().ok()?;
+        let usage = ProcessUsage::of_this_process().ok()?;
         gauge(&series::PROCESS_MEMORY).set(to_sample(usage.resident_bytes));
         gauge(&series::PROCESS_THREADS).set(to_sample(usage.threads));
         Some(Box::new(move |out| out.add_fractional_counter(&series::PROCESS_CPU, usage.cpu.as_secs_f64())))

@@ -12,7 +12,7 @@ use crate::container::supervisor::status::{BrokerStatus, State};
 
 /// Formats the banner: the addresses of all brokers and services, and the reason for each broker that is not ready.
 /// `startup_duration` is the time that the container took to start.
-pub(crate) fn text(
+pub(crate) fn format_banner(
     config: &Config,
     brokers: &[BrokerStatus],
     http: Option<SocketAddr>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 ///
 /// The calls stop while every worker thread is blocked, even if the caller is not on a worker thread, because only
 /// worker threads advance the timers of a multi-threaded runtime.
-pub(super) async fn with_heartbeat<T>(
+pub(super) async fn with_periodic_callback<T>(
     interval: Duration,
     mut beat: impl FnMut(),
     future: impl Future<Output = T>,
@@ -46,7 +46,7 @@ mod tests {
         });
         blocked.recv().unwrap();
 
-        let mut heartbeat = pin!(with_heartbeat(INTERVAL, || beats.set(beats.get() + 1), std::future::pending::<()>()));
+        let mut heartbeat = pin!(with_periodic_callback(INTERVAL, || beats.set(beats.get() + 1), std::future::pending::<()>()));
         let mut heartbeat = std::future::poll_fn(|context| {
             let _runtime = workers.enter();
             heartbeat.as_mut().poll(context)

@@ -30,7 +30,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::{Config, HostEnv};
 use crate::dispatch;
-use crate::env::{Env, Output, StatusFile, ignores_hangup, with_write_advice};
+use crate::env::{Env, Output, StatusFile, ignores_hangup, with_write_access_hint};
 use crate::observe::logs;
 
 use super::{Container, StartError, State};
@@ -130,7 +130,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     let container = match Container::start(config, host_env, env).await {
         Ok(container) => container,
         Err(error) => {
-            return report_start_failure(&with_write_advice(&error, failed_component_dir(&banner_config, &error).as_slice()));
+            return report_start_failure(&with_write_access_hint(&error, failed_component_dir(&banner_config, &error).as_slice()));
         }
     };
     let mut reporter = Reporter::new(&container, env, status_file.ok(), options.announcer);
@@ -152,7 +152,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
             for broker in brokers.iter_mut().filter(|_| all_have_failed) {
                 broker.state.cancel_restart();
             }
-            print(&banner::text(
+            print(&banner::format_banner(
                 &banner_config,
                 &brokers,
                 container.http_address(),

@@ -11,7 +11,7 @@ use crate::container::supervisor::status::{BrokerStatus, State};
 use crate::env::{Env, StatusFile, notify_systemd, systemd_watchdog_timeout};
 use crate::protocol::ids::BrokerIdentity;
 
-use super::heartbeat::with_heartbeat;
+use super::heartbeat::with_periodic_callback;
 use super::notifications::{Notifier, Phase};
 
 /// Interval between reports, unless systemd's watchdog needs a shorter one.
@@ -61,7 +61,7 @@ impl Reporter {
     /// Periodically reports `phase` and the container's state until `future` completes. No reports are made while the
     /// tokio runtime is stuck, so that health checks and systemd's watchdog notice the hang.
     pub(super) async fn report_during<T>(&mut self, phase: Phase, future: impl Future<Output = T>) -> T {
-        with_heartbeat(self.interval, || self.report(phase), future).await
+        with_periodic_callback(self.interval, || self.report(phase), future).await
     }
 
     /// Reports `phase` and the container's state once.

@@ -309,7 +309,7 @@ impl LifecycleTask {
         // A master with an empty store checks for other brokers with its broker name, because they may hold messages
         // that it lacks. The check is skipped if the only NameServer is the embedded one and has just started, because
         // that NameServer cannot know those brokers yet.
-        started.must_check_for_replicas &= self.shared.is_namesrv_warm();
+        started.must_check_for_replicas &= self.shared.namesrv_knows_other_brokers();
         if self.tasks.is_cancelled() {
             tokio::join!(ports.close(), started.handle.stop());
             stop_links(&started.replication_tasks).await;

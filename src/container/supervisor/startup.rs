@@ -11,10 +11,10 @@ use tokio::net::lookup_host;
 
 use crate::broker::{self, PeerChannels, StartedBroker};
 use crate::config::{self, Addresses};
-use crate::env::{Env, TaskKind, local_address, with_write_advice};
+use crate::env::{Env, TaskKind, local_address, with_write_access_hint};
 use crate::store::Progress;
 
-use super::store_dirs::check_empty_store;
+use super::store_dirs::check_for_overlooked_store;
 
 /// Starts the broker in a separate task, so that a panic during startup fails the broker and not the task that
 /// supervises and restarts it. `owner` is the broker's name in logs, and `other_roots` are the store directories of the
@@ -31,8 +31,8 @@ pub(super) async fn start_broker(
     let task = async move {
         let (job_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
         // Jobs reach the I/O pool through a share. This one has the scheduling weight 1 and accepts one job.
-        let pool_share = task_env.pool.share(1, 1);
-        let check_result = pool_share.run(move || check_empty_store(&*disk, &job_config, &other_roots)).await;
+        let pool_share = task_env.pool.create_share(1, 1);
+        let check_result = pool_share.run(move || check_for_overlooked_store(&*disk, &job_config, &other_roots)).await;
         check_result.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;
         let started = broker::start(Arc::clone(&config), &task_env, progress, peer_channels).await;
         match started.map_err(|error| error.to_string()) {
@@ -50,8 +50,8 @@ pub(super) async fn start_broker(
 /// If the store's directories are not writable, appends advice on how to fix that to the startup error.
 async fn explain_failure(env: &Env, config: &Arc<config::Broker>, error: String) -> String {
     let (config, reason) = (Arc::clone(config), error.clone());
-    let explain = move || with_write_advice(reason, &[&config.store.root, &config.store.commit_log]);
-    env.pool.share(1, 1).run(explain).await.unwrap_or(error)
+    let explain = move || with_write_access_hint(reason, &[&config.store.root, &config.store.commit_log]);
+    env.pool.create_share(1, 1).run(explain).await.unwrap_or(error)
 }
 
 /// Returns the broker's configuration with its host names resolved to their current addresses. `bind` is the address

@@ -35,7 +35,7 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
         if !broker::needs_resync(disk, broker) {
             problems.extend(check_log_not_missing(disk, store).err().map(StoreDirError::Log));
         }
-        problems.extend(check_empty_store(disk, broker, &other_roots).err());
+        problems.extend(check_for_overlooked_store(disk, broker, &other_roots).err());
         let dirs = [store.root.clone(), store.commit_log.clone(), store.consume_queue()];
         let find_claim = |path: &PathBuf| claimed_dirs.iter().find(|(other, _)| is_same_dir(disk, path, other));
         if let Some((path, (other_path, other))) = dirs.iter().find_map(|path| Some((path, find_claim(path)?))) {
@@ -70,7 +70,7 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 /// # Errors
 /// Returns [`StoreDirError::Overlooked`] if the broker may not start. Its field `full` is the unused directory
 /// that holds the messages.
-pub(super) fn check_empty_store(
+pub(super) fn check_for_overlooked_store(
     disk: &dyn Disk,
     broker: &config::Broker,
     other_roots: &[PathBuf],

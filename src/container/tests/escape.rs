@@ -66,7 +66,7 @@ impl Fixture {
             access: crate::dispatch::access::Access::start(&config.security, &env).unwrap(),
             dispatch: Dispatch::new(&transport, &env.tasks),
             registrar,
-            embedded_namesrv_since: None,
+            sole_namesrv_started_at: None,
             masters: LocalMasters::new(),
             dledger_transport: crate::cluster::dledger_transport::DledgerTransport::start(&env, &link_security),
             link_security,

@@ -89,7 +89,7 @@ impl Watcher {
             published: Arc::clone(published),
             disk: Arc::clone(&env.disk),
             // A share of the I/O pool with weight 1 and room for one job.
-            pool: env.pool.share(1, 1),
+            pool: env.pool.create_share(1, 1),
             last_handled: Ok(Vec::new()),
         };
         let files = watcher.read().await;

@@ -61,7 +61,7 @@ impl AuditLog {
         self.write_summaries();
         if let Some(file) = self.0.file.clone() {
             let (weight, max_jobs) = (1, 1);
-            let pool_share = env.pool.share(weight, max_jobs);
+            let pool_share = env.pool.create_share(weight, max_jobs);
             // The job only waits for the writer thread. If the I/O pool is full or hung, that thread still writes the
             // lines until the process exits.
             let _flush_result =

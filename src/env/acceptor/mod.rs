@@ -70,7 +70,7 @@ pub struct Acceptor {
     owner: Arc<str>,
     limit: Arc<ConnectionLimit>,
     /// The fallback limit, whose permits are used once `limit` is reached.
-    reserve: Option<Arc<ConnectionLimit>>,
+    fallback_limit: Option<Arc<ConnectionLimit>>,
     clock: SystemClock,
     backoff: AcceptBackoff,
     /// Monotonic time at which the current backoff ends.
@@ -96,11 +96,11 @@ impl Acceptor {
         Acceptor::with_source(ConnectionSource::Handoff(connections), owner, limit)
     }
 
-    /// Adds a fallback limit. A connection over the acceptor's own limit then takes a permit from `reserve`, if one is
+    /// Lets a connection over the acceptor's own limit take a permit from `fallback_limit`, if one is
     /// free, instead of being closed.
     #[must_use]
-    pub fn with_reserve(self, reserve: &Arc<ConnectionLimit>) -> Acceptor {
-        Acceptor { reserve: Some(Arc::clone(reserve)), ..self }
+    pub fn with_fallback_limit(self, fallback_limit: &Arc<ConnectionLimit>) -> Acceptor {
+        Acceptor { fallback_limit: Some(Arc::clone(fallback_limit)), ..self }
     }
 
     fn with_source(source: ConnectionSource, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
@@ -109,7 +109,7 @@ impl Acceptor {
             source,
             owner,
             limit,
-            reserve: None,
+            fallback_limit: None,
             clock: SystemClock::new(),
             backoff: AcceptBackoff::default(),
             backoff_until: Duration::ZERO,
@@ -136,7 +136,7 @@ impl Acceptor {
             None => self
                 .limit
                 .admit(&self.owner, Some(stream.remote()))
-                .or_else(|refused| self.reserve.as_ref().and_then(ConnectionLimit::try_acquire).ok_or(refused))?,
+                .or_else(|refused| self.fallback_limit.as_ref().and_then(ConnectionLimit::try_acquire).ok_or(refused))?,
         };
         Ok(AcceptedConnection { stream, permit })
     }

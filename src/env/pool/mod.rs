@@ -161,7 +161,7 @@ impl IoPool {
 
     /// Creates a share with the given weight that may have at most `limit` jobs queued or running.
     #[must_use]
-    pub fn share(&self, weight: usize, limit: usize) -> PoolShare {
+    pub fn create_share(&self, weight: usize, limit: usize) -> PoolShare {
         let id = self.queue.scheduler().add_share(weight);
         PoolShare {
             registration: Arc::new(ShareRegistration { queue: Arc::clone(&self.queue), id }),
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn blocked_share_does_not_starve_another() {
         let pool = IoPool::start(3, 100).unwrap();
-        let (blocked_share, other_share) = (pool.share(1, 50), pool.share(1, 50));
+        let (blocked_share, other_share) = (pool.create_share(1, 50), pool.create_share(1, 50));
         let (release, blocked) = bounded::<()>(0);
         for _ in 0..50 {
             let blocked = blocked.clone();
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn panicking_job_releases_its_thread_and_permit() {
         let pool = IoPool::start(1, 10).unwrap();
-        let share = pool.share(1, 1);
+        let share = pool.create_share(1, 1);
         let (done, finished) = bounded(1);
         assert!(share.submit(Box::new(|| panic!("deliberate test panic"))).is_ok());
         let mut job: Job = Box::new(move || done.send(()).unwrap());
@@ -336,7 +336,7 @@ mod tests {
 
     #[tokio::test]
     async fn panicking_job_is_not_reported_as_a_full_pool() {
-        let share = IoPool::start(1, 10).unwrap().share(1, 1);
+        let share = IoPool::start(1, 10).unwrap().create_share(1, 1);
         let result: Result<(), PoolError> = share.run(|| panic!("deliberate test panic")).await;
         assert!(matches!(result, Err(PoolError::Panicked)));
     }

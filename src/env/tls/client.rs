@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use tokio_rustls::TlsConnector;
 
-use super::files::{TlsFileContents, locked};
+use super::files::{TlsFileContents, lock_mutex};
 use super::verifier::Verifier;
 use super::{TlsClientOptions, TlsError, TlsFiles, pem};
 use crate::env::{Disk, Stream, SystemDisk};
@@ -39,7 +39,7 @@ impl TlsClient {
         let config = Arc::new(Mutex::new(None));
         let rebuild_config = {
             let (options, config) = (options.clone(), Arc::clone(&config));
-            move |contents: &TlsFileContents| build_config(&options, contents).map(|built| *locked(&config) = Some(built))
+            move |contents: &TlsFileContents| build_config(&options, contents).map(|built| *lock_mutex(&config) = Some(built))
         };
         let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
         Ok(TlsClient { config, files })
@@ -53,7 +53,7 @@ impl TlsClient {
     pub(crate) async fn connect(&self, address: &str, stream: Stream) -> io::Result<Stream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| stream.remote().ip().into());
-        let config = locked(&self.config).clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
+        let config = lock_mutex(&self.config).clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
         match Box::pin(TlsConnector::from(config).connect(name, stream)).await {
             Ok(session) => Ok(Stream::encrypted(session.into())),
             Err(error) => Err(io::Error::new(error.kind(), format!("the TLS handshake failed: {error}"))),

@@ -97,7 +97,7 @@ impl TlsFiles {
     /// Returns each certificate file in use, with the earliest expiry time of its certificates in Unix seconds.
     #[must_use]
     pub fn expiry_times(&self) -> Vec<(PathBuf, i64)> {
-        locked(&self.expiry_times).clone()
+        lock_mutex(&self.expiry_times).clone()
     }
 
     /// Returns whether the files have changed but cannot be used, so that their earlier contents are still in use.
@@ -112,7 +112,7 @@ impl TlsFiles {
             return;
         }
         let (files, disk, tasks, pool) =
-            (Arc::clone(self), Arc::clone(&env.disk), env.tasks.clone(), env.pool.share(1, 1));
+            (Arc::clone(self), Arc::clone(&env.disk), env.tasks.clone(), env.pool.create_share(1, 1));
         let reload = async move {
             let mut is_changing = false;
             loop {
@@ -134,14 +134,14 @@ impl TlsFiles {
     /// this check saw a new change, which is not loaded yet.
     fn reload_if_settled(&self, disk: &dyn Disk) -> bool {
         let current = TlsFileContents::read(&self.paths, disk);
-        if !locked(&self.change_detector).observe(&current) {
-            return !locked(&self.change_detector).is_load_attempted;
+        if !lock_mutex(&self.change_detector).observe(&current) {
+            return !lock_mutex(&self.change_detector).is_load_attempted;
         }
         let loaded = current.and_then(|contents| (self.apply)(&contents).map(|()| contents));
         self.has_reload_failed.store(loaded.is_err(), Ordering::Relaxed);
         match loaded {
             Ok(contents) => {
-                *locked(&self.expiry_times) = contents.expiry_times();
+                *lock_mutex(&self.expiry_times) = contents.expiry_times();
                 tracing::info!(files = ?self.paths, "reloaded the TLS files; new connections use them");
             }
             Err(error) => tracing::warn!(%error, "cannot reload the TLS files; the previous ones stay in use"),
@@ -157,7 +157,7 @@ impl fmt::Debug for TlsFiles {
 }
 
 /// Locks `mutex`, ignoring poisoning.
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

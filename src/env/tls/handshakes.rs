@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::files::locked;
+use super::files::lock_mutex;
 use crate::env::{Clock, SystemClock};
 
 /// Maximum number of TLS handshakes in progress on the ports that share the limits.
@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// The handshakes in progress.
 #[derive(Debug)]
-pub struct Handshakes {
+pub struct HandshakeLimiter {
     timeout: Duration,
     pending: Mutex<PendingHandshakes>,
     clock: SystemClock,
@@ -81,25 +81,25 @@ impl PendingHandshakes {
 }
 
 /// Removes a handshake, given by its source address and id, from the pending ones when it ends or is cancelled.
-struct PendingGuard<'a>(&'a Handshakes, IpAddr, u64);
+struct PendingGuard<'a>(&'a HandshakeLimiter, IpAddr, u64);
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        locked(&self.0.pending).remove(self.1, self.2);
+        lock_mutex(&self.0.pending).remove(self.1, self.2);
     }
 }
 
-impl Handshakes {
+impl HandshakeLimiter {
     /// Creates the limits for the TLS handshakes of a group of ports.
     #[must_use]
-    pub fn for_tls() -> Arc<Handshakes> {
-        Handshakes::new(TLS_HANDSHAKES_MAX, TLS_HANDSHAKE_TIMEOUT)
+    pub fn for_tls() -> Arc<HandshakeLimiter> {
+        HandshakeLimiter::new(TLS_HANDSHAKES_MAX, TLS_HANDSHAKE_TIMEOUT)
     }
 
     /// Creates limits of `count_max` handshakes, each of which may take `timeout`.
     #[must_use]
-    pub fn new(count_max: usize, timeout: Duration) -> Arc<Handshakes> {
-        Arc::new(Handshakes {
+    pub fn new(count_max: usize, timeout: Duration) -> Arc<HandshakeLimiter> {
+        Arc::new(HandshakeLimiter {
             timeout,
             pending: Mutex::new(PendingHandshakes { count_max, ..PendingHandshakes::default() }),
             clock: SystemClock::new(),
@@ -120,7 +120,7 @@ impl Handshakes {
     /// # Errors
     /// Returns the handshake's error, or [`io::ErrorKind::TimedOut`] if it is too slow or is evicted.
     pub async fn run<T>(&self, source: IpAddr, handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-        let (id, evicted) = locked(&self.pending).insert(source);
+        let (id, evicted) = lock_mutex(&self.pending).insert(source);
         let _guard = PendingGuard(self, source, id);
         let [completed, failed, timeouts, evictions] = &self.outcomes;
         let timed_out = |reason| Err(io::Error::new(io::ErrorKind::TimedOut, reason));
@@ -135,7 +135,7 @@ impl Handshakes {
 
     /// Runs the expensive step of a handshake. These steps run one at a time, with pauses between them that are as long
     /// as the computations, so together they use at most half of one thread.
-    pub(super) async fn compute<T>(&self, step: impl FnOnce() -> T) -> T {
+    pub(super) async fn run_cpu_limited<T>(&self, step: impl FnOnce() -> T) -> T {
         let mut compute_time = self.compute_time.lock().await;
         if *compute_time >= PAUSE_MIN {
             tokio::time::sleep(PAUSE_MAX.min(*compute_time)).await;
@@ -166,10 +166,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_handshake_ends_at_the_deadline_and_frees_its_slot() {
-        let handshakes = Handshakes::for_tls();
+        let handshakes = HandshakeLimiter::for_tls();
         let stalled = handshakes.run([10, 0, 0, 1].into(), std::future::pending::<io::Result<()>>()).await;
         assert_eq!(stalled.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert_eq!(handshakes.outcomes()[2], ("timeout", 1));
-        assert!(locked(&handshakes.pending).by_source.is_empty());
+        assert!(lock_mutex(&handshakes.pending).by_source.is_empty());
     }
 }

@@ -21,7 +21,7 @@ mod verifier;
 
 pub use client::TlsClient;
 pub use files::TlsFiles;
-pub use handshakes::Handshakes;
+pub use handshakes::HandshakeLimiter;
 pub use options::{ClientAuth, KeyPassword, TlsAlgorithms, TlsClientOptions, TlsIdentity, TlsMode, TlsServerOptions};
 pub use server::TlsServer;
 

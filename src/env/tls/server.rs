@@ -10,9 +10,9 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::LazyConfigAcceptor;
 
-use super::files::{TlsFileContents, locked};
+use super::files::{TlsFileContents, lock_mutex};
 use super::verifier::Verifier;
-use super::{ClientAuth, Handshakes, TLS_FIRST_BYTE, TlsError, TlsFiles, TlsMode, TlsServerOptions, pem};
+use super::{ClientAuth, HandshakeLimiter, TLS_FIRST_BYTE, TlsError, TlsFiles, TlsMode, TlsServerOptions, pem};
 use crate::env::{Disk, Stream};
 
 /// Accepts TLS with the current certificate. Cloning is cheap; clones share the certificate.
@@ -23,7 +23,7 @@ pub struct TlsServer {
     /// first TLS client arrives, so that a process without such clients generates no self-signed certificate.
     config: Arc<Mutex<Option<Arc<ServerConfig>>>>,
     files: Arc<TlsFiles>,
-    handshakes: Arc<Handshakes>,
+    handshakes: Arc<HandshakeLimiter>,
 }
 
 impl TlsServer {
@@ -35,7 +35,7 @@ impl TlsServer {
     pub fn load(
         options: &TlsServerOptions,
         disk: &dyn Disk,
-        handshakes: &Arc<Handshakes>,
+        handshakes: &Arc<HandshakeLimiter>,
     ) -> Result<TlsServer, TlsError> {
         let (shared_options, config) = (Arc::new(options.clone()), Arc::new(Mutex::new(None)));
         // Runs now and whenever the files are reloaded. `identity` names the server's certificate and key, and
@@ -45,7 +45,7 @@ impl TlsServer {
             move |contents: &TlsFileContents| {
                 if options.identity.is_some() || options.trusted.is_some() || options.algorithms != Default::default() {
                     let built = build_config(&options, contents)?;
-                    *locked(&config) = Some(built);
+                    *lock_mutex(&config) = Some(built);
                 }
                 Ok(())
             }
@@ -56,7 +56,7 @@ impl TlsServer {
 
     /// Returns a server with the same certificate whose handshakes count against the limits of `handshakes` instead.
     #[must_use]
-    pub fn with_handshakes(&self, handshakes: Arc<Handshakes>) -> TlsServer {
+    pub fn with_handshakes(&self, handshakes: Arc<HandshakeLimiter>) -> TlsServer {
         TlsServer { handshakes, ..self.clone() }
     }
 
@@ -68,7 +68,7 @@ impl TlsServer {
 
     /// Returns the limits that this server's handshakes count against.
     #[must_use]
-    pub fn handshakes(&self) -> &Arc<Handshakes> {
+    pub fn handshakes(&self) -> &Arc<HandshakeLimiter> {
         &self.handshakes
     }
 
@@ -83,7 +83,7 @@ impl TlsServer {
         if uses_tls { Box::pin(self.accept(stream)).await } else { Ok(stream) }
     }
 
-    /// Performs the TLS handshake within the limits of [`Handshakes`].
+    /// Performs the TLS handshake within the limits of [`HandshakeLimiter`].
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the handshake fails, [`io::ErrorKind::TimedOut`] if it exceeds a limit,
@@ -95,7 +95,7 @@ impl TlsServer {
             // The response to the ClientHello contains the key exchange and the signature, which are the expensive
             // part.
             let respond = || self.config().map(|config| hello.into_stream(config));
-            let rest_of_handshake = self.handshakes.compute(respond).await.map_err(io::Error::other)?;
+            let rest_of_handshake = self.handshakes.run_cpu_limited(respond).await.map_err(io::Error::other)?;
             Ok(Stream::encrypted(rest_of_handshake.await?.into()))
         };
         self.handshakes.run(peer_ip, handshake).await
@@ -103,7 +103,7 @@ impl TlsServer {
 
     /// Returns the current configuration, building it on first use.
     fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let mut config = locked(&self.config);
+        let mut config = lock_mutex(&self.config);
         match &*config {
             Some(config) => Ok(Arc::clone(config)),
             None => Ok(Arc::clone(config.insert(build_config(&self.options, &TlsFileContents::default())?))),

@@ -20,7 +20,7 @@ use super::challenge::{self, CHALLENGE_START_BYTE, denied};
 use crate::auth::Credentials;
 use crate::auth::audit::{AuditRecord, AuditVerdict};
 use crate::config::{PortAccess, Security};
-use crate::env::{Acceptor, ConnectionLimit, Env, Handshakes, Stream, TlsClient, TlsMode, TlsServer, WhenFull};
+use crate::env::{Acceptor, ConnectionLimit, Env, HandshakeLimiter, Stream, TlsClient, TlsMode, TlsServer, WhenFull};
 
 /// Maximum number of connections per port that have not completed their handshakes. At the limit, a new connection
 /// evicts an older one.
@@ -112,11 +112,11 @@ impl LinkSecurity {
 
     /// Returns the acceptor of a port, and the limits within which its connections must complete their handshakes.
     #[must_use]
-    pub fn listen(port: TcpListener, owner: &Arc<str>, timeout: Duration) -> (Acceptor, Arc<Handshakes>) {
+    pub fn listen(port: TcpListener, owner: &Arc<str>, timeout: Duration) -> (Acceptor, Arc<HandshakeLimiter>) {
         // The connection limit is twice the handshake limit, because an evicted connection keeps its connection permit
         // until its task runs again and closes the socket.
         let limit = ConnectionLimit::new(2 * PENDING_HANDSHAKES_MAX as u64, WhenFull::Wait);
-        (Acceptor::new(port, owner, &limit), Handshakes::new(PENDING_HANDSHAKES_MAX, timeout))
+        (Acceptor::new(port, owner, &limit), HandshakeLimiter::new(PENDING_HANDSHAKES_MAX, timeout))
     }
 
     /// Performs the TLS handshake and the challenge of an accepted connection, if the peer starts them.

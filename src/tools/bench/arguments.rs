@@ -10,7 +10,7 @@ use super::message::RequestShape;
 use super::{Error, colocated};
 use crate::config::HostEnv;
 use crate::config::units::{self, TimeUnit};
-use crate::tools::connection::{AccessOptions, Connection};
+use crate::tools::connection::{AccessOptions, ConnectionSettings};
 
 /// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -141,7 +141,7 @@ pub(super) struct CommonArguments {
     pub(super) access: AccessOptions,
     /// The result of resolving `access`. Without it, the clients use neither credentials nor TLS.
     #[arg(skip)]
-    pub(super) resolved_access: Option<Connection>,
+    pub(super) resolved_access: Option<ConnectionSettings>,
 }
 
 /// Process IDs, parsed from a list separated by commas, spaces or newlines.
@@ -257,7 +257,7 @@ pub(super) struct SizeRange {
 
 impl SendArguments {
     /// Returns the number of requests in flight per connection.
-    pub(super) fn slots_per_connection(&self) -> Result<u32, Error> {
+    pub(super) fn in_flight_per_connection(&self) -> Result<u32, Error> {
         match (self.mode, self.inflight) {
             (Mode::Sync | Mode::Oneway, None | Some(1)) => Ok(1),
             (Mode::Sync | Mode::Oneway, Some(_)) => Err(Error::Arguments(
@@ -269,7 +269,7 @@ impl SendArguments {
 
     /// Checks that the number of requests in flight at all brokers is within the limit.
     pub(super) fn check_total_slots(&self, brokers: usize) -> Result<(), Error> {
-        let slots = self.slots_per_connection()? as usize * self.common.connections as usize * brokers;
+        let slots = self.in_flight_per_connection()? as usize * self.common.connections as usize * brokers;
         if slots > SLOTS_MAX {
             let formula = "--connections times --inflight times the brokers";
             return Err(Error::Arguments(format!("{formula} is {slots}, more than {SLOTS_MAX}")));

@@ -45,7 +45,7 @@ pub(super) struct TargetQueue {
 
 /// Whether queues are needed for sending or for consuming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum QueueAccess {
     Write,
     Read,
 }
@@ -83,7 +83,7 @@ impl Cluster {
         &self,
         common: &CommonArguments,
         topics: &[Arc<str>],
-        access: Access,
+        access: QueueAccess,
     ) -> Result<Vec<TargetQueue>, Error> {
         let has_route =
             self.map_concurrently(topics, async |topic| Ok(self.fetch_route(topic).await?.is_some())).await?;
@@ -141,7 +141,7 @@ impl Cluster {
         &self,
         common: &CommonArguments,
         topic: &Arc<str>,
-        access: Access,
+        access: QueueAccess,
         expected_masters: Option<usize>,
     ) -> Result<Vec<TargetQueue>, Error> {
         let started_at = self.env.clock.monotonic();
@@ -158,7 +158,7 @@ impl Cluster {
                 return Ok(queues);
             }
             if self.env.clock.monotonic().saturating_sub(started_at) >= timeout {
-                let access = if access == Access::Write { "writable" } else { "readable" };
+                let access = if access == QueueAccess::Write { "writable" } else { "readable" };
                 let namesrv = self.namesrvs.join(";");
                 return Err(Error::NoQueue { topic: topic.to_string(), access, namesrv, waited_s: timeout.as_secs() });
             }
@@ -181,7 +181,7 @@ impl Cluster {
             self.fetch_brokers(Some(name)).await?;
         }
         if matching.is_empty() && !others.is_empty() {
-            let others: Vec<String> = by_broker(&others).iter().map(|targets| targets[0].broker.to_string()).collect();
+            let others: Vec<String> = group_by_broker(&others).iter().map(|targets| targets[0].broker.to_string()).collect();
             let others = others.join(", ");
             return Err(Error::Arguments(format!(
                 "--broker {name} has no queue of topic {topic}; brokers that have one: {others}"
@@ -278,7 +278,7 @@ impl Cluster {
     pub(super) async fn open_pipeline<T>(
         &self,
         address: &Arc<str>,
-        role: &Role,
+        role: &ClientRole,
         client: usize,
         request_timeout: Duration,
     ) -> Result<Pipeline<T>, Error> {
@@ -319,21 +319,21 @@ impl Cluster {
 /// The role in which the clients register with the brokers. `run_id` is a random number that makes the client IDs of a
 /// run unique.
 #[derive(Clone, Debug)]
-pub(super) enum Role {
+pub(super) enum ClientRole {
     Producer { run_id: u64, group: String },
     Consumer { run_id: u64, group: String, topic: String },
 }
 
-fn client_id(role: &Role, index: usize) -> String {
-    let (Role::Producer { run_id, .. } | Role::Consumer { run_id, .. }) = role;
+fn client_id(role: &ClientRole, index: usize) -> String {
+    let (ClientRole::Producer { run_id, .. } | ClientRole::Consumer { run_id, .. }) = role;
     format!("bench@{run_id:016x}#{index}")
 }
 
-fn heartbeat_request(role: &Role, index: usize) -> Command {
+fn heartbeat_request(role: &ClientRole, index: usize) -> Command {
     let mut data = HeartbeatData { client_id: client_id(role, index), ..HeartbeatData::default() };
     match role {
-        Role::Producer { group, .. } => data.producer_data_set.push(ProducerData { group_name: group.clone() }),
-        Role::Consumer { group, topic, .. } => data.consumer_data_set.push(ConsumerData {
+        ClientRole::Producer { group, .. } => data.producer_data_set.push(ProducerData { group_name: group.clone() }),
+        ClientRole::Consumer { group, topic, .. } => data.consumer_data_set.push(ConsumerData {
             consume_from_where: ConsumeFromWhere::ConsumeFromFirstOffset,
             group_name: group.clone(),
             subscription_data_set: vec![SubscriptionData {
@@ -347,12 +347,12 @@ fn heartbeat_request(role: &Role, index: usize) -> Command {
     Command { code: request::HEART_BEAT, body: json::to_java(&data).into(), ..Command::default() }
 }
 
-fn unregister_request(role: &Role, index: usize) -> Command {
+fn unregister_request(role: &ClientRole, index: usize) -> Command {
     let mut command = Command { code: request::UNREGISTER_CLIENT, ..Command::default() };
     let client_id = client_id(role, index);
     let (producer_group, consumer_group) = match role {
-        Role::Producer { group, .. } => (Some(group.as_str()), None),
-        Role::Consumer { group, .. } => (None, Some(group.as_str())),
+        ClientRole::Producer { group, .. } => (Some(group.as_str()), None),
+        ClientRole::Consumer { group, .. } => (None, Some(group.as_str())),
     };
     UnregisterClientRequest { client_id: &client_id, producer_group, consumer_group }.encode(&mut command.ext);
     command
@@ -371,12 +371,12 @@ fn distinct_addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {
 
 /// Lists the queues of a route, sorted by queue ID and then by broker, so that adjacent entries are on different
 /// brokers.
-fn targets_from_route(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<TargetQueue> {
+fn targets_from_route(topic: &Arc<str>, route: &TopicRouteData, access: QueueAccess) -> Vec<TargetQueue> {
     let mut targets = Vec::new();
     for data in &route.queue_datas {
         let (allowed, queues) = match access {
-            Access::Write => (perm::is_writable(data.perm), data.write_queue_nums),
-            Access::Read => (perm::is_readable(data.perm), data.read_queue_nums),
+            QueueAccess::Write => (perm::is_writable(data.perm), data.write_queue_nums),
+            QueueAccess::Read => (perm::is_readable(data.perm), data.read_queue_nums),
         };
         let broker = route.broker_datas.iter().find(|broker| broker.broker_name == data.broker_name);
         let Some(address) = broker.and_then(master_address).filter(|_| allowed) else { continue };
@@ -393,7 +393,7 @@ fn targets_from_route(topic: &Arc<str>, route: &TopicRouteData, access: Access) 
 }
 
 /// Groups targets by broker, in the order of the broker names.
-pub(super) fn by_broker(targets: &[TargetQueue]) -> Vec<Vec<TargetQueue>> {
+pub(super) fn group_by_broker(targets: &[TargetQueue]) -> Vec<Vec<TargetQueue>> {
     let mut brokers: BTreeMap<&str, Vec<TargetQueue>> = BTreeMap::new();
     for target in targets {
         brokers.entry(&target.broker).or_default().push(target.clone());
@@ -464,8 +464,8 @@ mod tests {
             let found: Vec<_> = found.iter().map(|target| (&*target.address, target.queue.0)).collect();
             assert_eq!(found, expected);
         };
-        check(Access::Write, &[("h:1", 0), ("h:2", 0), ("h:1", 1), ("h:2", 1)]);
-        check(Access::Read, &[("h:1", 0), ("h:2", 0), ("h:1", 1)]);
+        check(QueueAccess::Write, &[("h:1", 0), ("h:2", 0), ("h:1", 1), ("h:2", 1)]);
+        check(QueueAccess::Read, &[("h:1", 0), ("h:2", 0), ("h:1", 1)]);
     }
 
     #[test]
@@ -476,7 +476,7 @@ mod tests {
             address: "h:1".into(),
             queue: QueueId(queue),
         };
-        let brokers = by_broker(&[target("b", 0), target("a", 0), target("b", 1)]);
+        let brokers = group_by_broker(&[target("b", 0), target("a", 0), target("b", 1)]);
         assert_eq!(brokers, [vec![target("a", 0)], vec![target("b", 0), target("b", 1)]]);
     }
 
@@ -495,7 +495,7 @@ mod tests {
             ..TopicRouteData::default()
         };
         assert_eq!(
-            (targets_from_route(&"T".into(), &route, Access::Write).len(), targets_from_route(&"T".into(), &route, Access::Read).len()),
+            (targets_from_route(&"T".into(), &route, QueueAccess::Write).len(), targets_from_route(&"T".into(), &route, QueueAccess::Read).len()),
             (0, 1)
         );
     }

@@ -18,7 +18,7 @@ impl Completion {
     }
 
     /// Marks one part as finished. It must be called at most once for each part.
-    pub(super) fn finish_part(&self) {
+    pub(super) fn count_down(&self) {
         if self.remaining_parts.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.notify.notify_one();
         }

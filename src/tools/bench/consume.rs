@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Error;
 use super::arguments::{ConsumeArguments, StartPosition};
-use super::cluster::{self, Access, Cluster, Role, TargetQueue};
+use super::cluster::{self, QueueAccess, Cluster, ClientRole, TargetQueue};
 use super::completion::Completion;
 use super::interval::Recorders;
 use super::message::SENT_TIME_PROPERTY;
@@ -64,10 +64,10 @@ struct QueueProgress {
 pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<RunningLoad, Error> {
     let (common, connections) = (&arguments.common, arguments.common.connections as usize);
     let cluster = Cluster::new(common, env);
-    let targets = cluster.find_or_create_targets(common, &[common.topic.as_str().into()], Access::Read).await?;
+    let targets = cluster.find_or_create_targets(common, &[common.topic.as_str().into()], QueueAccess::Read).await?;
     let role =
-        Role::Consumer { run_id: env.entropy.next_u64(), group: arguments.group.clone(), topic: common.topic.clone() };
-    let brokers = cluster::by_broker(&targets);
+        ClientRole::Consumer { run_id: env.entropy.next_u64(), group: arguments.group.clone(), topic: common.topic.clone() };
+    let brokers = cluster::group_by_broker(&targets);
     let recorders = Arc::new(Recorders::new(brokers.len(), connections));
     let completion = Arc::new(Completion::new(targets.len()));
     let mut workers = Vec::new();
@@ -165,7 +165,7 @@ impl Worker {
             () = self.pull_loop() => {}
         }
         for queue in &self.queues {
-            self.pipeline.queue_oneway(&mut self.commit_request(queue));
+            self.pipeline.enqueue_oneway(&mut self.commit_request(queue));
         }
         self.pipeline
     }
@@ -188,14 +188,14 @@ impl Worker {
                 let queue = &mut self.queues[index];
                 if queue.drain_until.take_if(|drain_until| queue.next_offset >= *drain_until).is_some() {
                     // This queue is drained. The run ends once all queues are.
-                    self.completion.finish_part();
+                    self.completion.count_down();
                 }
                 command.ext.clear();
                 self.pull_header(&self.queues[index]).encode(&mut command.ext);
-                self.pipeline.queue(&mut command, index, now);
+                self.pipeline.enqueue(&mut command, index, now);
             }
             // Send the queued pulls, and wait for responses or for the first pause to end.
-            self.pipeline.exchange(paused.front().map(|(_, until)| until.saturating_sub(now))).await;
+            self.pipeline.flush_and_wait(paused.front().map(|(_, until)| until.saturating_sub(now))).await;
             while let Some((index, response)) = self.pipeline.next_outcome() {
                 if self.handle_response(index, &response) {
                     ready.push_back(index);

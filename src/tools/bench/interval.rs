@@ -51,8 +51,9 @@ pub(super) struct InFlightAtEnd {
     pub(super) requests: u64,
     pub(super) oldest_us: u64,
     /// Whether the oldest of them had waited longer than any completed request, which suggests that the server had
-    /// stalled. The field's name is part of the JSON output.
-    pub(super) is_unusual: bool,
+    /// stalled.
+    #[serde(rename = "is_unusual")]
+    pub(super) suggests_stall: bool,
 }
 
 /// Summary of a latency distribution.
@@ -135,7 +136,7 @@ impl IntervalStats {
             self.record_evenly_spaced_ages(micros(overdue.oldest_age), overdue.requests);
         }
         let oldest_us = ages.iter().copied().max().unwrap_or(0);
-        InFlightAtEnd { requests: ages.len() as u64, oldest_us, is_unusual: oldest_us > longest_us }
+        InFlightAtEnd { requests: ages.len() as u64, oldest_us, suggests_stall: oldest_us > longest_us }
     }
 
     /// Records `count` ages, evenly spaced from `oldest` microseconds down towards zero.
@@ -331,7 +332,7 @@ mod tests {
             let in_flight_at_end = run.finalize(is_open_loop, overdue);
             assert_eq!(
                 in_flight_at_end,
-                InFlightAtEnd { requests: in_flight_count as u64, oldest_us: 2_700_000, is_unusual: true }
+                InFlightAtEnd { requests: in_flight_count as u64, oldest_us: 2_700_000, suggests_stall: true }
             );
             let p99 = run.percentiles().unwrap().p99_us;
             assert!(expected_p99_us.contains(&p99), "{p99}");
@@ -359,7 +360,7 @@ mod tests {
         let mut run = interval(std::iter::repeat_n(1_000, 1_000), &[]);
         let before = run.percentiles();
         (0..8).for_each(|age| run.record_in_flight(Duration::from_micros(100 * age)));
-        assert_eq!(run.finalize(CLOSED_LOOP, None), InFlightAtEnd { requests: 8, oldest_us: 700, is_unusual: false });
+        assert_eq!(run.finalize(CLOSED_LOOP, None), InFlightAtEnd { requests: 8, oldest_us: 700, suggests_stall: false });
         assert_eq!(run.percentiles(), before);
     }
 

@@ -7,7 +7,7 @@
 //!                          |      schedule: when the next request is due
 //!                          v
 //!        recorders, one per connection --every second--> progress --> report: table, JSON
-//!                                        env::Usage of the server processes
+//!                                        env::ProcessUsage of the server processes
 //! ```
 //!
 //! A worker is a task that owns one connection (called its pipeline) and handles all requests on it. The connection has

@@ -110,7 +110,7 @@ impl<T> Pipeline<T> {
         self.pending.clear();
         let keep_open = async {
             loop {
-                self.exchange(None).await;
+                self.flush_and_wait(None).await;
                 while self.next_outcome().is_some() {}
             }
         };
@@ -129,7 +129,7 @@ impl<T> Pipeline<T> {
         let opaque = self.encode_request(&mut command, 0);
         self.pending.insert(opaque, Pending { data: None, deadline: self.clock.monotonic() + timeout });
         loop {
-            self.exchange(None).await;
+            self.flush_and_wait(None).await;
             if let Some((_, outcome)) = self.next_outcome_including_own() {
                 return outcome;
             }
@@ -141,14 +141,14 @@ impl<T> Pipeline<T> {
         self.output.len() < OUTPUT_BYTES_MAX
     }
 
-    /// Signs a request and queues it for the next [`Pipeline::exchange`]. Its timeout starts at `now`.
-    pub(super) fn queue(&mut self, command: &mut Command, data: T, now: Duration) {
+    /// Signs a request and queues it for the next [`Pipeline::flush_and_wait`]. Its timeout starts at `now`.
+    pub(super) fn enqueue(&mut self, command: &mut Command, data: T, now: Duration) {
         let opaque = self.encode_request(command, 0);
         self.pending.insert(opaque, Pending { data: Some(data), deadline: now + self.request_timeout });
     }
 
-    /// Like [`Pipeline::queue`] for a one-way request, which has no outcome.
-    pub(super) fn queue_oneway(&mut self, command: &mut Command) {
+    /// Like [`Pipeline::enqueue`] for a one-way request, which has no outcome.
+    pub(super) fn enqueue_oneway(&mut self, command: &mut Command) {
         self.encode_request(command, FLAG_ONEWAY);
     }
 
@@ -170,7 +170,7 @@ impl<T> Pipeline<T> {
     }
 
     /// Returns the next request that has ended, with its response or error. The caller must take all outcomes after
-    /// each [`Pipeline::exchange`].
+    /// each [`Pipeline::flush_and_wait`].
     pub(super) fn next_outcome(&mut self) -> Option<(T, Result<Command, CallError>)> {
         std::iter::from_fn(|| self.next_outcome_including_own()).find_map(|(data, outcome)| Some((data?, outcome)))
     }
@@ -242,7 +242,7 @@ impl<T> Pipeline<T> {
 
     /// Writes the queued requests and waits until there may be outcomes, a full pipeline has capacity again, or
     /// `wait_max` has passed. This method is cancellation safe.
-    pub(super) async fn exchange(&mut self, wait_max: Option<Duration>) {
+    pub(super) async fn flush_and_wait(&mut self, wait_max: Option<Duration>) {
         if self.stream.is_none()
             && !self.output.is_empty()
             && let Err(error) = Box::pin(self.connect()).await
@@ -359,7 +359,7 @@ mod tests {
 
     fn queue(pipeline: &mut Pipeline<&'static str>, name: &'static str, body_bytes: usize) {
         let mut command = Command { body: vec![0; body_bytes].into(), ..Command::default() };
-        pipeline.queue(&mut command, name, pipeline.clock.monotonic());
+        pipeline.enqueue(&mut command, name, pipeline.clock.monotonic());
     }
 
     /// Waits for the next outcome, and returns the request's name with the response code or the error.
@@ -368,7 +368,7 @@ mod tests {
             if let Some((name, outcome)) = pipeline.next_outcome() {
                 return (name, outcome.map(|response| response.code));
             }
-            pipeline.exchange(None).await;
+            pipeline.flush_and_wait(None).await;
         }
     }
 

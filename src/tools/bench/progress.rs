@@ -12,11 +12,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::Error;
 use super::arguments::Warmup;
 use super::interval::{InFlightAtEnd, IntervalStats, sum};
-use super::report::{SecondSample, progress_line};
+use super::report::{IntervalSample, progress_line};
 use super::run::RunningLoad;
 use super::servers::{ResourceUsage, Servers};
 use super::steady_state::SteadyStateDetector;
-use crate::env::{Env, Usage};
+use crate::env::{Env, ProcessUsage};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Time limit for `--warmup steady`, which waits for at least a million messages and a stable CPU time per message.
@@ -32,11 +32,11 @@ pub(super) struct Measurement {
     pub(super) elapsed: Duration,
     pub(super) warmup: Duration,
     /// One sample for each second of the measurement.
-    pub(super) per_second_samples: Vec<SecondSample>,
+    pub(super) per_second_samples: Vec<IntervalSample>,
     /// Resource usage of the servers at the start and end of the measurement.
-    pub(super) server: Option<(Usage, ResourceUsage)>,
+    pub(super) server: Option<(ProcessUsage, ResourceUsage)>,
     /// Resource usage of this process at the start and end of the measurement; `None` without `/proc`.
-    pub(super) generator: Option<(Usage, Usage)>,
+    pub(super) generator: Option<(ProcessUsage, ProcessUsage)>,
 }
 
 /// The Ctrl-C signal, shared by all loads of a run. Once it has arrived, every later warm-up and measurement ends
@@ -81,14 +81,14 @@ impl<'r> Monitor<'r> {
     pub(super) async fn warm_up(&mut self, warmup: Warmup) -> Result<Duration, Error> {
         let started_at = self.env.clock.monotonic();
         let show_progress = self.show_progress;
-        let show = |sample: &SecondSample| {
+        let show = |sample: &IntervalSample| {
             if show_progress {
                 eprintln!("warm-up {}", progress_line(sample));
             }
         };
         match warmup {
             Warmup::Time(time) => {
-                let show_and_continue = |sample: &SecondSample, _: &IntervalStats, _: &Usage| {
+                let show_and_continue = |sample: &IntervalSample, _: &IntervalStats, _: &ProcessUsage| {
                     show(sample);
                     true
                 };
@@ -101,7 +101,7 @@ impl<'r> Monitor<'r> {
             }
             Warmup::Steady => {
                 let (mut detector, mut messages) = (SteadyStateDetector::default(), 0);
-                let should_continue = |sample: &SecondSample, interval: &IntervalStats, server: &Usage| {
+                let should_continue = |sample: &IntervalSample, interval: &IntervalStats, server: &ProcessUsage| {
                     show(sample);
                     messages += interval.messages;
                     detector.record(messages, server.cpu);
@@ -118,11 +118,11 @@ impl<'r> Monitor<'r> {
     pub(super) async fn measure(mut self, warmup: Warmup, duration: Duration) -> Result<Measurement, Error> {
         let warmup = self.warm_up(warmup).await?;
         let server_before = self.servers.sample();
-        let generator_before = Usage::now().ok();
+        let generator_before = ProcessUsage::of_this_process().ok();
         let mut per_second_samples = Vec::new();
         let started_at = self.env.clock.monotonic();
         let show_progress = self.show_progress;
-        let record_second = |sample: &SecondSample, _: &IntervalStats, _: &Usage| {
+        let record_second = |sample: &IntervalSample, _: &IntervalStats, _: &ProcessUsage| {
             if show_progress {
                 eprintln!("{}", progress_line(sample));
             }
@@ -134,7 +134,7 @@ impl<'r> Monitor<'r> {
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
         let overdue = self.load.send_state.as_ref().map(|send_state| (send_state.overdue)());
         let server_after = self.servers.resource_usage();
-        let generator = generator_before.zip(Usage::now().ok());
+        let generator = generator_before.zip(ProcessUsage::of_this_process().ok());
         self.load.cluster.worker_tasks.ended().await;
         merge(&mut brokers, self.load.recorders.take());
         let mut in_flight = vec![InFlightAtEnd::default(); brokers.len()];
@@ -160,7 +160,7 @@ impl<'r> Monitor<'r> {
     async fn run_phase(
         &mut self,
         duration: Duration,
-        mut should_continue: impl FnMut(&SecondSample, &IntervalStats, &Usage) -> bool,
+        mut should_continue: impl FnMut(&IntervalSample, &IntervalStats, &ProcessUsage) -> bool,
     ) -> Vec<IntervalStats> {
         let started_at = self.env.clock.monotonic();
         let (mut broker_stats, mut last_sample_at, mut is_running) = (Vec::new(), Duration::ZERO, true);
@@ -176,7 +176,7 @@ impl<'r> Monitor<'r> {
             let total = sum(&intervals);
             let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
             is_running = should_continue(
-                &SecondSample::new(elapsed, elapsed.saturating_sub(last_sample_at), &total),
+                &IntervalSample::new(elapsed, elapsed.saturating_sub(last_sample_at), &total),
                 &total,
                 &self.servers.sample(),
             );

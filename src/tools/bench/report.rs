@@ -1,7 +1,7 @@
 //! The result of a run, rendered as a text table or as JSON. The names of serialized fields are the JSON keys.
 //!
 //! Requests that are still in flight at the end of a run are shown in the table only if one of them has waited longer
-//! than any completed request (`InFlightAtEnd::is_unusual`), which suggests a stalled server.
+//! than any completed request (`InFlightAtEnd::suggests_stall`), which suggests a stalled server.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use super::interval::{InFlightAtEnd, IntervalStats, Percentiles};
 use super::machine::Machine;
 use super::progress::Measurement;
 use super::servers::ResourceUsage;
-use crate::env::Usage;
+use crate::env::ProcessUsage;
 
 /// The result of one run. Times are in microseconds and sizes in bytes, unless a field's name gives another unit.
 #[derive(Clone, Debug, Serialize)]
@@ -34,7 +34,7 @@ pub(super) struct Report {
     /// CPU usage of the load generator, which shows whether the generator rather than the server limited the result.
     pub(super) generator: Option<GeneratorUsage>,
     /// One sample for each second of the measurement.
-    pub(super) seconds: Vec<SecondSample>,
+    pub(super) seconds: Vec<IntervalSample>,
 }
 
 /// The settings of the run.
@@ -78,7 +78,8 @@ pub(super) struct Totals {
     /// put in the `BENCH_SENT` property, or else from the born timestamp, which has millisecond resolution.
     pub(super) latency: Option<Percentiles>,
     /// The sends that were still in flight (had no response) when the measurement ended.
-    pub(super) open_at_end: InFlightAtEnd,
+    #[serde(rename = "open_at_end")]
+    pub(super) in_flight_at_end: InFlightAtEnd,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -100,7 +101,8 @@ pub(super) struct ServerUsage {
     /// Thread count at the end.
     pub(super) threads: u64,
     /// IDs of the processes that exited during the run.
-    pub(super) ended: Vec<u32>,
+    #[serde(rename = "ended")]
+    pub(super) exited_pids: Vec<u32>,
 }
 
 /// CPU usage of the load generator during the measurement.
@@ -113,7 +115,7 @@ pub(super) struct GeneratorUsage {
 
 /// The statistics of one sampling interval, normally a second.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct SecondSample {
+pub(super) struct IntervalSample {
     /// End of the interval, in seconds since the start of the warm-up or measurement.
     pub(super) at_s: f64,
     pub(super) messages_per_s: f64,
@@ -122,7 +124,7 @@ pub(super) struct SecondSample {
 }
 
 impl Totals {
-    pub(super) fn new(total: &IntervalStats, open_at_end: InFlightAtEnd, elapsed: Duration) -> Totals {
+    pub(super) fn new(total: &IntervalStats, in_flight_at_end: InFlightAtEnd, elapsed: Duration) -> Totals {
         Totals {
             elapsed_s: elapsed.as_secs_f64(),
             messages: total.messages,
@@ -133,7 +135,7 @@ impl Totals {
             messages_per_s: per_second(total.messages, elapsed),
             mib_per_s: per_second(total.bytes, elapsed) / (1024.0 * 1024.0),
             latency: total.percentiles(),
-            open_at_end,
+            in_flight_at_end,
         }
     }
 }
@@ -144,14 +146,14 @@ impl InFlightAtEnd {
         InFlightAtEnd {
             requests: self.requests + other.requests,
             oldest_us: self.oldest_us.max(other.oldest_us),
-            is_unusual: self.is_unusual || other.is_unusual,
+            suggests_stall: self.suggests_stall || other.suggests_stall,
         }
     }
 }
 
 impl ServerUsage {
     #[expect(clippy::cast_precision_loss, reason = "exact up to 2^53 messages")]
-    pub(super) fn new(before: &Usage, after: &ResourceUsage, messages: u64) -> ServerUsage {
+    pub(super) fn new(before: &ProcessUsage, after: &ResourceUsage, messages: u64) -> ServerUsage {
         let cpu = after.usage.cpu.saturating_sub(before.cpu).as_secs_f64();
         ServerUsage {
             cpu_s: cpu,
@@ -159,22 +161,22 @@ impl ServerUsage {
             rss_bytes: after.usage.resident_bytes,
             pss_bytes: after.pss_bytes,
             threads: after.usage.threads,
-            ended: after.exited_pids.clone(),
+            exited_pids: after.exited_pids.clone(),
         }
     }
 }
 
 impl GeneratorUsage {
-    pub(super) fn new(before: &Usage, after: &Usage, measured: &Measurement) -> GeneratorUsage {
+    pub(super) fn new(before: &ProcessUsage, after: &ProcessUsage, measured: &Measurement) -> GeneratorUsage {
         let cpu_s = after.cpu.saturating_sub(before.cpu).as_secs_f64();
         let elapsed = measured.elapsed.as_secs_f64();
         GeneratorUsage { cpu_s, cores: if elapsed > 0.0 { cpu_s / elapsed } else { 0.0 } }
     }
 }
 
-impl SecondSample {
-    pub(super) fn new(at: Duration, elapsed: Duration, interval: &IntervalStats) -> SecondSample {
-        SecondSample {
+impl IntervalSample {
+    pub(super) fn new(at: Duration, elapsed: Duration, interval: &IntervalStats) -> IntervalSample {
+        IntervalSample {
             at_s: at.as_secs_f64(),
             messages_per_s: per_second(interval.messages, elapsed),
             failed: interval.failed_requests(),
@@ -189,7 +191,7 @@ fn per_second(count: u64, elapsed: Duration) -> f64 {
 }
 
 /// Formats one line of live progress.
-pub(super) fn progress_line(sample: &SecondSample) -> String {
+pub(super) fn progress_line(sample: &IntervalSample) -> String {
     let mut text = format!("{:>5.0} s  {:>9.0} messages/s", sample.at_s, sample.messages_per_s);
     if let Some(latency) = &sample.latency {
         let _ = write!(
@@ -229,8 +231,8 @@ pub(super) fn table(report: &Report) -> String {
     if result.sent_late > 0 {
         rows.push(("sent late".into(), format!("{}, because the load generator was starved of CPU", result.sent_late)));
     }
-    let in_flight = &result.open_at_end;
-    if in_flight.is_unusual {
+    let in_flight = &result.in_flight_at_end;
+    if in_flight.suggests_stall {
         let text = format!(
             "{} sends, for up to {}: their age counts as latency",
             in_flight.requests,
@@ -246,7 +248,7 @@ pub(super) fn table(report: &Report) -> String {
         let memory = server.pss_bytes.unwrap_or(server.rss_bytes);
         rows.push(("server memory".into(), format!("{:.1} MiB", mebibytes(memory))));
         rows.push(("server threads".into(), server.threads.to_string()));
-        rows.extend(server.ended.iter().map(|pid| (format!("process {pid}"), "ended during the run".to_owned())));
+        rows.extend(server.exited_pids.iter().map(|pid| (format!("process {pid}"), "ended during the run".to_owned())));
     }
     if let Some(generator) = &report.generator {
         rows.push(("generator CPU".into(), format!("{:.2} cores", generator.cores)));
@@ -268,12 +270,12 @@ fn broker_row(result: &Totals) -> String {
     if failed > 0 {
         let _ = write!(text, ", {failed} failed");
     }
-    if result.open_at_end.is_unusual {
+    if result.in_flight_at_end.suggests_stall {
         let _ = write!(
             text,
             ", {} in flight for up to {}",
-            result.open_at_end.requests,
-            format_micros(result.open_at_end.oldest_us)
+            result.in_flight_at_end.requests,
+            format_micros(result.in_flight_at_end.oldest_us)
         );
     }
     text
@@ -314,9 +316,9 @@ mod tests {
         }
         total.record_error("code 2 SYSTEM_BUSY");
         total.sent_late += 1;
-        let usage = |millis, resident_bytes| Usage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
+        let usage = |millis, resident_bytes| ProcessUsage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
         let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), exited_pids: vec![77] };
-        let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, is_unusual: true };
+        let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, suggests_stall: true };
         let result = Totals::new(&total, in_flight, Duration::from_secs(2));
         let idle_result = Totals::new(&IntervalStats::new(), InFlightAtEnd::default(), Duration::from_secs(2));
         let brokers = vec![
@@ -333,7 +335,7 @@ mod tests {
             brokers,
             server: Some(ServerUsage::new(&usage(100, 0), &resources, total.messages)),
             generator: Some(GeneratorUsage { cpu_s: 1.0, cores: 0.5 }),
-            seconds: vec![SecondSample::new(Duration::from_secs(2), Duration::from_secs(2), &total)],
+            seconds: vec![IntervalSample::new(Duration::from_secs(2), Duration::from_secs(2), &total)],
         }
     }
 

@@ -91,8 +91,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     if report.result.requests == 0 && (report.load == "send" || !report.result.errors.is_empty()) {
         return Err(Error::NothingDone { reasons: report::error_summary(&report.result.errors) });
     }
-    // The run fails if one of the watched server processes exited during it. `ended` lists their process IDs.
-    match report.server.as_ref().and_then(|server| server.ended.first()) {
+    // The run fails if one of the watched server processes exited during it.
+    match report.server.as_ref().and_then(|server| server.exited_pids.first()) {
         Some(pid) => Err(servers::exited_error(*pid)),
         None => Ok(()),
     }
@@ -161,7 +161,7 @@ fn build_report(
     measurement: Measurement,
 ) -> Report {
     let in_flight = measurement.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
-    let broker_names = cluster::by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
+    let broker_names = cluster::group_by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
     let broker_totals = |(name, (interval, in_flight)): (String, &(IntervalStats, InFlightAtEnd))| BrokerTotals {
         name,
         result: Totals::new(interval, *in_flight, measurement.elapsed),
@@ -217,7 +217,7 @@ fn send_settings(arguments: &super::arguments::SendArguments) -> Result<Settings
     };
     Ok(Settings {
         mode,
-        requests_in_flight: arguments.slots_per_connection()?,
+        requests_in_flight: arguments.in_flight_per_connection()?,
         messages_per_request: arguments.batch,
         size_min: Some(arguments.size.min),
         size_max: Some(arguments.size.max),

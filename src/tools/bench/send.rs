@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Error;
 use super::arguments::{Mode, SendArguments};
-use super::cluster::{self, Access, Cluster, Role, TargetQueue};
+use super::cluster::{self, QueueAccess, Cluster, ClientRole, TargetQueue};
 use super::completion::Completion;
 use super::interval::{IntervalStats, Recorders};
 use super::message::{RequestBuilder, SendTimes};
@@ -81,14 +81,14 @@ struct BrokerSchedule {
 pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<RunningLoad, Error> {
     let common = &arguments.common;
     arguments.check_size()?;
-    let slots_per_connection = arguments.slots_per_connection()?;
+    let in_flight_per_connection = arguments.in_flight_per_connection()?;
     let rate = arguments.request_rate()?;
     let cluster = Cluster::new(common, env);
-    let targets = cluster.find_or_create_targets(common, &arguments.topics(), Access::Write).await?;
-    let brokers = cluster::by_broker(&targets);
+    let targets = cluster.find_or_create_targets(common, &arguments.topics(), QueueAccess::Write).await?;
+    let brokers = cluster::group_by_broker(&targets);
     arguments.check_total_slots(brokers.len())?;
     let run_id = env.entropy.next_u64();
-    let role = Role::Producer { run_id, group: "bench-producer".into() };
+    let role = ClientRole::Producer { run_id, group: "bench-producer".into() };
     let mut pipelines = Vec::new();
     for connection in 0..common.connections as usize {
         for (broker, targets) in brokers.iter().enumerate() {
@@ -114,7 +114,7 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
         completion: Arc::clone(&completion),
     });
     for (recorder_key, pipeline) in pipelines {
-        let slots = Slots::new(slots_per_connection, context.requests_max);
+        let slots = Slots::new(in_flight_per_connection, context.requests_max);
         let worker = Worker { context: Arc::clone(&context), pipeline, builder: builder.clone(), slots, recorder_key };
         cluster.spawn_worker(worker.run());
     }
@@ -174,7 +174,7 @@ impl Worker {
         let send_all = async { if context.oneway { self.send_oneway().await } else { self.send().await } };
         tokio::select! {
             () = context.worker_tasks.cancelled() => self.record_in_flight(),
-            () = send_all => context.completion.finish_part(),
+            () = send_all => context.completion.count_down(),
         }
         self.pipeline
     }
@@ -225,9 +225,9 @@ impl Worker {
             {
                 let (command, bytes) = self.context.build_request(&mut self.builder, broker, request, now);
                 let sent = SentRequest { latency_start: request.latency_start, bytes };
-                self.pipeline.queue(command, sent, now.monotonic);
+                self.pipeline.enqueue(command, sent, now.monotonic);
             }
-            self.pipeline.exchange(self.slots.time_until_due(now.elapsed)).await;
+            self.pipeline.flush_and_wait(self.slots.time_until_due(now.elapsed)).await;
             if self.record_outcomes() {
                 tokio::time::sleep(ERROR_PAUSE).await;
             }
@@ -271,7 +271,7 @@ impl Worker {
                 match self.pipeline.connect().await {
                     Ok(()) => {
                         let (command, bytes) = self.context.build_request(&mut self.builder, broker, request, now);
-                        self.pipeline.queue_oneway(command);
+                        self.pipeline.enqueue_oneway(command);
                         self.record(|interval| interval.record_success(self.builder.messages_per_request(), bytes));
                     }
                     Err(error) => {
@@ -286,7 +286,7 @@ impl Worker {
             if self.slots.is_complete() {
                 return;
             }
-            self.pipeline.exchange(self.slots.time_until_due(now.elapsed)).await;
+            self.pipeline.flush_and_wait(self.slots.time_until_due(now.elapsed)).await;
             // One-way requests get no responses. Discard anything that the broker has sent nevertheless.
             while self.pipeline.next_outcome().is_some() {}
             // Yield, because a socket that always accepts more would starve the other workers on this thread.

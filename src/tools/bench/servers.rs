@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::Error;
-use crate::env::Usage;
+use crate::env::ProcessUsage;
 
 /// The server processes given with `--server-pid`.
 pub(super) struct Servers(Vec<Process>);
@@ -12,14 +12,14 @@ pub(super) struct Servers(Vec<Process>);
 struct Process {
     pid: u32,
     /// The latest sample. Only the CPU time is kept after the process exits.
-    usage: Usage,
+    usage: ProcessUsage,
     has_exited: bool,
 }
 
 /// Total resource usage of the server processes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ResourceUsage {
-    pub(super) usage: Usage,
+    pub(super) usage: ProcessUsage,
     /// Memory with shared pages counted once (PSS, the proportional set size); `None` if the kernel does not report it.
     pub(super) pss_bytes: Option<u64>,
     /// IDs of the processes that have exited.
@@ -29,8 +29,8 @@ pub(super) struct ResourceUsage {
 impl Servers {
     /// Looks up the processes. Fails unless all of them are running.
     pub(super) fn find(pids: &[u32]) -> Result<Servers, Error> {
-        let find = |pid: &u32| match Usage::from_pid(*pid) {
-            Ok(_) if Usage::has_exited(*pid) => Err(exited_error(*pid)),
+        let find = |pid: &u32| match ProcessUsage::from_pid(*pid) {
+            Ok(_) if ProcessUsage::has_exited(*pid) => Err(exited_error(*pid)),
             Ok(usage) => Ok(Process { pid: *pid, usage, has_exited: false }),
             Err(source) => Err(Error::Server { pid: *pid, source }),
         };
@@ -43,28 +43,28 @@ impl Servers {
 
     /// Returns the total CPU time of all processes since they started, including exited ones, and the memory and
     /// threads of those still running.
-    pub(super) fn sample(&mut self) -> Usage {
-        self.0.iter_mut().map(Process::sample).fold(Usage::default(), Usage::plus)
+    pub(super) fn sample(&mut self) -> ProcessUsage {
+        self.0.iter_mut().map(Process::sample).fold(ProcessUsage::default(), ProcessUsage::plus)
     }
 
     /// Takes a sample that also includes PSS, which is slower to read.
     pub(super) fn resource_usage(&mut self) -> ResourceUsage {
         let usage = self.sample();
         let running = self.0.iter().filter(|process| !process.has_exited);
-        let pss_bytes = running.map(|process| Usage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
+        let pss_bytes = running.map(|process| ProcessUsage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
         let exited_pids = self.0.iter().filter(|process| process.has_exited).map(|process| process.pid).collect();
         ResourceUsage { usage, pss_bytes, exited_pids }
     }
 }
 
 impl Process {
-    fn sample(&mut self) -> Usage {
-        let sampled = if self.has_exited { None } else { Usage::from_pid(self.pid).ok() };
+    fn sample(&mut self) -> ProcessUsage {
+        let sampled = if self.has_exited { None } else { ProcessUsage::from_pid(self.pid).ok() };
         let cpu = sampled.map_or(Duration::ZERO, |usage| usage.cpu).max(self.usage.cpu);
-        self.has_exited = sampled.is_none() || Usage::has_exited(self.pid);
+        self.has_exited = sampled.is_none() || ProcessUsage::has_exited(self.pid);
         self.usage = match sampled {
             Some(usage) if !self.has_exited => usage,
-            _ => Usage { cpu, ..Usage::default() },
+            _ => ProcessUsage { cpu, ..ProcessUsage::default() },
         };
         self.usage
     }
@@ -90,7 +90,7 @@ mod tests {
         );
         child.kill().unwrap();
         // The parent has not reaped the child yet, so it remains in `/proc` as a zombie.
-        while !Usage::has_exited(child.id()) {
+        while !ProcessUsage::has_exited(child.id()) {
             std::thread::yield_now();
         }
         let one_running = servers.resource_usage();

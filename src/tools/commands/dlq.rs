@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 
 use super::output::Table;
-use super::read::{Selection, Style, print_topic};
+use super::read::{MessageSelection, Style, print_topic};
 use super::values::{PositionOption, parse_position};
 use super::{Error, Output, format};
 use crate::admin::{self, AdminClient, ConsumeMode, Resender};
@@ -35,7 +35,7 @@ enum Action {
         /// The group
         group: String,
         #[command(flatten)]
-        selection: Selection,
+        selection: MessageSelection,
     },
     /// Deliver the dead letters of a group again, to that group only
     Resend(Resend),
@@ -147,7 +147,7 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
     out.set_progress(Progress::hidden());
     // Clean up the temporary consumer groups that resending may have created.
     if let Err(error) = resender.finish().await {
-        out.warn(format_args!("a temporary group was not deleted: {error}"));
+        out.warn_incomplete(format_args!("a temporary group was not deleted: {error}"));
     }
     let resent = resent?;
     let description = format::count(resent, "dead letter");
@@ -172,7 +172,7 @@ async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &
         let dead_letter = match resender.next().await {
             Some(Ok(dead_letter)) => dead_letter,
             Some(Err(error)) => {
-                out.warn(error);
+                out.warn_incomplete(error);
                 continue;
             }
             None => break,
@@ -185,7 +185,7 @@ async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &
         let retry_topic = match result {
             Ok(retry_topic) => retry_topic,
             Err(error) => {
-                out.warn(error);
+                out.warn_incomplete(error);
                 continue;
             }
         };
@@ -193,7 +193,7 @@ async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &
         out.progress().set(resent);
         let topic = dead_letter.original_topic(&arguments.group);
         if out.is_json() {
-            out.print_json_line(&Resent {
+            out.print_action_as_json(&Resent {
                 id: &dead_letter.id,
                 broker: &dead_letter.broker,
                 topic,

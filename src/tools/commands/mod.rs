@@ -32,7 +32,7 @@ use clap::{Args, Subcommand};
 
 pub use self::escape::escape;
 pub(super) use self::output::Output;
-use super::connection::{Connection, ConnectionOptions, InvalidConnection};
+use super::connection::{ConnectionSettings, ConnectionOptions, InvalidConnectionSettings};
 use crate::admin::{self, AdminClient};
 use crate::config::HostEnv;
 
@@ -101,7 +101,7 @@ pub enum Error {
     Admin(#[from] admin::Error),
     /// The connection settings are invalid.
     #[error(transparent)]
-    Connection(#[from] InvalidConnection),
+    Connection(#[from] InvalidConnectionSettings),
     /// The arguments or the input are invalid, or the user did not confirm.
     #[error("{0}")]
     Failed(String),
@@ -111,9 +111,9 @@ pub enum Error {
 }
 
 /// The parts of the `mqcontainer` executable that the commands need: its environment, configuration and command line.
-pub struct Program<'a> {
+pub struct CommandContext<'a> {
     /// Access to the environment variables and files from which connection settings are read.
-    pub host: &'a HostEnv,
+    pub host_env: &'a HostEnv,
     /// Returns the NameServer address from the local configuration file. It is used if the user has specified none.
     pub local_namesrv: &'a dyn Fn() -> Result<Option<String>, String>,
     /// Returns the definition of the whole command line.
@@ -124,26 +124,26 @@ pub struct Program<'a> {
 ///
 /// # Errors
 /// The command failed. The caller prints the error, after passing it through `escape`.
-pub fn run(command: Command, program: &Program<'_>) -> Result<Outcome, Error> {
+pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Error> {
     // `completions` and `man` have no `--json` option.
     const IS_JSON: bool = false;
     match command {
-        Command::Send(command) => command.run(program, send::run),
-        Command::Read(command) => command.run(program, read::run),
-        Command::Topic(command) => command.run(program, topic::run),
-        Command::Group(command) => command.run(program, group::run),
-        Command::Dlq(command) => command.run(program, dlq::run),
-        Command::User(command) => command.run(program, user::run),
-        Command::Acl(command) => command.run(program, acl::run),
-        Command::Status(command) => command.run(program, status::run),
-        Command::Top(command) => command.run(program, top::run),
-        Command::Doctor(command) => command.run(program, doctor::run),
-        Command::SupportBundle(command) => command.run(program, support_bundle::run),
+        Command::Send(command) => command.run(context, send::run),
+        Command::Read(command) => command.run(context, read::run),
+        Command::Topic(command) => command.run(context, topic::run),
+        Command::Group(command) => command.run(context, group::run),
+        Command::Dlq(command) => command.run(context, dlq::run),
+        Command::User(command) => command.run(context, user::run),
+        Command::Acl(command) => command.run(context, acl::run),
+        Command::Status(command) => command.run(context, status::run),
+        Command::Top(command) => command.run(context, top::run),
+        Command::Doctor(command) => command.run(context, doctor::run),
+        Command::SupportBundle(command) => command.run(context, support_bundle::run),
         Command::Completions(arguments) => {
-            Output::run_command(IS_JSON, |out| help_files::completions(&arguments, (program.command_line)(), out))
+            Output::run_command(IS_JSON, |out| help_files::completions(&arguments, (context.command_line)(), out))
         }
         Command::Man(arguments) => {
-            Output::run_command(IS_JSON, |out| help_files::man(&arguments, (program.command_line)(), out))
+            Output::run_command(IS_JSON, |out| help_files::man(&arguments, (context.command_line)(), out))
         }
     }
 }
@@ -151,12 +151,12 @@ pub fn run(command: Command, program: &Program<'_>) -> Result<Outcome, Error> {
 impl<A: Args> ClusterCommand<A> {
     fn run(
         self,
-        program: &Program<'_>,
+        context: &CommandContext<'_>,
         command: impl AsyncFnOnce(A, &AdminClient, &mut Output) -> Result<(), Error>,
     ) -> Result<Outcome, Error> {
-        let mut connection = self.connection.resolve(program.host)?;
+        let mut connection = self.connection.resolve(context.host_env)?;
         if connection.namesrv.is_none() {
-            connection.namesrv = (program.local_namesrv)().map_err(Error::Failed)?;
+            connection.namesrv = (context.local_namesrv)().map_err(Error::Failed)?;
         }
         run_connected(&connection, self.json, async |admin, out| command(self.arguments, admin, out).await)
     }
@@ -164,7 +164,7 @@ impl<A: Args> ClusterCommand<A> {
 
 /// Runs `command` on the current thread, with a client for `connection` and the process's output.
 pub(super) fn run_connected(
-    connection: &Connection,
+    connection: &ConnectionSettings,
     is_json: bool,
     command: impl AsyncFnOnce(&AdminClient, &mut Output) -> Result<(), Error>,
 ) -> Result<Outcome, Error> {

@@ -113,7 +113,7 @@ impl Output {
 
     /// Prints and flushes one line of JSON for an action that a command has just performed, such as a sent message. A
     /// closed pipe is ignored, so that the command still performs its remaining actions.
-    pub fn print_json_line(&mut self, action: &impl Serialize) -> Result<(), Error> {
+    pub fn print_action_as_json(&mut self, action: &impl Serialize) -> Result<(), Error> {
         ignore_closed_pipe(self.json(action).and_then(|()| self.flush()))
     }
 
@@ -150,7 +150,7 @@ impl Output {
     }
 
     /// Reports something that the command could not do, which makes its outcome incomplete.
-    pub fn warn(&mut self, problem: impl Display) {
+    pub fn warn_incomplete(&mut self, problem: impl Display) {
         self.note(format_args!("warning: {problem}"));
         if self.outcome == Outcome::Complete {
             self.outcome = Outcome::Incomplete;
@@ -160,13 +160,13 @@ impl Output {
     /// Unwraps a result that was collected from several brokers, and prints a warning for each broker that failed.
     pub fn warn_and_take_value<T>(&mut self, partial: Partial<T>) -> T {
         for error in partial.errors {
-            self.warn(format_args!("the result is incomplete: {error}"));
+            self.warn_incomplete(format_args!("the result is incomplete: {error}"));
         }
         partial.value
     }
 
     /// Like `warn_and_take_value`, for a command that continues with an empty list if the whole query has failed.
-    pub fn warn_and_continue<T>(&mut self, result: Result<Partial<Vec<T>>, admin::Error>) -> Vec<T> {
+    pub fn warn_and_take_or_empty<T>(&mut self, result: Result<Partial<Vec<T>>, admin::Error>) -> Vec<T> {
         self.warn_and_take_value(result.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] }))
     }
 

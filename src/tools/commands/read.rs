@@ -32,7 +32,7 @@ pub struct Arguments {
     /// The topic
     topic: String,
     #[command(flatten)]
-    selection: Selection,
+    selection: MessageSelection,
     /// Also print the time, location, id and properties of each message
     #[arg(short, long, conflicts_with = "json")]
     verbose: bool,
@@ -42,7 +42,7 @@ pub struct Arguments {
 }
 
 #[derive(Args)]
-pub(super) struct Selection {
+pub(super) struct MessageSelection {
     /// Where to start: first, last (implies --follow), an age such as 15m, or a time such as 2026-03-01T14:30
     #[arg(long, value_name = "POSITION", default_value = "first", value_parser = parse_position)]
     from: PositionOption,
@@ -115,7 +115,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     print_topic(&arguments.topic, arguments.selection, style, admin, out).await
 }
 
-impl Selection {
+impl MessageSelection {
     fn options(&self, admin: &AdminClient) -> Result<ReadOptions, Error> {
         let mut filter = MessageFilter::default().with_tags(self.tag.as_deref().unwrap_or("*"))?;
         if let Some(sql) = &self.sql {
@@ -134,7 +134,7 @@ impl Selection {
 
 pub(super) async fn print_topic(
     topic: &str,
-    selection: Selection,
+    selection: MessageSelection,
     style: Style,
     admin: &AdminClient,
     out: &mut Output,
@@ -177,7 +177,7 @@ pub(super) async fn print_topic(
                 printed_count += 1;
             }
             Some(ReadEvent::Gap(error)) => {
-                out.warn(format_args!("messages may be missing: {error}{}", as_group_hint(&error)))
+                out.warn_incomplete(format_args!("messages may be missing: {error}{}", as_group_hint(&error)))
             }
             Some(ReadEvent::Interrupted(error)) => out.note(format_args!("waiting: {error}{}", as_group_hint(&error))),
             None => break,
@@ -209,7 +209,7 @@ async fn show_progress(scan_progress: Option<&ReadProgress>, out: &mut Output) -
 }
 
 fn print_message(message: &Message, style: Style, out: &mut Output) -> Result<(), Error> {
-    let body = message.body().map_err(|error| out.warn(error)).ok();
+    let body = message.body().map_err(|error| out.warn_incomplete(error)).ok();
     let Message { id, offset_id, topic, broker, queue, offset, born_at, stored_at, retries, .. } = message;
     if out.is_json() {
         let text = body.as_deref().and_then(|body| str::from_utf8(body).ok());

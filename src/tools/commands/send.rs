@@ -109,7 +109,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
     if sender.unconfirmed_count > 0 {
         let messages = format::count(sender.unconfirmed_count, "message");
-        out.warn(format_args!("{messages} reached the broker without being flushed or replicated as it requires"));
+        out.warn_incomplete(format_args!("{messages} reached the broker without being flushed or replicated as it requires"));
     }
     match (result, &sender.last_receipt) {
         (Err(error), Some(_)) => {
@@ -166,7 +166,7 @@ impl Sender {
             out.progress().set(self.sent_count);
             let receipt = self.last_receipt.insert(receipt);
             if out.is_json() {
-                out.print_json_line(receipt)?;
+                out.print_action_as_json(receipt)?;
             }
         }
         Ok(())

@@ -58,14 +58,14 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let (mut topics, mut producers) = (Vec::new(), Vec::new());
     if !facts.brokers.is_empty() {
         let include_internal = true;
-        topics = out.warn_and_continue(admin.topics(include_internal).await);
+        topics = out.warn_and_take_or_empty(admin.topics(include_internal).await);
         producers = out.warn_and_take_value(top::producers(admin).await?);
     }
     let mut brokers = Vec::new();
     for broker_facts in &facts.brokers {
         let error = broker_facts.error.as_ref().map(ToString::to_string);
         if let Some(error) = &error {
-            out.warn(format_args!("the archive is incomplete: {error}"));
+            out.warn_incomplete(format_args!("the archive is incomplete: {error}"));
         }
         let config: BTreeMap<_, _> = broker_facts.config.iter().map(|(key, value)| (key, redact(key, value))).collect();
         let (broker, statistics) = (&broker_facts.broker, &broker_facts.runtime);

@@ -60,14 +60,14 @@ pub enum ImportError {
     Locked(PathBuf),
     /// The target directory is not empty.
     #[error("{} is not empty; --to expects a directory that is empty or does not exist", .0.display())]
-    TargetInUse(PathBuf),
+    TargetNotEmpty(PathBuf),
     /// The staging directory exists, so another import is running or was interrupted.
     #[error(
         "{} exists: an import is running, or one was interrupted. If none is running, delete that directory (rm -r) \
          and import again; nothing else was written",
         .0.display()
     )]
-    Unfinished(PathBuf),
+    StagingDirExists(PathBuf),
     /// The target is inside a source, or a source is inside the target.
     #[error("{} and {} must not be nested, because the import never writes to its source", to.display(), from.display())]
     Nested {
@@ -180,7 +180,7 @@ pub enum ImportError {
     #[error("{0}")]
     Settings(config::Errors),
     /// The new commit log does not read back as it was written.
-    #[error("{} reads back as {found} messages up to position {end}, not as the {expected} up to {written} that were \
+    #[error("{} reads back as {found} messages up to position {found_end}, not as the {expected} up to {expected_end} that were \
          written; the disk or the importer is at fault, nothing was imported", path.display())]
     VerificationFailed {
         /// The new log.
@@ -190,9 +190,9 @@ pub enum ImportError {
         /// Messages written.
         expected: u64,
         /// The end of the log as read back.
-        end: PhysicalOffset,
+        found_end: PhysicalOffset,
         /// The end of the log as written.
-        written: PhysicalOffset,
+        expected_end: PhysicalOffset,
     },
     /// A file system operation failed, or a store is invalid.
     #[error(transparent)]

@@ -12,11 +12,11 @@ use super::selection::Candidate;
 use super::stats::ImportStats;
 use crate::protocol::ids::PhysicalOffset;
 
-/// One line of the members' table. `root` is the member's store directory, and `term` is its current term.
+/// One line of the members' table. `root` is the member's store directory.
 pub(super) struct MemberLine<'a> {
     pub(super) root: &'a Path,
     pub(super) candidate: Candidate,
-    pub(super) term: Option<i64>,
+    pub(super) current_term: Option<i64>,
     pub(super) crashed: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
             number(term),
             number(index),
             line.candidate.committed_index,
-            number(line.term),
+            number(line.current_term),
             if line.crashed { "a crash or kill" } else { "a graceful shutdown" }
         );
     }
@@ -95,7 +95,7 @@ pub(super) struct ImportSummary<'a> {
     /// The `[[broker]]` table that the operator must add to container.toml.
     pub(super) broker_toml: &'a str,
     /// Whether `broker_toml` has an `include` key for the broker's `.conf` file.
-    pub(super) has_conf: bool,
+    pub(super) includes_conf_file: bool,
 }
 
 /// Formats the final summary and the operator's next steps.
@@ -118,7 +118,7 @@ pub(super) fn summary(import: &ImportSummary<'_>) -> String {
         let _ = writeln!(text, "note           {note}");
     }
     text.push_str("\nTo serve it as a master, add this to container.toml");
-    text.push_str(if import.has_conf {
+    text.push_str(if import.includes_conf_file {
         ":\n\n"
     } else {
         ", with the brokerName, brokerClusterName and ports it had:\n\n"
@@ -197,7 +197,7 @@ mod tests {
             self_vote_term: None,
             committed_index: last.map_or(-1, |last| last.index - 2),
         };
-        MemberLine { root: Path::new(root), candidate, term: last.map(|last| last.term + 1), crashed }
+        MemberLine { root: Path::new(root), candidate, current_term: last.map(|last| last.term + 1), crashed }
     }
 
     #[test]
@@ -237,7 +237,7 @@ mod tests {
             config_file_count: 4,
             truncated: false,
             broker_toml: "[[broker]]\n",
-            has_conf: true,
+            includes_conf_file: true,
         };
         let expected = "imported       /n0\ninto           /new\nmessages       3 of 0 topics in 0 queues\nbytes          400, \
              the log goes from 0 to 400\nlast entry     12 of term 2, known as committed: 10\nconfig files   \

@@ -39,7 +39,7 @@ pub struct ImportContext<'a> {
     /// The current time. It is used only to count pending timers for the summary and to name the index file.
     pub now: Millis,
     /// Receives progress lines for the operator.
-    pub log: &'a mut dyn FnMut(&str),
+    pub print_line: &'a mut dyn FnMut(&str),
 }
 
 /// Runs the import and returns the summary.
@@ -80,11 +80,11 @@ fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> 
         .map(|(source, candidate)| MemberLine {
             root: &source.root,
             candidate: *candidate,
-            term: source.term,
+            current_term: source.term,
             crashed: source.crashed,
         })
         .collect();
-    (context.log)(&report::members_table(&lines, index));
+    (context.print_line)(&report::members_table(&lines, index));
     let source = &sources[index];
     if source.end.last_entry.is_none() {
         return Err(ImportError::Empty { root: source.root.clone(), corruption: source.end.corruption.clone() });
@@ -109,13 +109,13 @@ impl Import<'_> {
         self.check_preceding_log()?;
         let known_topics = read_topic_names(context.disk.as_ref(), &source.root.join("config"))?;
         let settings = self.settings(context)?;
-        let file_count = source.dledger_log.file_count() + source.preceding_log.file_count();
+        let file_count = source.dledger_log.file_count() + source.pre_dledger_log.file_count();
         let file_bytes = source.dledger_log.file_bytes().unsigned_abs();
         // The last file may be almost empty, so it does not count towards the free space that is required.
         self.target.create_dirs(file_bytes.saturating_mul(file_count as u64 - 1))?;
         let config_file_count = self.copy_config(context.disk.as_ref())?;
         if context.disk.exists(&source.root.join("config/users/IDENTITY")) {
-            (context.log)(
+            (context.print_line)(
                 "users and policies in RocksDB are not imported; copy them with mqadmin copyUser and copyAcl",
             );
         }
@@ -146,7 +146,7 @@ impl Import<'_> {
             config_file_count,
             truncated: self.discards_entries_after(&end)?,
             broker_toml: &settings.broker_toml,
-            has_conf: self.arguments.conf.is_some(),
+            includes_conf_file: self.arguments.conf.is_some(),
         };
         Ok(report::summary(&summary))
     }
@@ -160,7 +160,7 @@ impl Import<'_> {
         };
         let settings = settings::settings(&input, self.source, context.disk.as_ref(), context.host_env)?;
         for warning in &settings.warnings.0 {
-            (context.log)(&format!("warning: {warning}"));
+            (context.print_line)(&format!("warning: {warning}"));
         }
         Ok(settings)
     }
@@ -212,16 +212,16 @@ impl Import<'_> {
     /// Checks that the preceding ordinary commit log, if any, ends where the DLedger log starts and has the same file
     /// size.
     fn check_preceding_log(&self) -> Result<(), ImportError> {
-        let (preceding_log, dledger_log) = (&self.source.preceding_log, &self.source.dledger_log);
-        if preceding_log.is_empty()
-            || preceding_log.end() == dledger_log.start() && preceding_log.file_bytes() == dledger_log.file_bytes()
+        let (pre_dledger_log, dledger_log) = (&self.source.pre_dledger_log, &self.source.dledger_log);
+        if pre_dledger_log.is_empty()
+            || pre_dledger_log.end() == dledger_log.start() && pre_dledger_log.file_bytes() == dledger_log.file_bytes()
         {
             return Ok(());
         }
         Err(ImportError::Gap {
-            path: self.source.commit_log.clone(),
+            path: self.source.commit_log_dir.clone(),
             root: self.source.root.clone(),
-            end: preceding_log.end(),
+            end: pre_dledger_log.end(),
             dledger_start: dledger_log.start(),
         })
     }
@@ -249,20 +249,20 @@ impl Import<'_> {
         (relocator, stats): (&Relocator, &ImportStats),
         context: &mut ImportContext<'_>,
     ) -> Result<(), ImportError> {
-        (context.log)(&format!("{} messages written, building consume queues and index", stats.messages));
+        (context.print_line)(&format!("{} messages written, building consume queues and index", stats.messages));
         let mut store = broker.store;
         store.root = self.target.staging_dir().to_owned();
         store.commit_log = self.target.commit_log_dir();
         let path = store.commit_log.clone();
         let options = Options::new(store, broker.delay_levels);
-        let (found, end) = self.target.build_queues_and_index(options, context.now, context.log)?;
+        let (found, end) = self.target.build_queues_and_index(options, context.now, context.print_line)?;
         if (found, end) != (stats.messages, relocator.end()) {
             return Err(ImportError::VerificationFailed {
                 path,
                 found,
                 expected: stats.messages,
-                end,
-                written: relocator.end(),
+                found_end: end,
+                expected_end: relocator.end(),
             });
         }
         Ok(())
@@ -271,7 +271,7 @@ impl Import<'_> {
 
 /// Returns the start offset of a source's log, including any preceding ordinary commit log.
 fn log_start(source: &Source) -> PhysicalOffset {
-    if source.preceding_log.is_empty() { source.dledger_log.start() } else { source.preceding_log.start() }
+    if source.pre_dledger_log.is_empty() { source.dledger_log.start() } else { source.pre_dledger_log.start() }
 }
 
 /// Returns the topic names in topics.json. If the file cannot be parsed, the list is empty and the broker reports the
@@ -320,7 +320,7 @@ impl<'a> Copier<'a> {
             stats: ImportStats::default(),
             output: CommitLogWriter::new(&context.disk, dir, start, file_bytes),
             now: context.now,
-            print_line: &mut *context.log,
+            print_line: &mut *context.print_line,
             source_range: (start, source.end.position),
             last_reported_offset: start,
             progress_bar: Progress::bytes("log", (source.end.position - start).unsigned_abs()),
@@ -329,7 +329,7 @@ impl<'a> Copier<'a> {
 
     /// Copies the preceding ordinary commit log unchanged.
     fn copy_preceding_log(&mut self, source: &Source) -> Result<(), ImportError> {
-        let files = &source.preceding_log;
+        let files = &source.pre_dledger_log;
         let mut reader = files.reader(files.start());
         while !reader.is_at_end() {
             let (bytes, at) = (reader.bytes(), reader.position());

@@ -52,9 +52,9 @@ impl SourceLocation {
 pub(super) struct Source {
     pub(super) root: PathBuf,
     /// The directory of the ordinary commit log.
-    pub(super) commit_log: PathBuf,
+    pub(super) commit_log_dir: PathBuf,
     /// The ordinary commit log from before the broker used DLedger. It is usually empty.
-    pub(super) preceding_log: LogFiles,
+    pub(super) pre_dledger_log: LogFiles,
     /// The data files of the DLedger log.
     pub(super) dledger_log: LogFiles,
     /// The end of the DLedger log, determined from the newest files only.
@@ -86,12 +86,12 @@ impl Source {
             io::ErrorKind::WouldBlock => ImportError::Locked(path.clone()),
             _ => ImportError::io("lock", &path)(error),
         })?;
-        let commit_log = location.commit_log.clone().unwrap_or_else(|| root.join("commitlog"));
-        let preceding_log = LogFiles::load(disk, std::slice::from_ref(&commit_log))?;
+        let commit_log_dir = location.commit_log.clone().unwrap_or_else(|| root.join("commitlog"));
+        let pre_dledger_log = LogFiles::load(disk, std::slice::from_ref(&commit_log_dir))?;
         let (dledger_dir, data_dirs) = dledger_dirs(disk.as_ref(), location)?;
         let dledger_log = LogFiles::load(disk, &data_dirs)?;
         if dledger_log.is_empty() {
-            return Err(ImportError::NoLog { root, has_commit_log: !preceding_log.is_empty() });
+            return Err(ImportError::NoLog { root, has_commit_log: !pre_dledger_log.is_empty() });
         }
         let read_dledger_file = |name: &str| {
             dledger_dir.as_ref().map(|dledger_dir| read_text(disk.as_ref(), &dledger_dir.join(name))).transpose()
@@ -107,9 +107,9 @@ impl Source {
             voted_for: property(&currterm, "voteLeader").map(str::to_owned),
             committed_index: numeric_property(&checkpoint, "committedIndex").unwrap_or(-1),
             last_index_at_shutdown: numeric_property(&checkpoint, "endIndex").filter(|_| !crashed),
-            commit_log,
+            commit_log_dir,
             crashed,
-            preceding_log,
+            pre_dledger_log,
             dledger_log,
             root,
             _lock: lock,

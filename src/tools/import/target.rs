@@ -43,13 +43,13 @@ impl Target {
             return Err(ImportError::Nested { to: to.to_owned(), from: from.to_path_buf() });
         }
         if disk.exists(&staging_dir) {
-            return Err(ImportError::Unfinished(staging_dir));
+            return Err(ImportError::StagingDirExists(staging_dir));
         }
         if disk.exists(to) {
             // This also rejects a regular file at `to`, because listing it fails.
             let entries = disk.list(to).map_err(ImportError::io("list", to))?;
             if !entries.is_empty() {
-                return Err(ImportError::TargetInUse(to.to_owned()));
+                return Err(ImportError::TargetNotEmpty(to.to_owned()));
             }
             let parent = to.parent().unwrap_or(to);
             let device = |path: &Path| disk.device(path).map_err(ImportError::io("inspect", path));
@@ -126,7 +126,7 @@ impl Target {
         let job = move || drop(sender.send(Store::open(options, disk, now, &job_progress)));
         // One thread runs this single job. If the pool rejects the job, it runs on the calling thread instead.
         let pool = IoPool::start(1, 1).map_err(ImportError::io("start a thread for", &self.staging_dir))?;
-        if let Err(refused) = pool.share(1, 1).submit(Box::new(job)) {
+        if let Err(refused) = pool.create_share(1, 1).submit(Box::new(job)) {
             (refused.job)();
         }
         let bar = ProgressBar::bytes("consume queues and index", 0);

@@ -167,7 +167,7 @@ fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String
         disk: Arc::new(SystemDisk),
         host_env: &host_env,
         now: Millis(1_700_000_000_000),
-        log: &mut |_| {},
+        print_line: &mut |_| {},
     };
     run(&arguments, &mut context)
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::brokers::{self, Selection};
+use super::brokers::{self, BrokerSelection};
 use super::values;
 use crate::admin::{AdminClient, Broker};
 use crate::tools::commands::{Error, Output};
@@ -10,13 +10,13 @@ use crate::tools::commands::{Error, Output};
 #[derive(Args)]
 pub(super) struct GetArguments {
     #[command(flatten)]
-    brokers: Selection,
+    brokers: BrokerSelection,
 }
 
 #[derive(Args)]
 pub(super) struct UpdateArguments {
     #[command(flatten)]
-    brokers: Selection,
+    brokers: BrokerSelection,
     /// With -c, whether to change the slaves too [default: false]
     #[arg(short = 'a', long = "updateAllBroker", value_name = "BOOL", value_parser = values::boolean)]
     includes_slaves: Option<bool>,

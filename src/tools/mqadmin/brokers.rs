@@ -9,7 +9,7 @@ use crate::tools::commands::{Error, Output};
 // The brokers on which a command acts.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
-pub(super) struct Selection {
+pub(super) struct BrokerSelection {
     /// The address of one broker; it takes precedence over -c
     #[arg(short = 'b', long = "brokerAddr", value_name = "HOST:PORT")]
     pub address: Option<String>,
@@ -18,7 +18,7 @@ pub(super) struct Selection {
     pub cluster: Option<String>,
 }
 
-impl Selection {
+impl BrokerSelection {
     fn scope(&self) -> Scope {
         Scope { cluster: self.cluster.clone(), brokers: Vec::new() }
     }

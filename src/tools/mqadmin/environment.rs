@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::config::{HostEnv, Tls, Warning};
 use crate::remoting::TlsClient;
 use crate::tools::commands::Error;
-use crate::tools::connection::{AccessOptions, Connection, env_var};
+use crate::tools::connection::{AccessOptions, ConnectionSettings, env_var};
 
 /// Returns the connection settings, and warnings about TLS options that have no effect. `namesrv` is the value of `-n`.
 ///
@@ -16,7 +16,7 @@ pub(super) fn connection(
     namesrv: Option<String>,
     timeout: Duration,
     host: &HostEnv,
-) -> Result<(Connection, Vec<Warning>), Error> {
+) -> Result<(ConnectionSettings, Vec<Warning>), Error> {
     let file = env_var(host, "MQCONTAINER_CONNECTION").map(PathBuf::from).or_else(|| tools_file(host));
     let mut connection = AccessOptions::from_file(file).resolve(host)?;
     connection.timeout = timeout;

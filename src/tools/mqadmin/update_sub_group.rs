@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::brokers::{self, Selection};
+use super::brokers::{self, BrokerSelection};
 use super::java_format;
 use super::values::{self, AttributeChanges};
 use crate::admin::AdminClient;
@@ -15,7 +15,7 @@ use crate::tools::commands::{Error, Output};
 #[derive(Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    brokers: Selection,
+    brokers: BrokerSelection,
     /// The consumer group
     #[arg(short, long = "groupName")]
     group: String,

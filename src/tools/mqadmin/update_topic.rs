@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{ArgAction, Args};
 
-use super::brokers::{self, Selection};
+use super::brokers::{self, BrokerSelection};
 use super::java_format;
 use super::values::{self, AttributeChanges};
 use crate::admin::{self, AdminClient, Broker};
@@ -17,7 +17,7 @@ use crate::tools::commands::{Error, Output};
 #[derive(Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    brokers: Selection,
+    brokers: BrokerSelection,
     /// The topic
     #[arg(short, long)]
     topic: String,
@@ -126,7 +126,7 @@ fn with_entry(order: &str, entry: &str) -> String {
 
 /// Stores a queue order with all brokers of the cluster, and returns the confirmation line to print.
 async fn put_queue_order_for_cluster(
-    cluster: &Selection,
+    cluster: &BrokerSelection,
     config: &TopicConfig,
     admin: &AdminClient,
     out: &mut Output,

@@ -60,7 +60,7 @@ pub(super) fn host_names(listed: &[String], local_address: IpAddr) -> Result<Vec
         host.parse::<IpAddr>().is_ok() || DnsName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_ok()
     };
     if let Some(invalid) = listed.iter().find(|host| !is_valid(host)) {
-        return Err(Error::Host(invalid.clone()));
+        return Err(Error::InvalidHost(invalid.clone()));
     }
     let mut hosts = ["localhost", "127.0.0.1", "::1", &local_address.to_string()].map(str::to_owned).to_vec();
     hosts.extend_from_slice(listed);

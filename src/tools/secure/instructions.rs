@@ -1,8 +1,8 @@
 //! The text that `mqcontainer secure` prints. It is valid TOML: the settings to add, with the instructions as comments.
 
 use super::{
-    ADMIN_FILE, ADMIN_USER, CA_CERTIFICATE, CA_KEY, CONTAINER_SECRET, CONTAINER_USER, HTTP_PASSWORD, HTTP_USER,
-    SERVER_CERTIFICATE, SERVER_KEY, TOOLS_FILE,
+    ADMIN_FILE, ADMIN_USER, CA_CERTIFICATE_FILE, CA_KEY_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER, HTTP_PASSWORD_FILE, HTTP_USER,
+    SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE, TOOLS_FILE,
 };
 
 /// Returns the text for the secrets and certificates that were generated in `dir`. The path must contain no control
@@ -11,15 +11,15 @@ pub(super) fn text(dir: &str) -> String {
     let quoted_dir = dir.replace('\\', "\\\\").replace('"', "\\\"");
     format!(
         r#"# Add these settings to container.toml, into the existing tables where it has them.
-# Every container of the cluster needs the same files, except {CA_KEY} and {TOOLS_FILE}.
+# Every container of the cluster needs the same files, except {CA_KEY_FILE} and {TOOLS_FILE}.
 # If the cluster is already in use, follow the steps in docs/security/README.md instead.
 
 [security]
 access_key = "{CONTAINER_USER}"
-secret_key = "file:{quoted_dir}/{CONTAINER_SECRET}"
+secret_key = "file:{quoted_dir}/{CONTAINER_SECRET_FILE}"
 require_credentials = true
 http.user = "{HTTP_USER}"
-http.password = "file:{quoted_dir}/{HTTP_PASSWORD}"
+http.password = "file:{quoted_dir}/{HTTP_PASSWORD_FILE}"
 
 [tls]
 enable = true
@@ -27,9 +27,9 @@ ha.enable = true
 server.mode = "enforcing"
 ha.mode = "enforcing"
 http.mode = "enforcing"  # readiness and liveness probes must use HTTPS too
-server.certPath = "{quoted_dir}/{SERVER_CERTIFICATE}"
-server.keyPath = "{quoted_dir}/{SERVER_KEY}"
-client.trustCertPath = "{quoted_dir}/{CA_CERTIFICATE}"
+server.certPath = "{quoted_dir}/{SERVER_CERTIFICATE_FILE}"
+server.keyPath = "{quoted_dir}/{SERVER_KEY_FILE}"
+client.trustCertPath = "{quoted_dir}/{CA_CERTIFICATE_FILE}"
 
 [defaults]
 authenticationEnabled = true
@@ -46,7 +46,7 @@ authorizationEnabled = true
 # Java remoting client:
 #   new DefaultMQProducer(group, new AclClientRPCHook(new SessionCredentials("{ADMIN_USER}", password)))
 #   -Dtls.enable=true -Dtls.test.mode.enable=false -Dtls.client.authServer=true
-#   -Dtls.client.trustCertPath={dir}/{CA_CERTIFICATE}
+#   -Dtls.client.trustCertPath={dir}/{CA_CERTIFICATE_FILE}
 # Java gRPC client:
 #   .setCredentialProvider(new StaticSessionCredentialsProvider("{ADMIN_USER}", password)).enableSsl(true)
 # mqcontainer commands:
@@ -55,8 +55,8 @@ authorizationEnabled = true
 #   copy {dir}/{TOOLS_FILE} to $ROCKETMQ_HOME/conf, and put the -D options above in JAVA_OPT
 # Prometheus:
 #   scheme: https
-#   tls_config: {{ca_file: {dir}/{CA_CERTIFICATE}}}
-#   basic_auth: {{username: {HTTP_USER}, password_file: {dir}/{HTTP_PASSWORD}}}
+#   tls_config: {{ca_file: {dir}/{CA_CERTIFICATE_FILE}}}
+#   basic_auth: {{username: {HTTP_USER}, password_file: {dir}/{HTTP_PASSWORD_FILE}}}
 "#
     )
 }

@@ -23,14 +23,14 @@ const ADMIN_USER: &str = "admin";
 const HTTP_USER: &str = "monitor";
 
 // The names of the files that the command creates.
-const CONTAINER_SECRET: &str = "container.secret";
+const CONTAINER_SECRET_FILE: &str = "container.secret";
 const TOOLS_FILE: &str = "tools.yml";
 const ADMIN_FILE: &str = "admin.json";
-const HTTP_PASSWORD: &str = "monitor.password";
-const CA_CERTIFICATE: &str = "ca.crt";
-const CA_KEY: &str = "ca.key";
-const SERVER_CERTIFICATE: &str = "server.crt";
-const SERVER_KEY: &str = "server.key";
+const HTTP_PASSWORD_FILE: &str = "monitor.password";
+const CA_CERTIFICATE_FILE: &str = "ca.crt";
+const CA_KEY_FILE: &str = "ca.key";
+const SERVER_CERTIFICATE_FILE: &str = "server.crt";
+const SERVER_KEY_FILE: &str = "server.key";
 
 /// Random bytes in a secret.
 const SECRET_BYTES: usize = 24;
@@ -75,11 +75,11 @@ pub enum Error {
     },
     /// The CA certificate and key in the directory were not created together by this command, so it cannot issue a
     /// certificate with them.
-    #[error("{CA_CERTIFICATE} and {CA_KEY} were not created together by this command: issue the certificate yourself")]
+    #[error("{CA_CERTIFICATE_FILE} and {CA_KEY_FILE} were not created together by this command: issue the certificate yourself")]
     ForeignAuthority,
     /// A value of `--host` is neither a host name nor an IP address.
     #[error("--host {0:?}: expected a host name or an IP address, without a port")]
-    Host(String),
+    InvalidHost(String),
     /// The path of the directory cannot be written in a configuration file.
     #[error("{}: choose a directory whose path is UTF-8 and has no control characters and no ${{", .0.display())]
     Path(PathBuf),
@@ -110,15 +110,15 @@ pub fn run(
     let instructions = instructions::text(dir_text.ok_or_else(|| Error::Path(dir.clone()))?.trim_end_matches('/'));
     let hosts = certificates::host_names(&arguments.host, local_address)?;
     let mut files = new_credentials(&dir)?;
-    if both_files_exist(&dir, [SERVER_CERTIFICATE, SERVER_KEY])? {
+    if both_files_exist(&dir, [SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE])? {
         log(&format!(
-            "kept {SERVER_CERTIFICATE}; for other hosts or a new expiry date, delete it and {SERVER_KEY} first"
+            "kept {SERVER_CERTIFICATE_FILE}; for other hosts or a new expiry date, delete it and {SERVER_KEY_FILE} first"
         ));
     } else {
         let authority = load_or_generate_authority(&dir, now, &mut files)?;
         log(&format!("the new certificate names only these hosts (see --host): {}", hosts.join(", ")));
         let (certificate, key) = authority.issue(hosts, now, arguments.days)?;
-        files.extend([(SERVER_KEY, key), (SERVER_CERTIFICATE, certificate)]);
+        files.extend([(SERVER_KEY_FILE, key), (SERVER_CERTIFICATE_FILE, certificate)]);
     }
     create_private_dir(&dir).map_err(file_error(&dir))?;
     for (name, content) in files {
@@ -134,19 +134,19 @@ pub fn run(
 fn new_credentials(dir: &Path) -> Result<Vec<NewFile>, Error> {
     let is_missing = |name: &str| !SystemDisk.exists(&dir.join(name));
     let mut files = Vec::new();
-    let container_secret = match (is_missing(CONTAINER_SECRET), is_missing(TOOLS_FILE)) {
-        (true, false) => return Err(Error::Incomplete { present: dir.join(TOOLS_FILE), missing: CONTAINER_SECRET }),
+    let container_secret = match (is_missing(CONTAINER_SECRET_FILE), is_missing(TOOLS_FILE)) {
+        (true, false) => return Err(Error::Incomplete { present: dir.join(TOOLS_FILE), missing: CONTAINER_SECRET_FILE }),
         (true, true) => {
             let secret = random_secret()?;
-            files.push((CONTAINER_SECRET, format!("{secret}\n")));
+            files.push((CONTAINER_SECRET_FILE, format!("{secret}\n")));
             secret
         }
-        (false, _) => read_text(&dir.join(CONTAINER_SECRET))?.trim().to_owned(),
+        (false, _) => read_text(&dir.join(CONTAINER_SECRET_FILE))?.trim().to_owned(),
     };
     if is_missing(TOOLS_FILE) {
         // A JSON string is also a YAML string. Without quotes, YAML could read the secret as a number.
         let [secret, ca_path] =
-            [container_secret, dir.join(CA_CERTIFICATE).display().to_string()].map(serde_json::Value::from);
+            [container_secret, dir.join(CA_CERTIFICATE_FILE).display().to_string()].map(serde_json::Value::from);
         files.push((TOOLS_FILE, format!("accessKey: {CONTAINER_USER}\nsecretKey: {secret}\ntlsCa: {ca_path}\n")));
     }
     if is_missing(ADMIN_FILE) {
@@ -155,19 +155,19 @@ fn new_credentials(dir: &Path) -> Result<Vec<NewFile>, Error> {
             format!("{}\n", serde_json::json!({ "username": ADMIN_USER, "password": random_secret()? })),
         ));
     }
-    if is_missing(HTTP_PASSWORD) {
-        files.push((HTTP_PASSWORD, format!("{}\n", random_secret()?)));
+    if is_missing(HTTP_PASSWORD_FILE) {
+        files.push((HTTP_PASSWORD_FILE, format!("{}\n", random_secret()?)));
     }
     Ok(files)
 }
 
 /// Loads the certificate authority in `dir`, or generates one and adds it to `files`.
 fn load_or_generate_authority(dir: &Path, now: Duration, files: &mut Vec<NewFile>) -> Result<Authority, Error> {
-    if both_files_exist(dir, [CA_CERTIFICATE, CA_KEY])? {
-        return Authority::load(&read_text(&dir.join(CA_CERTIFICATE))?, &read_text(&dir.join(CA_KEY))?);
+    if both_files_exist(dir, [CA_CERTIFICATE_FILE, CA_KEY_FILE])? {
+        return Authority::load(&read_text(&dir.join(CA_CERTIFICATE_FILE))?, &read_text(&dir.join(CA_KEY_FILE))?);
     }
     let (authority, certificate, key) = Authority::generate(now)?;
-    files.extend([(CA_KEY, key), (CA_CERTIFICATE, certificate)]);
+    files.extend([(CA_KEY_FILE, key), (CA_CERTIFICATE_FILE, certificate)]);
     Ok(authority)
 }
 

@@ -71,7 +71,7 @@ pub(crate) async fn load(
     (env, device): (&Env, &Device),
     context: &AccessContext,
 ) -> Result<Result<Storage, LoadError>, PoolError> {
-    let share = env.pool.share(1, POOL_JOBS_MAX);
+    let share = env.pool.create_share(1, POOL_JOBS_MAX);
     share.set_device(device);
     let (config, table, now) = (Arc::clone(config), context.table.clone(), env.clock.now_millis());
     let io = (Arc::clone(&env.disk), share.clone());

@@ -1,6 +1,6 @@
 //! `/api/v1/brokers`: the state and metrics of each broker, and the rules that decide whether it has a problem.
 //!
-//! A `BrokerStatus` is a broker's current lifecycle state. A `Snapshot` holds one broker's metrics, and a `Sample`
+//! A `BrokerStatus` is a broker's current lifecycle state. A `Snapshot` holds one broker's metrics, and a `MetricsSample`
 //! holds the cached snapshots of all brokers. A replica's "upstream" is its master or leader. In the JSON, "in" means
 //! stored messages and "out" means delivered ones.
 
@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::list::{Row, SortOrder};
 use super::round_rate;
-use super::sample::Sample;
+use super::sample::MetricsSample;
 use crate::broker::{Snapshot, UpstreamStatus};
 use crate::container::supervisor::status::{BrokerStatus, State};
 
@@ -70,7 +70,7 @@ impl Row for BrokerRow {
     }
 }
 
-pub(super) fn rows(brokers: &[BrokerStatus], sample: &Sample, now: Duration) -> Vec<BrokerRow> {
+pub(super) fn rows(brokers: &[BrokerStatus], sample: &MetricsSample, now: Duration) -> Vec<BrokerRow> {
     brokers.iter().map(|broker| row(broker, sample.snapshot_of(broker, now), now)).collect()
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::sample::Sample;
+use super::sample::MetricsSample;
 use super::{ApiError, Components};
 
 #[derive(Serialize)]
@@ -21,7 +21,7 @@ pub(super) struct Configuration {
 /// taken from its metrics snapshot in `sample`, which includes the changes made at run time.
 pub(super) fn build(
     container: &Components,
-    sample: &Sample,
+    sample: &MetricsSample,
     component: Option<String>,
 ) -> Result<Configuration, ApiError> {
     let component = component.unwrap_or_else(|| "container".to_owned());

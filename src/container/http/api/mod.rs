@@ -46,7 +46,7 @@ use crate::namesrv;
 use crate::observe::http::{self, HttpRequest, HttpResponse};
 use cache::{Cache, Collected};
 use list::{ListQuery, Row};
-use sample::Sample;
+use sample::MetricsSample;
 
 /// The parts of the container that the API describes.
 struct Components {
@@ -63,7 +63,7 @@ struct Components {
 pub(crate) struct Api {
     components: Components,
     started_at: Duration,
-    sample: Cache<Sample>,
+    sample: Cache<MetricsSample>,
     topics: Cache<list::Rows<topics::TopicRow>>,
     clients: Cache<list::Rows<clients::ClientRow>>,
 }
@@ -139,8 +139,8 @@ impl Api {
     }
 
     /// Returns the metrics snapshots of all brokers, from the cache if they are recent enough.
-    async fn sample(&self) -> Arc<Collected<Sample>> {
-        self.sample.get(&self.components.env, Sample::collect(&self.components)).await
+    async fn sample(&self) -> Arc<Collected<MetricsSample>> {
+        self.sample.get(&self.components.env, MetricsSample::collect(&self.components)).await
     }
 
     /// Encodes the page of `rows` that `query` selects. `is_complete` is false if some rows could not be collected.

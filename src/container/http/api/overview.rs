@@ -1,6 +1,6 @@
 //! `/api/v1/overview`: the container's totals, their history, and everything that needs attention.
 //!
-//! A `Sample` holds the cached metrics snapshots of all brokers. In the JSON, "in" means stored messages and "out"
+//! A `MetricsSample` holds the cached metrics snapshots of all brokers. In the JSON, "in" means stored messages and "out"
 //! means delivered ones, a history is a list of past rates, and `age_ms` is the time since the sample was collected. A
 //! consumer group is "behind" if it lags far enough to be listed as a problem.
 
@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::brokers::{self, Health};
 use super::cache::Collected;
 use super::groups::GroupRow;
-use super::sample::Sample;
+use super::sample::MetricsSample;
 use super::{Components, round_rate};
 use crate::cluster::registration::NameServerStatus;
 
@@ -62,7 +62,7 @@ struct NameServer {
     reachable: Option<bool>,
 }
 
-pub(super) fn build(components: &Components, collected: &Collected<Sample>, uptime: Duration) -> Overview {
+pub(super) fn build(components: &Components, collected: &Collected<MetricsSample>, uptime: Duration) -> Overview {
     let (sample, now) = (&collected.value, components.env.clock.monotonic());
     let (mut totals, mut problems) = (Totals::default(), Vec::new());
     for broker in components.supervisor.brokers() {

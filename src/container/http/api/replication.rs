@@ -1,7 +1,7 @@
 //! `/api/v1/replication`: the master or leader of each broker group, as far as this container's brokers and Controller
 //! know. In the JSON, `leader` stands for either, and `term` is the Raft term or the master epoch.
 //!
-//! A `Sample` holds the cached metrics snapshots of all brokers.
+//! A `MetricsSample` holds the cached metrics snapshots of all brokers.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::Components;
 use super::list::{Row, SortOrder};
-use super::sample::Sample;
+use super::sample::MetricsSample;
 use crate::broker::Snapshot;
 use crate::config::Role;
 use crate::container::supervisor::status::{BrokerStatus, State};
@@ -51,7 +51,7 @@ impl Row for ReplicationRow {
     }
 }
 
-pub(super) fn rows(components: &Components, sample: &Sample) -> Vec<ReplicationRow> {
+pub(super) fn rows(components: &Components, sample: &MetricsSample) -> Vec<ReplicationRow> {
     let now = components.env.clock.monotonic();
     let mut rows = BTreeMap::new();
     if let Some(controller) = &components.controller {

@@ -15,7 +15,7 @@ use crate::container::supervisor::status::{BrokerStatus, State};
 use crate::protocol::ids::BrokerIdentity;
 
 /// The result of one collection of metrics.
-pub(super) struct Sample {
+pub(super) struct MetricsSample {
     /// The snapshots, keyed by each broker's configured identity. The identity inside a snapshot is unsuitable as a
     /// key, because its broker id changes in an election.
     snapshots: BTreeMap<BrokerIdentity, Arc<Snapshot>>,
@@ -25,9 +25,9 @@ pub(super) struct Sample {
     pub(super) rate_history: Vec<MessageRates>,
 }
 
-impl Sample {
+impl MetricsSample {
     /// Takes a snapshot of every broker. The `CollectionCost` determines how long the sample is cached.
-    pub(super) async fn collect(components: &Components) -> (Sample, CollectionCost) {
+    pub(super) async fn collect(components: &Components) -> (MetricsSample, CollectionCost) {
         let (mut snapshots, mut is_complete, mut cost) = (BTreeMap::new(), true, CollectionCost::default());
         for (broker, snapshot) in collect_snapshots(&components.supervisor, &components.env).await {
             cost.brokers += 1;
@@ -44,7 +44,7 @@ impl Sample {
         let mut groups = groups::rows(snapshots.values().map(Arc::as_ref).collect()).await;
         groups.is_complete &= is_complete;
         let rate_history = sum_histories(snapshots.values().map(|snapshot| &snapshot.rate_history[..]));
-        (Sample { snapshots, groups, rate_history }, cost)
+        (MetricsSample { snapshots, groups, rate_history }, cost)
     }
 
     /// Returns a broker's snapshot, unless the broker has stopped or hung since it was taken.

@@ -2,12 +2,12 @@
 //!
 //! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
 //! in every scenario. The scenario `BrokerCount` tests whether a deployment can run ("host") a given number of brokers.
-//! It can if each broker sustains `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
+//! It can if each broker sustains `CAPACITY_RATE` messages per second with a p99 latency of at most `CAPACITY_P99_MS_MAX`.
 
 use std::fmt::Write as _;
 
 use super::brokers::DeploymentKind;
-use super::results::{BenchMetric, Comparison, HOSTED_P99_MS, HOSTED_RATE, ROUNDS_MIN, Report, Scenario, Spread};
+use super::results::{BenchMetric, Comparison, CAPACITY_P99_MS_MAX, CAPACITY_RATE, ROUNDS_MIN, Report, Scenario, Spread};
 use crate::tools::bench::stats::format_number;
 
 /// Renders the report as Markdown that is also readable in a terminal.
@@ -45,8 +45,8 @@ pub(super) fn render(report: &Report) -> String {
          The first loads are totals for {brokers} brokers. CPU is the servers' user and system time. It excludes the \
          NameServer and the load generator, which run on the same machine. At a fixed rate, latency is measured from \
          the time a send was due.\n- Memory is the total of all processes, with shared pages counted once (PSS).\n- \
-         Brokers count as hosted if each sustains {HOSTED_RATE} messages per second with a p99 of at most \
-         {HOSTED_P99_MS} ms.\n- A process is killed with `kill -9` and restarted immediately. Its brokers are \
+         Brokers count as hosted if each sustains {CAPACITY_RATE} messages per second with a p99 of at most \
+         {CAPACITY_P99_MS_MAX} ms.\n- A process is killed with `kill -9` and restarted immediately. Its brokers are \
          available again when all of them accept messages.\n"
     );
     if report.deployment_kinds().contains(&DeploymentKind::JavaContainer) {
@@ -129,7 +129,7 @@ fn capacity_summary(report: &Report) -> String {
         format!("{}: {brokers}{count_suffix}{usage}", kind.name())
     };
     format!(
-        "With {HOSTED_RATE} messages per second each, {}.",
+        "With {CAPACITY_RATE} messages per second each, {}.",
         mqcontainer_kinds.map(describe).collect::<Vec<_>>().join("; ")
     )
 }
@@ -156,7 +156,7 @@ fn neighbour_summary(report: &Report) -> String {
 fn crash_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
         let metric = |metric| Some(report.spread(kind, Scenario::ProcessKill, metric)?.median);
-        let (brokers, seconds) = (metric(BenchMetric::BrokersDown)?, metric(BenchMetric::DowntimeS)?);
+        let (brokers, seconds) = (metric(BenchMetric::BrokersDown)?, metric(BenchMetric::DowntimeSeconds)?);
         Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, format_number(seconds)))
     };
     let outages: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
@@ -208,10 +208,10 @@ fn metrics_for_scenario(scenario: Scenario) -> &'static [(BenchMetric, &'static 
         Scenario::Saturated => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
         Scenario::IdleNeighbour | Scenario::NoisyNeighbour => &[P99],
         Scenario::ProcessKill => {
-            &[(BenchMetric::BrokersDown, "brokers unavailable", ""), (BenchMetric::DowntimeS, "for", ", s")]
+            &[(BenchMetric::BrokersDown, "brokers unavailable", ""), (BenchMetric::DowntimeSeconds, "for", ", s")]
         }
         Scenario::BrokerCount(_) => {
-            &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::ReadyS, "ready", ", s")]
+            &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::StartupSeconds, "ready", ", s")]
         }
     }
 }
@@ -255,15 +255,15 @@ mod tests {
                     [20.0, 21.0, 22.0],
                 ),
                 samples_for_both(Scenario::Rate(500), BenchMetric::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
-                samples_for_both(Scenario::Saturated, BenchMetric::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
+                samples_for_both(Scenario::Saturated, BenchMetric::FailedRequests, [0.0, 5.0, 0.0], [0.0; 3]),
                 samples_for_both(Scenario::IdleNeighbour, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
                 samples_for_both(Scenario::NoisyNeighbour, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
                 samples_for_both(Scenario::ProcessKill, BenchMetric::BrokersDown, [4.0; 3], [1.0; 3]),
-                samples_for_both(Scenario::ProcessKill, BenchMetric::DowntimeS, [0.3; 3], [0.2; 3]),
+                samples_for_both(Scenario::ProcessKill, BenchMetric::DowntimeSeconds, [0.3; 3], [0.2; 3]),
             ]
             .concat(),
         );
-        // In a real run, each `ProcessKill` sample holds both `BrokersDown` and `DowntimeS`. Rebuild the samples in
+        // In a real run, each `ProcessKill` sample holds both `BrokersDown` and `DowntimeSeconds`. Rebuild the samples in
         // that form.
         report.samples.retain(|sample| sample.scenario != Scenario::ProcessKill);
         for (kind, brokers_down, seconds) in
@@ -271,7 +271,7 @@ mod tests {
         {
             let mut samples = samples(kind, Scenario::ProcessKill, BenchMetric::BrokersDown, &[brokers_down; 3]);
             for sample in &mut samples {
-                sample.metrics.insert(BenchMetric::DowntimeS, seconds);
+                sample.metrics.insert(BenchMetric::DowntimeSeconds, seconds);
             }
             report.samples.extend(samples);
         }

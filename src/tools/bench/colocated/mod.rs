@@ -68,9 +68,9 @@ pub struct Arguments {
           value_parser = clap::value_parser!(u32).range(1..))]
     rates: Vec<u32>,
     /// Broker counts to try, from low to high, with 100 messages per second per broker
-    #[arg(long, value_name = "BROKERS,...", value_delimiter = ',', default_value = "8,32,128",
+    #[arg(id = "hosts", long = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "8,32,128",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
-    hosts: Vec<u32>,
+    broker_counts: Vec<u32>,
     /// Also measure the Java container of the RocketMQ 5 installation in this directory; its JIT warm-up adds some
     /// minutes
     #[arg(long, value_name = "DIR")]
@@ -85,11 +85,10 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let mut arguments = arguments.clone();
     if arguments.quick {
         let duration = Duration::from_millis(300);
-        // `hosts` lists the broker counts to try.
-        arguments = Arguments { rounds: 1, duration, rates: vec![200], hosts: vec![3], ..arguments };
+        arguments = Arguments { rounds: 1, duration, rates: vec![200], broker_counts: vec![3], ..arguments };
     }
     arguments.rates.sort();
-    arguments.hosts.sort();
+    arguments.broker_counts.sort();
     if let Some(dir) = &arguments.output {
         prepare_output_dir(env, dir)?;
     }

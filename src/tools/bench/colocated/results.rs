@@ -2,7 +2,7 @@
 //! whether two results differ.
 //!
 //! A deployment is a way of distributing brokers over processes. A round measures every deployment once, in several
-//! scenarios. A deployment can "host" a number of brokers if they meet the `HOSTED_` limits below without a failed
+//! scenarios. A deployment can "host" a number of brokers if they meet the `CAPACITY_` limits below without a failed
 //! request.
 
 use std::collections::BTreeMap;
@@ -16,11 +16,11 @@ use crate::tools::bench::stats::median;
 /// Minimum rounds for a comparison. With fewer, two equal deployments would often appear to differ.
 pub(super) const ROUNDS_MIN: usize = 3;
 /// Messages per second sent to each broker when measuring how many brokers can be hosted.
-pub(super) const HOSTED_RATE: u32 = 100;
+pub(super) const CAPACITY_RATE: u32 = 100;
 /// Brokers count as hosted only if the p99 latency of their clients does not exceed this.
-pub(super) const HOSTED_P99_MS: f64 = 20.0;
+pub(super) const CAPACITY_P99_MS_MAX: f64 = 20.0;
 /// Brokers count as hosted only if they sustain at least this share of the offered load.
-const HOSTED_THROUGHPUT_SHARE: f64 = 0.98;
+const CAPACITY_THROUGHPUT_SHARE: f64 = 0.98;
 
 /// One scenario of a round. The serialized names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -40,7 +40,7 @@ pub(super) enum Scenario {
     /// A process is killed and started again.
     #[serde(rename = "death")]
     ProcessKill,
-    /// This number of brokers, each loaded with [`HOSTED_RATE`] messages per second.
+    /// This number of brokers, each loaded with [`CAPACITY_RATE`] messages per second.
     #[serde(rename = "hosts")]
     BrokerCount(u32),
 }
@@ -48,9 +48,8 @@ pub(super) enum Scenario {
 /// A measured quantity. The serialized names appear in the JSON output, and end in the unit where there is one.
 ///
 /// - `Cores`: the servers' CPU time divided by the elapsed time.
-/// - `Failed`: the number of failed requests.
-/// - `ReadyS`: seconds from the start until all brokers have registered.
-/// - `DowntimeS`: seconds for which brokers were unavailable after a process was killed.
+/// - `StartupSeconds`: seconds from the start until all brokers have registered.
+/// - `DowntimeSeconds`: seconds for which brokers were unavailable after a process was killed.
 /// - `BrokersDown`: the number of brokers that were unavailable after a process was killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -62,10 +61,12 @@ pub(super) enum BenchMetric {
     MessagesPerS,
     /// Total memory of the servers, with shared pages counted once.
     MemoryMib,
-    Failed,
-    ReadyS,
+    #[serde(rename = "failed")]
+    FailedRequests,
+    #[serde(rename = "ready_s")]
+    StartupSeconds,
     #[serde(rename = "away_s")]
-    DowntimeS,
+    DowntimeSeconds,
     #[serde(rename = "brokers_away")]
     BrokersDown,
 }
@@ -173,7 +174,7 @@ impl Report {
     /// Returns the total of failed requests over all rounds. A median would hide a single round with failures.
     pub(super) fn failed_requests(&self, kind: DeploymentKind) -> f64 {
         let samples = self.samples.iter().filter(|sample| sample.kind == kind);
-        samples.filter_map(|sample| sample.metrics.get(&BenchMetric::Failed)).sum()
+        samples.filter_map(|sample| sample.metrics.get(&BenchMetric::FailedRequests)).sum()
     }
 
     /// Returns the largest number of brokers that was hosted in every round, and whether a larger number was tried and
@@ -198,9 +199,9 @@ impl Report {
 pub(super) fn is_hosted(scenario: Scenario, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
     let Scenario::BrokerCount(brokers) = scenario else { return false };
     let metric = |metric| metrics.get(&metric).copied().unwrap_or(f64::NAN);
-    metric(BenchMetric::Failed) == 0.0
-        && metric(BenchMetric::P99Ms) <= HOSTED_P99_MS
-        && metric(BenchMetric::MessagesPerS) >= HOSTED_THROUGHPUT_SHARE * f64::from(brokers * HOSTED_RATE)
+    metric(BenchMetric::FailedRequests) == 0.0
+        && metric(BenchMetric::P99Ms) <= CAPACITY_P99_MS_MAX
+        && metric(BenchMetric::MessagesPerS) >= CAPACITY_THROUGHPUT_SHARE * f64::from(brokers * CAPACITY_RATE)
 }
 
 #[cfg(test)]
@@ -259,7 +260,7 @@ pub(super) mod tests {
     #[test]
     fn failed_requests_are_reported_even_if_only_one_round_has_them() {
         let report =
-            report(samples(DeploymentKind::OneProcess, Scenario::Saturated, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
+            report(samples(DeploymentKind::OneProcess, Scenario::Saturated, BenchMetric::FailedRequests, &[0.0, 7.0, 0.0]));
         assert!((report.failed_requests(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
     }
 
@@ -270,9 +271,9 @@ pub(super) mod tests {
             round: 0,
             scenario: Scenario::BrokerCount(brokers),
             metrics: [
-                (BenchMetric::Failed, 0.0),
+                (BenchMetric::FailedRequests, 0.0),
                 (BenchMetric::P99Ms, p99_ms),
-                (BenchMetric::MessagesPerS, f64::from(brokers * HOSTED_RATE)),
+                (BenchMetric::MessagesPerS, f64::from(brokers * CAPACITY_RATE)),
             ]
             .into(),
         };

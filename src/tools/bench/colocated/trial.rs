@@ -2,7 +2,7 @@
 //! applies loads and crashes to the brokers and records one `Sample` per scenario.
 //!
 //! `Scenario::BrokerCount` tests whether a deployment can run ("host") a given number of brokers that each receive
-//! `HOSTED_RATE` messages per second. `is_hosted` checks whether their throughput and latency were good enough.
+//! `CAPACITY_RATE` messages per second. `is_hosted` checks whether their throughput and latency were good enough.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Arguments;
 use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once};
-use super::results::{BenchMetric, HOSTED_RATE, Sample, Scenario, is_hosted};
+use super::results::{BenchMetric, CAPACITY_RATE, Sample, Scenario, is_hosted};
 use crate::env::Env;
 use crate::protocol::codes::response;
 use crate::protocol::ids::{Millis, QueueId};
@@ -68,7 +68,7 @@ struct Load<'a> {
 impl TrialRunner<'_> {
     /// Returns the number of samples of a run in which no scenario fails.
     pub(super) fn planned_samples(&self) -> u64 {
-        let Arguments { rounds, rates, hosts: broker_counts, .. } = self.arguments;
+        let Arguments { rounds, rates, broker_counts, .. } = self.arguments;
         let load_scenarios =
             (rates.len() + [Scenario::IdleNeighbour, Scenario::Saturated, Scenario::NoisyNeighbour].len()) as u64;
         // In each round, both mqcontainer deployments run the load scenarios, one crash and the broker counts.
@@ -109,7 +109,7 @@ impl TrialRunner<'_> {
         kind: DeploymentKind,
         record: &mut impl FnMut(Scenario, MetricValues),
     ) -> Result<(), Error> {
-        let broker_counts = &self.arguments.hosts;
+        let broker_counts = &self.arguments.broker_counts;
         for count in broker_counts {
             let (scenario, metrics) = (Scenario::BrokerCount(*count), self.measure_broker_count(kind, *count).await);
             // If the brokers fail to start, record the scenario without metrics, which counts as not hosted.
@@ -123,10 +123,10 @@ impl TrialRunner<'_> {
     }
 
     async fn measure_broker_count(&self, kind: DeploymentKind, broker_count: u32) -> Result<MetricValues, Error> {
-        let load = Load { rate: Some(broker_count * HOSTED_RATE), connections: 1, ..self.full_load() };
+        let load = Load { rate: Some(broker_count * CAPACITY_RATE), connections: 1, ..self.full_load() };
         let brokers = self.start(kind, broker_count).await?;
         let mut metrics = metrics_from_report(&self.run_send_load(&brokers, load).await?);
-        metrics.insert(BenchMetric::ReadyS, brokers.startup_time.as_secs_f64());
+        metrics.insert(BenchMetric::StartupSeconds, brokers.startup_time.as_secs_f64());
         brokers.stop().await;
         Ok(metrics)
     }
@@ -252,7 +252,7 @@ impl TrialRunner<'_> {
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
         #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let crashed_count = crashed_count as f64;
-        Ok([(BenchMetric::DowntimeS, elapsed.as_secs_f64()), (BenchMetric::BrokersDown, crashed_count)].into())
+        Ok([(BenchMetric::DowntimeSeconds, elapsed.as_secs_f64()), (BenchMetric::BrokersDown, crashed_count)].into())
     }
 
     async fn accepts_sends(&self, target: &TargetQueue) -> bool {
@@ -273,7 +273,7 @@ fn metrics_from_report(report: &Report) -> MetricValues {
     let result = &report.result;
     let failed = result.errors.values().sum::<u64>();
     let mut metrics: MetricValues =
-        [(BenchMetric::MessagesPerS, result.messages_per_s), (BenchMetric::Failed, failed as f64)].into();
+        [(BenchMetric::MessagesPerS, result.messages_per_s), (BenchMetric::FailedRequests, failed as f64)].into();
     metrics.extend(result.latency.as_ref().map(|latency| (BenchMetric::P99Ms, latency.p99_us as f64 / 1e3)));
     if let Some(server) = &report.server {
         metrics.insert(BenchMetric::Cores, server.cpu_s / result.elapsed_s);
@@ -285,8 +285,8 @@ fn metrics_from_report(report: &Report) -> MetricValues {
 
 /// Adds the failed requests of the neighbouring broker to a broker's metrics.
 fn with_failures_of(mut metrics: MetricValues, neighbour: &MetricValues) -> MetricValues {
-    *metrics.entry(BenchMetric::Failed).or_default() +=
-        neighbour.get(&BenchMetric::Failed).copied().unwrap_or_default();
+    *metrics.entry(BenchMetric::FailedRequests).or_default() +=
+        neighbour.get(&BenchMetric::FailedRequests).copied().unwrap_or_default();
     metrics
 }
 
@@ -306,7 +306,7 @@ mod tests {
             duration: Duration::from_millis(1),
             brokers: 2,
             rates: Vec::new(),
-            hosts: vec![1, 2],
+            broker_counts: vec![1, 2],
             java: None,
             quick: true,
         };
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn failed_requests_of_the_neighbour_are_added_to_the_metrics() {
-        let metrics = |failed| MetricValues::from([(BenchMetric::Failed, failed), (BenchMetric::P99Ms, 2.0)]);
+        let metrics = |failed| MetricValues::from([(BenchMetric::FailedRequests, failed), (BenchMetric::P99Ms, 2.0)]);
         assert_eq!(with_failures_of(metrics(1.0), &metrics(4.0)), metrics(5.0));
     }
 }

@@ -79,7 +79,7 @@ pub(in crate::tools::commands) async fn collect(
 
     let include_system = false;
     let groups =
-        if brokers.is_empty() { Vec::new() } else { out.warn_and_continue(admin.groups(include_system).await) };
+        if brokers.is_empty() { Vec::new() } else { out.warn_and_take_or_empty(admin.groups(include_system).await) };
     out.set_progress(Progress::items("groups", Some(groups.len() as u64)));
     let mut subscriptions = BTreeMap::new();
     for group in &groups {
