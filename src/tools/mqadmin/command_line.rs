@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, FromArgMatches};
 
-use super::{Invocation, other_commands};
+use super::{Invocation, unsupported_commands};
 use crate::tools::commands::escape;
 
 /// Parses the words after `mqadmin`.
@@ -28,7 +28,7 @@ pub(super) fn parse(words: &[String]) -> Result<Invocation, clap::Error> {
 
 fn find_command<'a>(program: &'a clap::Command, name: &str) -> Result<&'a clap::Command, clap::Error> {
     program.get_subcommands().find(|command| command.get_name().eq_ignore_ascii_case(name)).ok_or_else(|| {
-        let reason = other_commands::advice(name)
+        let reason = unsupported_commands::advice(name)
             .unwrap_or_else(|| format!("The sub command {} not exist. \"mqadmin help\" lists them.", escape(name)));
         clap::Error::raw(ErrorKind::InvalidSubcommand, reason + "\n")
     })

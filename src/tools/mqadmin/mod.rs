@@ -17,7 +17,7 @@ mod consumer_progress;
 mod delete_topic;
 mod environment;
 mod java_format;
-mod other_commands;
+mod unsupported_commands;
 mod send_message;
 mod topic_list;
 mod topic_route;
