@@ -79,8 +79,8 @@ pub(super) enum Work {
     CleanQueues { log_start: PhysicalOffset },
     /// Delete the queues of topics.
     DeleteTopics { topics: Vec<String>, checkpoint: Checkpoint },
-    /// Save the max offsets of the queues, as another broker reported them when its commit log ended at `reported_log_end`. A
-    /// replica needs them for queues that have no message in its own log.
+    /// Save the max offsets of the queues, as another broker reported them when its commit log ended at
+    /// `reported_log_end`. A replica needs them for queues that have no message in its own log.
     SaveQueueEnds { reported_log_end: PhysicalOffset },
     /// Scan the undispatched records for the next offset of each queue, when a slave becomes master. `deleted` maps
     /// each deleted topic to the log's end at its deletion.
@@ -190,8 +190,8 @@ impl Job {
         }
     }
 
-    /// Returns the job's result without running it. The whole [`Job::log_sync_device`] must have been synced since the job was
-    /// created.
+    /// Returns the job's result without running it. The whole [`Job::log_sync_device`] must have been synced since the
+    /// job was created.
     pub fn complete_as_synced(self) -> JobDone {
         assert!(self.device.is_some(), "a device sync cannot replace the job '{}'", self.name());
         JobDone { result: WorkResult::SyncLog(Ok(())) }

@@ -19,8 +19,8 @@
 //! - `index/`: lookup by message key.
 //! - `timers/`: the timer wheel, which indexes the timer topic by time and is maintained by its own job.
 //! - `read/`: [`View`], through which all reads go.
-//! - `replica/`: a follower's writes. `append_replicated` replaces `append` and writes the master's bytes, in whole records
-//!   only.
+//! - `replica/`: a follower's writes. `append_replicated` replaces `append` and writes the master's bytes, in whole
+//!   records only.
 //! - `retention/`: deletion of old files, disk space limits and background maintenance.
 //! - `recovery/`: opening a store after a shutdown or a crash, and repairing corruption.
 //! - `files/`: file names, the open file cache and the marker that records which broker owns the store.

@@ -39,8 +39,8 @@ pub(super) enum Promotion {
 }
 
 impl Store {
-    /// Makes the store a follower, written through [`Store::append_replicated`] instead of [`Store::append`]. A store opens as
-    /// a leader, so a slave must call this before the first call of [`Store::take_due_jobs`].
+    /// Makes the store a follower, written through [`Store::append_replicated`] instead of [`Store::append`]. A store
+    /// opens as a leader, so a slave must call this before the first call of [`Store::take_due_jobs`].
     pub fn follow_master(&mut self) {
         match &mut self.role {
             Role::Leading { .. } => {

@@ -3,8 +3,8 @@
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
 //! POP or transactions. A turn is the handling of one batch of events.
-//! `ScheduledMessages` holds the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the monotonic
-//! time (`steady`).
+//! `ScheduledMessages` holds the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the
+//! monotonic time (`steady`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,7 +17,8 @@ use crate::store::{OldestPendingMessages, Priority};
 
 /// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message.
 /// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
-/// ([`crate::store::View::pending_deletion_end`]) once those messages have been copied forward and the copies are durable.
+/// ([`crate::store::View::pending_deletion_end`]) once those messages have been copied forward and the copies are
+/// durable.
 pub(super) fn retention_backlog(consumer_state: &ConsumerState, schedule: &ScheduledMessages, context: &BrokerContext) -> OldestPendingMessages {
     OldestPendingMessages {
         oldest_half_offset: Some(

@@ -56,7 +56,8 @@ impl PopClock {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlightMessage {
     pub(super) offset: QueueOffset,
-    /// The number of deliveries, excluding those that `QueueLease::redeliver_without_counting` exempted from counting as an attempt.
+    /// The number of deliveries, excluding those that `QueueLease::redeliver_without_counting` exempted from counting
+    /// as an attempt.
     pub(super) deliveries: u32,
     pub(super) visible_at: Moment,
     /// The pop time in the first receipt handle of this delivery.

@@ -144,8 +144,8 @@ impl Handle {
 pub(crate) struct SnapshotBuilder<'a> {
     snapshot: Snapshot,
     lags: LagAggregator<'a>,
-    /// Whether there are at most `TOPIC_GROUP_SERIES_MAX` pairs, so that each may have series of its own. Otherwise only a
-    /// pair with a nonzero lag gets new series.
+    /// Whether there are at most `TOPIC_GROUP_SERIES_MAX` pairs, so that each may have series of its own. Otherwise
+    /// only a pair with a nonzero lag gets new series.
     all_pairs_fit: bool,
     /// Lag of lite topics, summed by parent topic and group, because there are too many to give each its own series.
     lite_sums: BTreeMap<TopicGroup, GroupLag>,

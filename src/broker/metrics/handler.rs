@@ -345,8 +345,8 @@ fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Opt
     (!is_unneeded).then(counts)
 }
 
-/// Creates the series of topic-group pairs at 0. If there are more than `TOPIC_GROUP_SERIES_MAX` pairs, this is done only for
-/// those whose group has consumed a message that is still in the log.
+/// Creates the series of topic-group pairs at 0. If there are more than `TOPIC_GROUP_SERIES_MAX` pairs, this is done
+/// only for those whose group has consumed a message that is still in the log.
 fn preregister_pairs(consumer_state: &ConsumerState, stats: &mut Stats, context: &BrokerContext, progress: &[GroupProgress]) {
     let (is_within_series_limit, view) = (consumer_state.offsets.topic_group_count() <= TOPIC_GROUP_SERIES_MAX, &context.view);
     for GroupProgress { pair, committed, .. } in

@@ -146,8 +146,8 @@ pub(crate) struct SeriesSlots {
 pub(crate) struct LagAggregator<'a> {
     slots: &'a mut SeriesSlots,
     lags_with_own_series: Vec<GroupLag>,
-    /// The summed lags of the pairs without their own series, by group. Up to `TOPIC_GROUP_SERIES_MAX` groups get their own
-    /// sum, and all further groups share one.
+    /// The summed lags of the pairs without their own series, by group. Up to `TOPIC_GROUP_SERIES_MAX` groups get their
+    /// own sum, and all further groups share one.
     others: BTreeMap<Arc<str>, GroupLag>,
 }
 

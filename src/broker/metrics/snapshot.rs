@@ -28,8 +28,8 @@ pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, Crea
 use crate::broker::offsets::TopicGroup;
 
 /// The value of the topic and group labels under which counts are summed once the number of series has reached its
-/// limit ([`TOPIC_SERIES_MAX`], [`TOPIC_GROUP_SERIES_MAX`]). This keeps the /metrics response from growing with the number of
-/// topics. It is not a valid topic name.
+/// limit ([`TOPIC_SERIES_MAX`], [`TOPIC_GROUP_SERIES_MAX`]). This keeps the /metrics response from growing with the
+/// number of topics. It is not a valid topic name.
 pub const OVERFLOW_LABEL: &str = "(others)";
 
 /// All metrics and status values of one broker.

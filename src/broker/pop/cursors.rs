@@ -4,8 +4,8 @@
 //! A *cursor* holds a group's next offset to pop in one queue, and its *leases*, one per in-flight message. A lease is
 //! *pinned* if the committed offset must not pass it, as for an ordered message. To *release* a lease is to end it. A
 //! *commit round* turns cursors into committed consumer offsets once their checkpoints are durable
-//! (`inflight/offset_commit.rs`). The *write buffer* collects the changes that must be written to the revive topic. `cx`
-//! holds the parts of the broker that POP borrows for a call.
+//! (`inflight/offset_commit.rs`). The *write buffer* collects the changes that must be written to the revive topic.
+//! `cx` holds the parts of the broker that POP borrows for a call.
 
 use std::sync::Arc;
 

@@ -157,8 +157,8 @@ impl Polls {
             for topic in retry_topics.iter().chain([&topic_group.topic]) {
                 self.keys_by_physical_topic.entry(Arc::clone(topic)).or_default().push(topic_group.clone());
             }
-            // Seed `first_queue_rotation` from the request id, so that a group that rarely pops does not always start with the
-            // same queue.
+            // Seed `first_queue_rotation` from the request id, so that a group that rarely pops does not always start
+            // with the same queue.
             PollQueue {
                 waiting: VecDeque::new(),
                 read_state: ReadState::Idle,

@@ -138,7 +138,8 @@ impl PopService {
     }
 
     /// Returns the queues that have messages for the group: those of the topic in id order, then those of its retry
-    /// topics. Queues in which the group's initial offset has to be read from disk are added to `queues_without_cursor` instead.
+    /// topics. Queues in which the group's initial offset has to be read from disk are added to `queues_without_cursor`
+    /// instead.
     fn prepare_backlogs(
         &mut self,
         topic_group: &TopicGroup,

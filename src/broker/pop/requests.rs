@@ -1,8 +1,8 @@
 //! Dispatch of all POP requests, including acks. Also validates POP_MESSAGE (200050), PEEK_MESSAGE (200052),
 //! NOTIFICATION (200054) and POLLING_INFO (200055), and builds their empty responses.
 //!
-//! A *poll* is a pop, notification or peek that may wait for messages. The *write buffer* writes POP checkpoints and acks to
-//! the revive topic, and delays each response until its records are written.
+//! A *poll* is a pop, notification or peek that may wait for messages. The *write buffer* writes POP checkpoints and
+//! acks to the revive topic, and delays each response until its records are written.
 
 use std::sync::Arc;
 

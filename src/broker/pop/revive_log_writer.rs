@@ -1,6 +1,6 @@
-//! Writer of the revive topic. The `ReviveWriteBuffer` collects the changes to *leases* (one per in-flight message) during a
-//! *turn* (one batch of events in the broker's actor), and appends them to the commit log as checkpoint and ack
-//! records. Responses that depend on those changes wait for the append.
+//! Writer of the revive topic. The `ReviveWriteBuffer` collects the changes to *leases* (one per in-flight message)
+//! during a *turn* (one batch of events in the broker's actor), and appends them to the commit log as checkpoint and
+//! ack records. Responses that depend on those changes wait for the append.
 //!
 //! A Java broker may later use this store, and expects checkpoints and acks to reach the revive topic as timer
 //! messages. A checkpoint with a long invisible time, and its acks, are therefore also written as timer messages.
@@ -171,8 +171,8 @@ impl PopService {
         }
     }
 
-    /// Appends the write buffer's records to the commit log. If there are none, the responses stay in the write buffer for the
-    /// caller to send.
+    /// Appends the write buffer's records to the commit log. If there are none, the responses stay in the write buffer
+    /// for the caller to send.
     pub fn append_buffered_records(&mut self, cx: &mut Context<'_>) {
         if self.write_buffer.is_empty() {
             return;
@@ -189,8 +189,8 @@ impl PopService {
         }
     }
 
-    /// Builds the write buffer's records, checkpoints before acks. A change of invisible time writes a new checkpoint and an
-    /// ack for the old one. In this order, the message stays in flight even if a crash loses the second record.
+    /// Builds the write buffer's records, checkpoints before acks. A change of invisible time writes a new checkpoint
+    /// and an ack for the old one. In this order, the message stays in flight even if a crash loses the second record.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
         let builder = self.record_builder(cx.broker);
         let mut records: Vec<_> =

@@ -1,10 +1,10 @@
 //! The POP service: its state and the order of its work in a turn. A `PopService` lasts for one *run*, a period in
 //! which the broker serves POP consumers without interruption.
 //!
-//! A *lease* is the record of one in-flight message. The *write buffer* collects a turn's changes to leases and writes them
-//! to the revive topic as checkpoints and acks. A *scan* is a store read outside the turn. A *commit round* notes how
-//! far each group has popped, waits until the checkpoints of those messages are durable, and then commits the consumer
-//! offsets. To *revive* a message is to make it available again after its invisible time has ended.
+//! A *lease* is the record of one in-flight message. The *write buffer* collects a turn's changes to leases and writes
+//! them to the revive topic as checkpoints and acks. A *scan* is a store read outside the turn. A *commit round* notes
+//! how far each group has popped, waits until the checkpoints of those messages are durable, and then commits the
+//! consumer offsets. To *revive* a message is to make it available again after its invisible time has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,7 +125,8 @@ impl PopService {
     }
 
     /// Does the service's work for a turn, after the turn's events: applies admin changes, delivers the messages that
-    /// were read, expires leases, serves waiting polls, commits offsets, appends the buffered records and revives messages.
+    /// were read, expires leases, serves waiting polls, commits offsets, appends the buffered records and revives
+    /// messages.
     pub fn finish_turn(
         &mut self,
         admin_changes: &mut Vec<AdminChange>,
@@ -136,9 +137,9 @@ impl PopService {
             self.apply_admin_change(&change, cx);
         }
         self.finish_commit_round(progress, cx);
-        // The write buffer counts the bytes of the responses that wait for a flush or for replicas, so tell it which have
-        // been sent. If the broker holds no response back, all have been sent. Otherwise, only those whose records end
-        // at or before `respondable_end` have.
+        // The write buffer counts the bytes of the responses that wait for a flush or for replicas, so tell it which
+        // have been sent. If the broker holds no response back, all have been sent. Otherwise, only those whose records
+        // end at or before `respondable_end` have.
         self.write_buffer.on_responses_sent(if progress.has_waiters { progress.respondable_end } else { self.write_buffer.end });
         for read_result in std::mem::take(&mut self.read_results) {
             self.deliver(read_result, cx);
@@ -147,8 +148,9 @@ impl PopService {
         self.serve_polls(cx);
         self.begin_commit_round(progress, cx);
         self.append_buffered_records(cx);
-        // This must follow `append_buffered_records`. Reviving a message appends an ack for it. If the write buffer wrote the
-        // message's checkpoint after that ack, a replay of the revive topic would consider the message in flight again.
+        // This must follow `append_buffered_records`. Reviving a message appends an ack for it. If the write buffer
+        // wrote the message's checkpoint after that ack, a replay of the revive topic would consider the message in
+        // flight again.
         self.revive(cx);
     }
 

@@ -7,8 +7,8 @@
 //! fired and their records have been read from the revive topic.
 //!
 //! A *lease* is the record of one in-flight message, and the *lease table* holds all leases. A message is *finished*
-//! once it is no longer in flight. The *write buffer* collects the records that are to be written to the revive topic. A
-//! *run* of the POP service lasts until the next restart, failover or failed write.
+//! once it is no longer in flight. The *write buffer* collects the records that are to be written to the revive topic.
+//! A *run* of the POP service lasts until the next restart, failover or failed write.
 
 use std::collections::BTreeMap;
 

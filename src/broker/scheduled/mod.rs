@@ -1,7 +1,7 @@
 //! Messages that are delivered later: by delay level (`delay/`) or at a given time (`timer/`).
 //!
-//! [`ScheduledMessages`] holds the state of both features. That state knows nothing about clients, topics, offsets, the broker's
-//! role or waiting responses.
+//! [`ScheduledMessages`] holds the state of both features. That state knows nothing about clients, topics, offsets, the
+//! broker's role or waiting responses.
 
 pub mod delay;
 pub mod timer;

@@ -1,7 +1,7 @@
 //! Collection of metrics for `/metrics`: takes a snapshot of every broker and combines them with the process's metrics.
 //!
-//! Process-wide metrics go into a long-lived recorder. All others are added by a `MetricsSource`, a callback that runs once
-//! for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
+//! Process-wide metrics go into a long-lived recorder. All others are added by a `MetricsSource`, a callback that runs
+//! once for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
 //! identifies its broker or port. A guard enforces the access control and quotas of a port.
 
 use std::sync::Arc;

@@ -180,8 +180,8 @@ impl Writer {
         let body_max = self.shared.settings().max_message_bytes;
         for (index, entry) in (0..count).map(entry).enumerate() {
             // A message of a light message queue or lite topic also gets a property with its offset in that queue.
-            // `AppendItem::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does not
-            // apply to them.
+            // `AppendItem::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does
+            // not apply to them.
             let (with_lmq_offsets, body_max) = match entry {
                 AppendItem::Messages(append) => (lmq::with_queue_offsets(&self.shared, append), body_max),
                 AppendItem::Copies(append) => (lmq::with_queue_offsets(&self.shared, append), usize::MAX),

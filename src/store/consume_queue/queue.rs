@@ -112,9 +112,9 @@ struct State {
     /// failover, it is lower if the former master restarted the queue at a lower offset and those records are not
     /// dispatched yet.
     next_offset: i64,
-    /// Whether `preset_next_offset` set `next_offset`, so that it already accounts for records that are not dispatched yet.
-    /// The value comes from the log scan that runs when this store becomes master, or from the deleted queue that this
-    /// one replaces.
+    /// Whether `preset_next_offset` set `next_offset`, so that it already accounts for records that are not dispatched
+    /// yet. The value comes from the log scan that runs when this store becomes master, or from the deleted queue that
+    /// this one replaces.
     is_next_offset_preset: bool,
     /// The max offset that another broker reported for this queue, or 0 if there is none. A replica whose log lacks the
     /// queue's messages continues from it instead of from 0 (see `end_offsets.rs`).

@@ -112,8 +112,8 @@ impl Checkpoint {
         }
     }
 
-    /// Returns a checkpoint that declares queues and log durable only below `position`. `queues_flushed_time` is reset to 0,
-    /// because no store time separates the records before `position` from later ones of the same millisecond. A
+    /// Returns a checkpoint that declares queues and log durable only below `position`. `queues_flushed_time` is reset
+    /// to 0, because no store time separates the records before `position` from later ones of the same millisecond. A
     /// recovery that chooses its start by `queues_flushed_time` then starts at the oldest log file.
     pub(crate) fn lowered_to(self, position: PhysicalOffset) -> Checkpoint {
         Checkpoint {

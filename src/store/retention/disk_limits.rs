@@ -29,9 +29,9 @@ const CHECK_INTERVAL_DIVISOR: u64 = 200;
 /// forward also writes records that mark the originals as done.
 const HEADROOM_FILES: u64 = 2;
 
-/// Space that `PendingWorkPolicy::MustProceed` leaves free for copying the next file forward, in percent of one log file. It
-/// is less than the headroom. Otherwise, a disk that has only the headroom left could never finish pending work and
-/// free space.
+/// Space that `PendingWorkPolicy::MustProceed` leaves free for copying the next file forward, in percent of one log
+/// file. It is less than the headroom. Otherwise, a disk that has only the headroom left could never finish pending
+/// work and free space.
 const MIN_FREE_PERCENT_OF_FILE: u64 = 150;
 
 /// A follower keeps only a quarter of the leader's headroom free, since it must also store the messages that its leader

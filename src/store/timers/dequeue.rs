@@ -320,8 +320,8 @@ impl Wheel {
         Ok(units)
     }
 
-    /// Adds the oldest timers and recalls whose records lie below the commit log offset `pending_deletion_end` to the batch,
-    /// regardless of their due time. They are requeued so that retention can delete their commit log file.
+    /// Adds the oldest timers and recalls whose records lie below the commit log offset `pending_deletion_end` to the
+    /// batch, regardless of their due time. They are requeued so that retention can delete their commit log file.
     fn add_expiring(&mut self, pending_deletion_end: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
         let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
         while position < self.timer_log.end() && !builder.is_full() && builder.units_left > 0 {

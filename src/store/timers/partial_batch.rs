@@ -10,8 +10,8 @@
 //!
 //! Each message has a *backlink* to its timer: its PREPARED_TRANSACTION_OFFSET field holds `-1 - position`, where
 //! `position` is the commit log offset of the timer's record. No client can set that field. If the last progress record
-//! in the log starts a batch, the batch is incomplete, and `Wheel::incomplete_batch_start` holds that record's offset. The
-//! backlinks of the messages after that record then show which timers were delivered.
+//! in the log starts a batch, the batch is incomplete, and `Wheel::incomplete_batch_start` holds that record's offset.
+//! The backlinks of the messages after that record then show which timers were delivered.
 
 use std::ops::ControlFlow;
 

@@ -1,8 +1,8 @@
 //! Tests of a store that replicates the commit log of another store.
 //!
 //! A `World` is one store on a simulated disk, with a model that lists the messages that the store must contain.
-//! `append_one` takes a topic, a queue id and a body length, while `append_replicated` appends replicated bytes. A job is a
-//! blocking disk operation of the store.
+//! `append_one` takes a topic, a queue id and a body length, while `append_replicated` appends replicated bytes. A job
+//! is a blocking disk operation of the store.
 
 use bytes::Bytes;
 use mqcontainer::config::FlushDiskType;

@@ -5,8 +5,8 @@
 //! master is down in a group without elections. In both cases no change reaches the slave from its master, so there is
 //! no other way to revoke a right on the slave.
 //!
-//! A `RoleSession` lasts while the broker keeps one role as master or slave. A slave's `UserSyncState` is the state of the
-//! replication of users from its master.
+//! A `RoleSession` lasts while the broker keeps one role as master or slave. A slave's `UserSyncState` is the state of
+//! the replication of users from its master.
 
 use std::time::Duration;
 

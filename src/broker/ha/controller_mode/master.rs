@@ -77,8 +77,8 @@ impl Master {
 
     /// Applies an assignment in which the Controller still names this replica as master.
     pub fn apply_assignment(&mut self, now: Moment, assignment: Assignment) {
-        // `allows_unclean_election` is the Controller's `enableElectUncleanMaster`. With it, a replica outside the SyncStateSet
-        // can be elected, so the slaves' promises cannot replace the lease.
+        // `allows_unclean_election` is the Controller's `enableElectUncleanMaster`. With it, a replica outside the
+        // SyncStateSet can be elected, so the slaves' promises cannot replace the lease.
         self.lease.record_grant(assignment.lease, assignment.allows_unclean_election);
         self.sync_state.apply_controller_set(&assignment.sync_state_set);
         self.sync_state.set_alive_replicas(assignment.alive_replicas);

@@ -4,8 +4,8 @@
 //! Each letter is a lite topic: `send(_, "aab")` sends two messages to `a` and one to `b`, and `a1` is the message at
 //! offset 1 of `a`. `one` is a client ID.
 //!
-//! `consume` polls once and acknowledges the messages. With `PROMPT_EXPIRY_CONFIG`, a lite topic expires a minute after its last
-//! message. `%LMQ%$t$a` is the queue of lite topic `a`.
+//! `consume` polls once and acknowledges the messages. With `PROMPT_EXPIRY_CONFIG`, a lite topic expires a minute after
+//! its last message. `%LMQ%$t$a` is the queue of lite topic `a`.
 
 use super::*;
 

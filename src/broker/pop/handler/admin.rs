@@ -100,8 +100,8 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     }
 }
 
-/// Sends a held response once its records are durable. The POP records end at `pop_records_end`. A DLedger member does not
-/// track where its consumer offset records end, so it waits for the whole log.
+/// Sends a held response once its records are durable. The POP records end at `pop_records_end`. A DLedger member does
+/// not track where its consumer offset records end, so it waits for the whole log.
 fn respond_when_durable(core: &mut Core, held: HeldResponse, pop_records_end: PhysicalOffset, actions: &mut Vec<Action>) {
     let (mut durability, log_end) = (response_durability(core), core.context.view.log_range().1);
     let operation_end = pop_records_end.max(core.metadata.pending_tombstones.latest_end().min(log_end));

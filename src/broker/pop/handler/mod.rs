@@ -1,9 +1,9 @@
 //! The interface between POP and the rest of the broker. The broker's role decides whether the POP service runs, and
 //! POP responses wait for durability like other responses.
 //!
-//! A *scan* is a store read that runs outside the broker's actor. The service's `write_buffer` collects a turn's responses
-//! and revive records (checkpoints and acks). Each start of the service is a new *run* with its own id, and the service
-//! is *loaded* once it has replayed the revive topic. A *lease* is the record of one in-flight message.
+//! A *scan* is a store read that runs outside the broker's actor. The service's `write_buffer` collects a turn's
+//! responses and revive records (checkpoints and acks). Each start of the service is a new *run* with its own id, and
+//! the service is *loaded* once it has replayed the revive topic. A *lease* is the record of one in-flight message.
 
 pub(crate) mod admin;
 pub mod assignment;

@@ -1,8 +1,9 @@
 //! Tests of commits, rollbacks, check-backs and commit log replay.
 //!
-//! Each transaction's id and body is one letter, and `transaction_ids` and `bodies` concatenate them: `"ab"` means transactions `a`
-//! and `b`. The body of an op record lists the offsets of finished half messages, such as `"1,0,"`. A `sys_flag` of 8
-//! marks a committed message. An *escape* forwards a half message from a slave acting as master to another master.
+//! Each transaction's id and body is one letter, and `transaction_ids` and `bodies` concatenate them: `"ab"` means
+//! transactions `a` and `b`. The body of an op record lists the offsets of finished half messages, such as `"1,0,"`. A
+//! `sys_flag` of 8 marks a committed message. An *escape* forwards a half message from a slave acting as master to
+//! another master.
 //!
 //! Response codes: 0 is SUCCESS, 1 SYSTEM_ERROR, 2 SYSTEM_BUSY, 16 NO_PERMISSION, 29 INVALID_PARAMETER and 604
 //! ILLEGAL_OPERATION.

@@ -1,8 +1,8 @@
 //! `/api/v1/brokers`: the state and metrics of each broker, and the rules that decide whether it has a problem.
 //!
-//! A `BrokerStatus` is a broker's current lifecycle state. A `Snapshot` holds one broker's metrics, and a `MetricsSample`
-//! holds the cached snapshots of all brokers. A replica's "upstream" is its master or leader. In the JSON, "in" means
-//! stored messages and "out" means delivered ones.
+//! A `BrokerStatus` is a broker's current lifecycle state. A `Snapshot` holds one broker's metrics, and a
+//! `MetricsSample` holds the cached snapshots of all brokers. A replica's "upstream" is its master or leader. In the
+//! JSON, "in" means stored messages and "out" means delivered ones.
 
 use std::time::Duration;
 

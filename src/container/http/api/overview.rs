@@ -1,8 +1,8 @@
 //! `/api/v1/overview`: the container's totals, their history, and everything that needs attention.
 //!
-//! A `MetricsSample` holds the cached metrics snapshots of all brokers. In the JSON, "in" means stored messages and "out"
-//! means delivered ones, a history is a list of past rates, and `age_ms` is the time since the sample was collected. A
-//! consumer group is "behind" if it lags far enough to be listed as a problem.
+//! A `MetricsSample` holds the cached metrics snapshots of all brokers. In the JSON, "in" means stored messages and
+//! "out" means delivered ones, a history is a list of past rates, and `age_ms` is the time since the sample was
+//! collected. A consumer group is "behind" if it lags far enough to be listed as a problem.
 
 use std::cmp::Reverse;
 use std::time::Duration;

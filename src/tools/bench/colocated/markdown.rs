@@ -2,7 +2,8 @@
 //!
 //! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
 //! in every scenario. The scenario `BrokerCount` tests whether a deployment can run ("host") a given number of brokers.
-//! It can if each broker sustains `CAPACITY_RATE` messages per second with a p99 latency of at most `CAPACITY_P99_MS_MAX`.
+//! It can if each broker sustains `CAPACITY_RATE` messages per second with a p99 latency of at most
+//! `CAPACITY_P99_MS_MAX`.
 
 use std::fmt::Write as _;
 
@@ -263,8 +264,8 @@ mod tests {
             ]
             .concat(),
         );
-        // In a real run, each `ProcessKill` sample holds both `BrokersDown` and `DowntimeSeconds`. Rebuild the samples in
-        // that form.
+        // In a real run, each `ProcessKill` sample holds both `BrokersDown` and `DowntimeSeconds`. Rebuild the samples
+        // in that form.
         report.samples.retain(|sample| sample.scenario != Scenario::ProcessKill);
         for (kind, brokers_down, seconds) in
             [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessPerBroker, 1.0, 0.2)]

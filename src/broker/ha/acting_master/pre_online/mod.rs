@@ -387,8 +387,8 @@ impl PreOnline {
             && self.current_exchange.is_some_and(|(member, _)| may_be_source(member))
     }
 
-    /// Handles the result of the last query. For [`PreOnlineQuery::LogEpochs`], `Ok(Some(end))` means that the local log must
-    /// catch up to `end`.
+    /// Handles the result of the last query. For [`PreOnlineQuery::LogEpochs`], `Ok(Some(end))` means that the local
+    /// log must catch up to `end`.
     pub fn on_response(&mut self, now: Moment, result: Result<Option<PhysicalOffset>, String>) {
         self.is_query_in_flight = false;
         let Some((member, stage)) = self.current_exchange else { return };

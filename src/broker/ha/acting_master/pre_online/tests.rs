@@ -14,7 +14,8 @@ enum Event {
     At(i64),
     /// The local log has grown to this offset.
     LogEnd(i64),
-    /// The member responded to the `LogEpochs` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this offset.
+    /// The member responded to the `LogEpochs` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this
+    /// offset.
     LongerLog(i64),
     /// The master's new epoch is saved.
     EpochSaved,
@@ -31,8 +32,8 @@ enum Event {
 use Event::{At, EpochSaved, Failure, Linked, LogEnd, LongerLog, MemberList, Response};
 
 /// Runs the pre-online phase of the broker `own_id`. After each event, compares the next step with the expected text:
-/// - `LogEpochs 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `LogEpochs` fetches the epochs
-///   and the end of a log.
+/// - `LogEpochs 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `LogEpochs` fetches
+///   the epochs and the end of a log.
 /// - `10000 text`: the broker waits for `text` until 10000 ms. -1 means that there is no deadline.
 /// - `lead` and `online`: the steps of those names.
 fn check(own_id: i64, events: &[(Event, &str)]) {
@@ -133,8 +134,8 @@ fn master_with_slaves_file(file: &str) -> PreOnline {
     PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, lacks_namesrv_member_list: true })
 }
 
-/// Describes the master's step at the time `now`, when its log ends at `end`. `LogEpochs 1` is the query `LogEpochs` to broker 1,
-/// `Some(5000)` is a wait until 5000 ms, and `None` is a wait without a deadline.
+/// Describes the master's step at the time `now`, when its log ends at `end`. `LogEpochs 1` is the query `LogEpochs` to
+/// broker 1, `Some(5000)` is a wait until 5000 ms, and `None` is a wait without a deadline.
 fn step_at(pre_online: &mut PreOnline, now: i64, end: i64) -> String {
     match pre_online.step(Moment(now), None, PhysicalOffset(end), |_, _| false) {
         Step::Query { member, query, .. } => format!("{query:?} {member}"),
