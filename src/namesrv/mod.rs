@@ -4,17 +4,15 @@
 //! frame --request (pure, connection's task)--> mailbox --> owner task: core (pure) --> response
 //!                                                             |  table: brokers, topics, routes
 //! connection closed, scan timer ------------------------------+  key-value configuration, settings
-//!                                                             |
-//!              the owner task starts: queries to two masters with one name (duplicate_master)
-//!                                     two small files on the I/O pool (files); notifications to brokers (push)
 //! ```
 //!
 //! The owner task is the one task that holds the NameServer's state, and the mailbox is its request queue. "Pure" parts
-//! do no I/O. In the last two lines of the diagram, the names in parentheses are submodules. The scan timer removes
-//! brokers whose heartbeat has timed out. The notifications are NOTIFY_MIN_BROKER_ID_CHANGE requests, sent when the
-//! lowest broker id under a broker name changes. If two masters register with the same broker name, the NameServer
-//! queries them to decide which one stays. The two files hold the key-value configuration and the broker names whose
-//! write permission an operator has wiped.
+//! do no I/O. The scan timer removes brokers whose heartbeat has timed out. The owner task starts this background work:
+//!
+//! - `duplicate_master`: if two masters register with the same broker name, it queries them to decide which one stays.
+//! - `files`: it saves the key-value configuration, and the broker names whose write permission an operator has wiped,
+//!   on the I/O pool.
+//! - `push`: it sends NOTIFY_MIN_BROKER_ID_CHANGE to brokers when the lowest broker id under their name changes.
 //!
 //! Invariants: one task owns the state, so a decision and its consequences are one atomic step. The response to a
 //! change of the key-value configuration or of a write permission is sent after the change is on disk. Every request

@@ -63,7 +63,7 @@ impl Lane {
 /// Lock       no                yes                          the leader
 /// Tables     yes               no                           the leader
 /// Rewind     yes               no                           the leader (all others are slaves)
-/// Read       no                `slaveReadEnable`            as any broker
+/// Read       no                `slaveReadEnable`            the leader; others with `slaveReadEnable`
 /// Position   no                yes                          if it has the consumer offset or the queue bounds
 /// Ends       yes               yes                          if it knows the queue bounds; otherwise the request waits
 /// Online     no                yes                          yes

@@ -49,7 +49,7 @@ use crate::broker::ha::replication::links::ReplicationLinks;
 use crate::broker::ha::replication::queue_ends::QueueEndsFetcher;
 use crate::broker::lite::Lite;
 use crate::broker::metadata::Metadata;
-use crate::broker::metadata::broker_config_file::ConfigFileWrites;
+use crate::broker::metadata::broker_config_file::BrokerConfWrites;
 use crate::broker::metadata::creation_latency::CreationLatency;
 use crate::broker::metadata::destination::PendingTombstones;
 use crate::broker::metadata::groups::Groups;
@@ -193,7 +193,7 @@ impl Core {
             waiters: DurabilityWaiters::default(),
             slave_sync: SlaveSyncWaiters::default(),
             metadata_writes: MetadataWrites::new(time.steady),
-            config_file: ConfigFileWrites::default(),
+            config_file: BrokerConfWrites::default(),
         };
         Ok(Core {
             context: BrokerContext::new(config, view, time),

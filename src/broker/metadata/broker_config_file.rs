@@ -39,7 +39,7 @@ impl Remarks {
 
 /// Pending writes of the properties file, and the requests that wait for them.
 #[derive(Debug, Default)]
-pub struct ConfigFileWrites {
+pub struct BrokerConfWrites {
     /// The changes that are not yet in the file. Only the newest change of each key is kept.
     unsaved_changes: Vec<Change>,
     /// The changes that the current write is saving.
@@ -50,7 +50,7 @@ pub struct ConfigFileWrites {
     waiting_for_next_write: Vec<(RequestId, Remarks)>,
 }
 
-impl ConfigFileWrites {
+impl BrokerConfWrites {
     /// Queues the changes of one request for writing. A change whose `file` is `None` applies in memory only. Responds
     /// immediately if there is nothing to write to the file.
     pub fn on_update(
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn writes_are_serialized_and_failed_changes_are_retried() {
-        let (mut file_writes, mut actions) = (ConfigFileWrites::default(), Vec::<Action>::new());
+        let (mut file_writes, mut actions) = (BrokerConfWrites::default(), Vec::<Action>::new());
         file_writes.on_update(RequestId(1), vec![change("a", "1")], Remarks::default(), &mut actions);
         file_writes.on_update(RequestId(2), vec![change("b", "1")], Remarks::default(), &mut actions);
         file_writes.on_update(RequestId(3), vec![change("a", "2")], Remarks::default(), &mut actions);

@@ -16,7 +16,7 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-use super::metadata::broker_config_file::ConfigFileWrites;
+use super::metadata::broker_config_file::BrokerConfWrites;
 use super::metadata::persistence::{MetadataFile, MetadataWrites};
 use crate::broker::engine::request::RequestId;
 use slave_sync_waiters::SlaveSyncWaiters;
@@ -112,7 +112,7 @@ pub struct PendingResponses {
     /// them.
     pub metadata_writes: MetadataWrites,
     /// Responses that wait for the broker's properties file to be written.
-    pub config_file: ConfigFileWrites,
+    pub config_file: BrokerConfWrites,
 }
 
 /// Returns the response for a flush timeout. The message is stored and stays visible.

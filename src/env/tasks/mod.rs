@@ -54,6 +54,9 @@ pub enum TaskKind {
     Escape,
     /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull gets an error response.
     Read,
+    /// Makes one call from a broker to a client or another server. Cancel: ignored, the call has a timeout. Error: the
+    /// call fails.
+    RemoteCall,
     /// Waits for a computation on a large table. Cancel: ignored, it ends by itself. Panic: the request that needed the
     /// computation gets an error response. If the computation was for saving a file, the broker fails.
     Compute,

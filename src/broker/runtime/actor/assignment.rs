@@ -25,7 +25,7 @@ impl ActorHost {
         let task = async move {
             reply_slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref()))
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 }
 

@@ -45,7 +45,7 @@ impl ActorHost {
             // The send fails only if the actor has ended and no longer needs the result.
             let _send_result = task_result_sender.send(TaskResult::Event(Event::CallCompleted { then, response })).await;
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 
     /// Sends a request to the broker that this one replicates from.
@@ -71,7 +71,7 @@ impl ActorHost {
             };
             let _send_result = task_result_sender.send(TaskResult::Event(Event::Escaped { then, result })).await;
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 }
 

@@ -42,7 +42,7 @@ impl ActorHost {
                 Error::ConsumerTimeout { client, millis }.to_response()
             }));
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 
     /// Pushes a reply message to the requesting client and reports the client's response to the Core.
@@ -58,7 +58,7 @@ impl ActorHost {
             // The send fails only if the actor has ended and no longer needs the result.
             let _send_result = task_result_sender.send(TaskResult::Event(Event::ReplyPushed { reply, response })).await;
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 
     /// Sends a request to several clients concurrently and responds with their merged responses.
@@ -81,7 +81,7 @@ impl ActorHost {
                     Err(error) => tracing::debug!(%client, %error, "client did not respond"),
                 }
             };
-            drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
+            drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
         }
         drop(response_sender);
         let task = async move {
@@ -91,6 +91,6 @@ impl ActorHost {
             }
             slot.respond(merge_consumer_status(responses));
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 }
