@@ -161,8 +161,11 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
             Err(format!("cannot take the NameServer from the configuration, so name it with --namesrv: {first}"))
         }
     };
-    let context =
-        commands::CommandContext { host_env: &host_env, local_namesrv: &local_namesrv, command_line: Arguments::command };
+    let context = commands::CommandContext {
+        host_env: &host_env,
+        local_namesrv: &local_namesrv,
+        command_line: Arguments::command,
+    };
     shell_exit_code(commands::run(command, &context))
 }
 
@@ -230,7 +233,8 @@ fn import(arguments: &import::Arguments) -> ExitCode {
     let host_env = container::host_env();
     let mut report = logs::print_stderr;
     let now = Millis(SystemClock::new().now_millis());
-    let mut context = import::ImportContext { disk: Arc::new(SystemDisk), host_env: &host_env, now, print_line: &mut report };
+    let mut context =
+        import::ImportContext { disk: Arc::new(SystemDisk), host_env: &host_env, now, print_line: &mut report };
     match import::run(arguments, &mut context) {
         Ok(summary) => print(&summary),
         Err(error) => fail(&error, EXIT_FAILED),
@@ -253,7 +257,8 @@ fn run(file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
         Ok(loaded) => loaded,
         Err(errors) => return report_config_errors(&errors),
     };
-    if let Err(error) = logs::start_with_optional_file(config.container.log.as_ref(), log_filter, env_filter.as_deref()) {
+    if let Err(error) = logs::start_with_optional_file(config.container.log.as_ref(), log_filter, env_filter.as_deref())
+    {
         return fail(&error, EXIT_CONFIG);
     }
     for warning in &warnings.0 {

@@ -170,7 +170,8 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn replica_groups(&self) -> Result<Vec<ReplicaGroup>, Error> {
-        let broker_count = |info: &ClusterInfo| info.broker_addr_table.values().map(|data| data.broker_addrs.len()).sum();
+        let broker_count =
+            |info: &ClusterInfo| info.broker_addr_table.values().map(|data| data.broker_addrs.len()).sum();
         self.query_namesrvs(&command(request::GET_BROKER_CLUSTER_INFO, |_| ()), broker_count).await.map(replica_groups)
     }
 

@@ -168,8 +168,8 @@ impl AdminClient {
 
     /// Returns the counts for each non-empty queue of a dead letter topic on one broker.
     async fn dead_letters_on(&self, broker: &Broker, topic: String) -> Result<Vec<DeadLetterQueue>, Error> {
-        let (ranges, _) =
-            none_if_rejected_with(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, &topic).await)?.unwrap_or_default();
+        let (ranges, _) = none_if_rejected_with(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, &topic).await)?
+            .unwrap_or_default();
         let mut queues = Vec::new();
         for range in ranges.into_iter().filter(|range| range.messages() > 0) {
             let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &topic, range.queue).await?.unwrap_or(0);
@@ -215,7 +215,8 @@ impl AdminClient {
             }
             Ok(((broker.name.clone(), consumption), cursors))
         };
-        let results = concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_cursors).collect()).await;
+        let results =
+            concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_cursors).collect()).await;
         let (consumption, cursors): (_, Vec<_>) = split_off_errors(results, &mut errors).into_iter().unzip();
         let (admin, group, cursors) = (self.clone(), group.to_owned(), cursors.into_iter().flatten().collect());
         let placeholder_groups = BTreeMap::new();
@@ -274,7 +275,8 @@ impl Resender {
             |reason: &str| Error::Invalid(format!("cannot resend message {}: {reason}", dead_letter.id));
         let topic =
             dead_letter.original_topic(group).ok_or_else(|| cannot_resend("it does not name its original topic"))?;
-        let inferred = consumption.and_then(|consumption| consumption.infer_mode(group, topic, dead_letter.property(key::RETRY_TOPIC)));
+        let inferred = consumption
+            .and_then(|consumption| consumption.infer_mode(group, topic, dead_letter.property(key::RETRY_TOPIC)));
         if let Some(reason) = self.mode.and_then(|given| consumption?.mode_conflict_reason(given, inferred)) {
             return Err(cannot_resend(reason));
         }

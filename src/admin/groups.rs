@@ -78,7 +78,10 @@ impl AdminClient {
         let Partial { value: masters, mut errors } = self.masters_for_creation(scope).await?;
         let create = |broker| async move {
             match self.group_config(broker, group).await? {
-                None => self.put_group_with_defaults(broker, group, settings).await.map(|()| Applied::new(broker, Change::Created)),
+                None => self
+                    .put_group_with_defaults(broker, group, settings)
+                    .await
+                    .map(|()| Applied::new(broker, Change::Created)),
                 Some(config) if settings.applied_to(&config) == config => Ok(Applied::new(broker, Change::Unchanged)),
                 Some(config) => Err(Error::Invalid(format!(
                     "group {group} exists on {} with other settings (max retries: {}, ordered: {}); \
@@ -115,7 +118,12 @@ impl AdminClient {
     }
 
     /// Deletes a group from one broker. `clean_offset` also deletes its consumer offsets.
-    pub(super) async fn delete_group_on_broker(&self, broker: &Broker, group: &str, clean_offset: bool) -> Result<(), Error> {
+    pub(super) async fn delete_group_on_broker(
+        &self,
+        broker: &Broker,
+        group: &str,
+        clean_offset: bool,
+    ) -> Result<(), Error> {
         let header = DeleteGroupRequest { group_name: group, clean_offset };
         self.call(broker, command(request::DELETE_SUBSCRIPTIONGROUP, |ext| header.encode(ext))).await.map(drop)
     }

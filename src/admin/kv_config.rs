@@ -17,7 +17,8 @@ impl AdminClient {
         for address in self.namesrvs() {
             match none_if_rejected_with(response::QUERY_NOT_FOUND, self.call_namesrv(address, query.clone()).await) {
                 Ok(Some(found)) => {
-                    let header = KvResponse::decode(&found.ext).map_err(|error| malformed_response_error(address, error))?;
+                    let header =
+                        KvResponse::decode(&found.ext).map_err(|error| malformed_response_error(address, error))?;
                     return Ok(header.value.map(str::to_owned));
                 }
                 Ok(None) => return Ok(None),

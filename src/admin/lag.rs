@@ -119,10 +119,12 @@ fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
         group.queues.extend(part.queues);
         let Some(connected) = part.connected_consumers else { continue };
         group.is_broadcasting |= connected.message_model == MessageModel::Broadcasting;
-        group.subscriptions.extend(connected.subscription_table.into_iter().map(|(topic, data)| (topic, data.sub_string)));
         group
-            .consumers
-            .extend(connected.connection_set.into_iter().map(|connection| ClientConnection::new(&group.name, connection)));
+            .subscriptions
+            .extend(connected.subscription_table.into_iter().map(|(topic, data)| (topic, data.sub_string)));
+        group.consumers.extend(
+            connected.connection_set.into_iter().map(|connection| ClientConnection::new(&group.name, connection)),
+        );
     }
     group.consumers.sort();
     group.consumers.dedup_by(|a, b| a.client_id == b.client_id);
@@ -286,7 +288,9 @@ impl AdminClient {
         let (queue_id, set_zero_if_not_found) = (QueueId(queue), Some(false));
         let header = QueryConsumerOffsetRequest { consumer_group: group, topic, queue_id, set_zero_if_not_found };
         let query = command(request::QUERY_CONSUMER_OFFSET, |ext| header.encode(ext));
-        let Some(found) = none_if_rejected_with(response::QUERY_NOT_FOUND, self.call(broker, query).await)? else { return Ok(None) };
+        let Some(found) = none_if_rejected_with(response::QUERY_NOT_FOUND, self.call(broker, query).await)? else {
+            return Ok(None);
+        };
         Ok(Some(OffsetResponse::decode(&found.ext).map_err(|error| malformed_response_error(broker, error))?.offset.0))
     }
 

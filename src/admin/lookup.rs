@@ -36,7 +36,11 @@ impl AdminClient {
 
     async fn query_offset(&self, broker: &Broker, query: Command) -> Result<i64, Error> {
         let response = self.call(broker, query).await?;
-        Ok(OffsetResponse::decode(&response.ext).map_err(|error| malformed_response_error(broker, error))?.offset.0.max(0))
+        Ok(OffsetResponse::decode(&response.ext)
+            .map_err(|error| malformed_response_error(broker, error))?
+            .offset
+            .0
+            .max(0))
     }
 
     /// Finds the messages that match `filter` in the key indexes of `brokers`, oldest first. Returns `None` if the

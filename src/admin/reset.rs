@@ -107,7 +107,8 @@ impl AdminClient {
             let topics = topics_to_reset(group, topic, position, &self.consumed_topics(broker, group).await?);
             Ok((broker, Some(self.plan_on_broker(broker, group, &topics, position).await?)))
         };
-        let plans = split_off_errors(concurrently(masters.into_iter().map(plan_for_master).collect()).await, &mut errors);
+        let plans =
+            split_off_errors(concurrently(masters.into_iter().map(plan_for_master).collect()).await, &mut errors);
         if errors.is_empty() && plans.iter().all(|(_, changes)| changes.is_none()) {
             return Err(Error::not_found("group", group));
         }
@@ -130,7 +131,8 @@ impl AdminClient {
         // Find out whether the consumers broadcast. That only affects how the plan is described, so a failure of the
         // query is ignored.
         let online_consumers = self.consumers(&steps[0].0, group).await.ok().flatten();
-        let is_broadcasting = online_consumers.is_some_and(|consumers| consumers.message_model == MessageModel::Broadcasting);
+        let is_broadcasting =
+            online_consumers.is_some_and(|consumers| consumers.message_model == MessageModel::Broadcasting);
         Ok(Partial { value: ResetPlan { group: group.to_owned(), position, is_broadcasting, steps }, errors })
     }
 
@@ -188,7 +190,8 @@ impl AdminClient {
             ResetOffsetRequest { topic, group, queue_id: Some(QueueId(-1)), offset: None, timestamp, is_force: true };
         let reset = self.call_json(broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext)));
         let mut changes = planned.to_vec();
-        let Some(ResetOffsetBody { offset_table }) = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, reset.await)? else {
+        let Some(ResetOffsetBody { offset_table }) = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, reset.await)?
+        else {
             // Without `useServerSideResetOffset`, a Java broker resets only through connected consumers. None is
             // connected, so commit the planned offsets directly.
             for change in planned {

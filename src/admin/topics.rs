@@ -195,7 +195,10 @@ impl AdminClient {
         for (name, on_broker) in successes_or_error(results.await, &mut errors)?.into_iter().flatten() {
             topics.entry(name).or_default().push(on_broker);
         }
-        Ok(Partial { value: topics.into_iter().map(|(name, brokers)| summarize_topic(name, brokers)).collect(), errors })
+        Ok(Partial {
+            value: topics.into_iter().map(|(name, brokers)| summarize_topic(name, brokers)).collect(),
+            errors,
+        })
     }
 
     async fn topics_on_broker(
@@ -207,7 +210,8 @@ impl AdminClient {
         configs.retain(|name, _| include_internal || !is_internal(name, broker));
         let topics = configs.into_iter().map(|(name, config)| async move {
             // The topic may have been deleted since it was listed.
-            let on_broker = none_if_rejected_with(response::TOPIC_NOT_EXIST, self.describe_topic_on(broker, config).await)?;
+            let on_broker =
+                none_if_rejected_with(response::TOPIC_NOT_EXIST, self.describe_topic_on(broker, config).await)?;
             Ok(on_broker.map(|on_broker| (name, on_broker)))
         });
         Ok(try_concurrently(topics.collect()).await?.into_iter().flatten().collect())
@@ -219,7 +223,8 @@ impl AdminClient {
     /// No NameServer responds, or the topic does not exist.
     pub async fn topic(&self, topic: &str) -> Result<Partial<Topic>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
-        let describe = |broker| async move { self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await };
+        let describe =
+            |broker| async move { self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await };
         let brokers = split_off_errors(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
         Ok(Partial { value: summarize_topic(topic.to_owned(), brokers), errors })
     }

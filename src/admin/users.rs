@@ -292,7 +292,10 @@ impl AdminClient {
         let checks = slaves.map(|slave| async {
             // NO_PERMISSION counts as success. The slave accepted the caller's credentials a moment ago. If it rejects
             // them now, the change concerned the caller's own password or rights, and the slave has copied it.
-            match none_if_rejected_with(response::NO_PERMISSION, self.fetch_broker_users(&slave.broker, Some(name)).await)? {
+            match none_if_rejected_with(
+                response::NO_PERMISSION,
+                self.fetch_broker_users(&slave.broker, Some(name)).await,
+            )? {
                 Some(user_list) => {
                     self.apply_to(&slave.broker, request, plan(&Target::new(&user_list, name))).await.map(Some)
                 }
@@ -441,7 +444,12 @@ impl AdminClient {
             let response = self.call(broker, command(own::EXPLAIN_ACCESS, |ext| query.encode(ext))).await?;
             let ExplainResponse { is_allowed, reason, source_ip } =
                 ExplainResponse::decode(&response.ext).map_err(|error| malformed_response_error(broker, error))?;
-            Ok(Explanation { broker: broker_label(broker), is_allowed, reason: reason.into(), source_ip: source_ip.into() })
+            Ok(Explanation {
+                broker: broker_label(broker),
+                is_allowed,
+                reason: reason.into(),
+                source_ip: source_ip.into(),
+            })
         };
         let results = concurrently(groups.iter().flat_map(ReplicaGroup::members).map(explain).collect()).await;
         let value = split_off_errors(results, &mut errors);

@@ -339,7 +339,12 @@ mod tests {
     }
 
     /// Offers up to 1000 sends at one instant and returns how many are admitted.
-    fn count_admitted(buckets: &mut QuotaBuckets, now_millis: u64, (user, topic): (&str, &str), amount: Amount) -> usize {
+    fn count_admitted(
+        buckets: &mut QuotaBuckets,
+        now_millis: u64,
+        (user, topic): (&str, &str),
+        amount: Amount,
+    ) -> usize {
         let now = Duration::from_millis(now_millis);
         let mut send =
             || buckets.check(now, Some(user), topic).map(|()| buckets.charge(now, Some(user), topic, amount));
@@ -389,8 +394,8 @@ mod tests {
     #[test]
     fn topics_beyond_the_bucket_limit_share_one_bucket_until_idle_ones_are_evicted() {
         let mut buckets = buckets(Rates::default(), rates(1, 0));
-        let admitted_per_topic =
-            (0..BUCKETS_MAX + 50).map(|number| count_admitted(&mut buckets, 0, ("ann", &format!("T{number}")), ONE_MESSAGE));
+        let admitted_per_topic = (0..BUCKETS_MAX + 50)
+            .map(|number| count_admitted(&mut buckets, 0, ("ann", &format!("T{number}")), ONE_MESSAGE));
         assert_eq!(admitted_per_topic.sum::<usize>(), BUCKETS_MAX + 1, "the last 50 topics share one bucket");
         let usage = buckets.usage();
         assert_eq!(usage.len(), REPORTED_NAMES_MAX + 1);

@@ -444,9 +444,7 @@ impl Error {
             Error::TransactionClosed { .. } | Error::LiteSubscriptionIllegal { .. } => response::ILLEGAL_OPERATION,
             Error::TopicNotExist { .. } => response::TOPIC_NOT_EXIST,
             Error::GroupNotExist { .. } => response::SUBSCRIPTION_GROUP_NOT_EXIST,
-            Error::NoConsumerRegistered { .. } | Error::SubscriptionNotExist { .. } => {
-                response::SUBSCRIPTION_NOT_EXIST
-            }
+            Error::NoConsumerRegistered { .. } | Error::SubscriptionNotExist { .. } => response::SUBSCRIPTION_NOT_EXIST,
             Error::SubscriptionNotLatest { .. } => response::SUBSCRIPTION_NOT_LATEST,
             Error::SubscriptionIllegal { .. } => response::SUBSCRIPTION_PARSE_FAILED,
             Error::RegisteredFilterIllegal { .. } => response::FILTER_DATA_NOT_EXIST,
@@ -483,7 +481,9 @@ fn append_error_code(error: &AppendError) -> i32 {
         AppendError::MessageTooLarge { .. } | AppendError::PropertiesTooLarge { .. } => response::MESSAGE_ILLEGAL,
         AppendError::Empty => response::MESSAGE_ILLEGAL,
         AppendError::TopicInvalid(_) | AppendError::QueueInvalid(_) => response::INVALID_PARAMETER,
-        AppendError::StoreFailed(_) | AppendError::DiskFull(_) | AppendError::Stopping => response::SERVICE_NOT_AVAILABLE,
+        AppendError::StoreFailed(_) | AppendError::DiskFull(_) | AppendError::Stopping => {
+            response::SERVICE_NOT_AVAILABLE
+        }
         AppendError::NotLeading | AppendError::Busy => response::SERVICE_NOT_AVAILABLE,
         // These errors arise only in replication, never from a client's request.
         AppendError::NotFollowing

@@ -201,7 +201,10 @@ mod tests {
     #[test]
     fn online_local_master_is_preferred_over_name_server_and_last_known_master() {
         let local_link = LocalLink::new().0;
-        let check = |local_master: Option<LocalMaster>, reported: Option<&str>, known: MasterAddresses, expected: MasterAddresses| {
+        let check = |local_master: Option<LocalMaster>,
+                     reported: Option<&str>,
+                     known: MasterAddresses,
+                     expected: MasterAddresses| {
             assert_eq!(choose_upstream(local_master.as_ref(), reported.map(upstream), known, true), expected);
         };
         let with_local_link = |name| MasterAddresses { local_link: Some(local_link.clone()), ..upstream(name) };

@@ -27,7 +27,12 @@ impl BrokerAccess {
 }
 
 /// Adds the YAML files below `dir` to `found`, recursively. `entry_count` counts the directory entries visited so far.
-fn find_yaml_files(disk: &dyn Disk, dir: &Path, found: &mut Vec<PathBuf>, entry_count: &mut usize) -> Result<(), String> {
+fn find_yaml_files(
+    disk: &dyn Disk,
+    dir: &Path,
+    found: &mut Vec<PathBuf>,
+    entry_count: &mut usize,
+) -> Result<(), String> {
     for entry in disk.list(dir).map_err(|error| format!("{} cannot be listed: {error}", dir.display()))? {
         *entry_count += 1;
         if *entry_count > ENTRIES_MAX {

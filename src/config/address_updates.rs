@@ -72,12 +72,16 @@ impl Broker {
             self.values.is_set("haListenPort") || self.values.saved_for_restart.contains_key("haListenPort");
         let ha_port = match &self.dledger {
             Some(_) => ("the port in dLegerPeers", i64::from(self.ports.ha)),
-            None => ("haListenPort", if is_ha_port_set { next_start_values.number("haListenPort") } else { listen_port + 1 }),
+            None => (
+                "haListenPort",
+                if is_ha_port_set { next_start_values.number("haListenPort") } else { listen_port + 1 },
+            ),
         };
         let other_ports =
             self.update_constraints.ports.iter().map(|port| ("another port of this process", i64::from(*port)));
         let mut taken_ports: Vec<_> = other_ports.collect();
-        for (owner, port) in [("listenPort", listen_port), ("the VIP port (listenPort - 2)", listen_port - 2), ha_port] {
+        for (owner, port) in [("listenPort", listen_port), ("the VIP port (listenPort - 2)", listen_port - 2), ha_port]
+        {
             if let Some((other, _)) = taken_ports.iter().find(|(_, taken_port)| *taken_port == port) {
                 let what = format!("the broker could not start again: port {port} would be both {owner} and {other}");
                 errors.push(Error::Contradiction { place: self.values.location("listenPort"), what });
@@ -94,7 +98,12 @@ impl Broker {
     /// Copies the ports on which the `running` broker listens into `self`, the updated options, so that a new
     /// `listenPort` is only advertised. Also reports invalid address changes in `errors`. For a change that must not be
     /// saved, it clears `Change::file`, the file to which the change would be written.
-    pub(super) fn keep_ports_and_check_addresses(&mut self, running: &Broker, changes: &mut [Change], errors: &mut Errors) {
+    pub(super) fn keep_ports_and_check_addresses(
+        &mut self,
+        running: &Broker,
+        changes: &mut [Change],
+        errors: &mut Errors,
+    ) {
         let listen_port: u16 = self.values.number("listenPort");
         self.advertised_port = (listen_port != running.ports.main).then_some(listen_port);
         // `fast` is the VIP port.

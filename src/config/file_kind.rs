@@ -43,8 +43,8 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
     }
     let has_key = |key: &str| key_names().any(|name| name == key);
     // `STANDALONE_BROKER_CONTAINER_KEYS` are the container keys that a standalone broker's file may also have.
-    let has_container_only_key =
-        key_names().any(|name| is_exclusive_to(Section::Container, name) && !STANDALONE_BROKER_CONTAINER_KEYS.contains(&name));
+    let has_container_only_key = key_names()
+        .any(|name| is_exclusive_to(Section::Container, name) && !STANDALONE_BROKER_CONTAINER_KEYS.contains(&name));
     match CANDIDATE_SECTIONS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
         // A container's file into which a broker's setting was put by mistake.

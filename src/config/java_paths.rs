@@ -30,8 +30,7 @@ pub(super) fn use_java_paths_that_hold_data<'a>(
     diagnostics: &mut Diagnostics,
 ) {
     let mut is_any_replaced = false;
-    for line in
-        entries.into_iter().filter(|line| line.properties_info.is_some_and(|info| info.has_unescaped_non_ascii))
+    for line in entries.into_iter().filter(|line| line.properties_info.is_some_and(|info| info.has_unescaped_non_ascii))
     {
         let Some(Entry { value: Value::Path(path), location: Some(location) }) = values.entries.get_mut(&*line.key)
         else {

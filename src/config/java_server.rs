@@ -113,8 +113,8 @@ fn local_broker_document(
     // As in Java, the broker uses the Proxy's NameServers instead of those in its own file. The Proxy takes them from
     // `namesrvAddr`, or else from the environment variable NAMESRV_ADDR.
     let from_environment = (host_env.var)("NAMESRV_ADDR").filter(|addresses| !addresses.trim().is_empty());
-    let from_environment =
-        from_environment.map(|addresses| properties_entry(NAMESRV_ADDR_KEY, &addresses, non_file_location("NAMESRV_ADDR")));
+    let from_environment = from_environment
+        .map(|addresses| properties_entry(NAMESRV_ADDR_KEY, &addresses, non_file_location("NAMESRV_ADDR")));
     let from_proxy = proxy_table.entries.iter().find(|entry| entry.key == NAMESRV_ADDR_KEY).cloned();
     table.entries.extend(from_proxy.or(from_environment));
     let default_name = if file.is_some() { options.host_name.as_str() } else { STOCK_BROKER_NAME };

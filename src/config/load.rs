@@ -21,7 +21,8 @@ use super::properties::read_properties;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
 use super::resolve::{Diagnostics, broker_default, container_default, namesrv_default, resolve};
 use super::rules::{
-    check_broker, check_client_networks, check_broker_conflicts, check_process_ports, warn_broker, warn_unreachable_brokers,
+    check_broker, check_broker_conflicts, check_client_networks, check_process_ports, warn_broker,
+    warn_unreachable_brokers,
 };
 use super::values::{Entry, Value, Values};
 use super::{access, controller, memory_limit, proxy, secrets, security, time_zone, tls};

@@ -163,8 +163,10 @@ pub fn text_value<'t>(table: &'t RawTable, key: &str) -> Option<&'t str> {
 /// Parses the text of an `rmq-proxy.json`.
 pub fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<RawTable> {
     let location = |line: usize| SourceLocation { file: Arc::clone(file), line: line.max(1) };
-    let syntax_error = |error: serde_json::Error| Error::Syntax { place: location(error.line()), message: error.to_string() };
-    let object: Map<String, Json> = serde_json::from_str(text).map_err(|error| errors.push(syntax_error(error))).ok()?;
+    let syntax_error =
+        |error: serde_json::Error| Error::Syntax { place: location(error.line()), message: error.to_string() };
+    let object: Map<String, Json> =
+        serde_json::from_str(text).map_err(|error| errors.push(syntax_error(error))).ok()?;
     let entries = object.into_iter().filter_map(|(key, value)| {
         let value = match value {
             Json::Null => return None,

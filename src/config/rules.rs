@@ -213,7 +213,8 @@ pub fn warn_unreachable_brokers(container: &Container, brokers: &[Broker], warni
     const ONLY_LOOPBACK_WARNING: &str = "this host has no address other than loopback, so only local clients can connect; set this \
                               key, or start the broker after the network is up";
     for broker in brokers {
-        let advertises_loopback = broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
+        let advertises_loopback =
+            broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
         if container.bind.is_loopback() && !advertises_loopback {
             warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", WARNING);
         } else if advertises_loopback && !container.bind.is_loopback() && !broker.values.is_set("brokerIP1") {

@@ -169,8 +169,7 @@ impl Broker {
         let unchanged_to_save = unchanged_to_save.and_then(|name| self.change_for_current_value(name));
         let has_conf_file = self.origin.is_some();
         let not_saved = applied.iter().filter(|change| change.file.is_none()).map(|change| change.key);
-        let not_saved =
-            not_saved.filter(|key| has_conf_file && (self.is_standalone || !self.is_set_outside_conf(key)));
+        let not_saved = not_saved.filter(|key| has_conf_file && (self.is_standalone || !self.is_set_outside_conf(key)));
         let not_saved = not_saved.collect();
         let has_membership_key = ["dLegerPeers", "raft.learners"].iter().any(|key| request.contains_key(key));
         errors.into_result(Some(BrokerUpdate {

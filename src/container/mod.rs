@@ -304,7 +304,8 @@ fn open_admin_ports(
     if !ports.are_enabled() {
         return Ok(None);
     }
-    let dispatch = dispatch.with_guard(access.create_server_guard(Port::Container, CONTAINER_OWNER, &config.security.admin));
+    let dispatch =
+        dispatch.with_guard(access.create_server_guard(Port::Container, CONTAINER_OWNER, &config.security.admin));
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
         let service: Arc<dyn Service> = Arc::new(service.clone());
@@ -329,7 +330,8 @@ async fn start_namesrv(
     let handle = namesrv::start_with_credentials(options.into(), credentials, env, dispatch.transport()).await?;
     let service: Arc<dyn Service> = Arc::new(handle.with_networks(options.networks.clone()));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
-    let dispatch = dispatch.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));
+    let dispatch =
+        dispatch.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));
     let open = |port| {
         let address = SocketAddr::new(options.bind, port);
         dispatch.open(&NAMESRV_OWNER.into(), address, Some(&admission), Arc::clone(&service))

@@ -68,7 +68,8 @@ impl ContainerTls {
 
     fn files(&self) -> Vec<Arc<TlsFiles>> {
         let client = self.client.as_ref().map(TlsClient::files);
-        let mut files: Vec<_> = [self.remoting_server.files(), self.http_server.files()].into_iter().chain(client).cloned().collect();
+        let mut files: Vec<_> =
+            [self.remoting_server.files(), self.http_server.files()].into_iter().chain(client).cloned().collect();
         files.dedup_by(|a, b| Arc::ptr_eq(a, b));
         files
     }

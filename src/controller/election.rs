@@ -71,7 +71,8 @@ impl Election<'_> {
         let is_unfit = |id| {
             self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.report_satisfies(|report| report.unfit))
         };
-        let has_fit_successor = is_unfit(master.id) && self.best_in_sync_candidate().is_some_and(|other| !is_unfit(other));
+        let has_fit_successor =
+            is_unfit(master.id) && self.best_in_sync_candidate().is_some_and(|other| !is_unfit(other));
         // A lease is granted only to the incarnation that was elected, and a Java Controller does not record
         // incarnations. A native master that a Java Controller elected therefore gets no lease. It must hand over, so
         // that a new election records an incarnation.
@@ -89,7 +90,9 @@ impl Election<'_> {
         if self.context.now < elect_at {
             return Some(elect_at);
         }
-        if let Some(successor) = preferred.or_else(|| self.best_in_sync_candidate()).or_else(|| self.best_unclean_candidate()) {
+        if let Some(successor) =
+            preferred.or_else(|| self.best_in_sync_candidate()).or_else(|| self.best_unclean_candidate())
+        {
             self.elect(successor, if preferred.is_some() { "the replica has a better priority" } else { reason });
             return self.group.master.map(|master| self.heartbeat_deadline(master));
         }
@@ -168,8 +171,10 @@ impl Election<'_> {
         if self.group.in_sync.is_empty() {
             return self.run_first_election();
         }
-        let successor =
-            self.best_in_sync_candidate().or_else(|| self.in_sync_candidate_with_longest_log()).or_else(|| self.best_unclean_candidate())?;
+        let successor = self
+            .best_in_sync_candidate()
+            .or_else(|| self.in_sync_candidate_with_longest_log())
+            .or_else(|| self.best_unclean_candidate())?;
         self.elect(successor, "there was no master");
         self.group.master.map(|master| self.heartbeat_deadline(master))
     }
@@ -181,7 +186,8 @@ impl Election<'_> {
         let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
         let (_epoch, end_offset) = heartbeat.log_end;
         let wait = if end_offset.0 > 0 || is_heartbeat_missing { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
-        let elect_at = self.liveness.master_state.first_election_wait_started_at.get_or_insert(self.context.now).plus(wait);
+        let elect_at =
+            self.liveness.master_state.first_election_wait_started_at.get_or_insert(self.context.now).plus(wait);
         if self.context.now < elect_at {
             return Some(elect_at);
         }

@@ -190,7 +190,8 @@ impl Log {
 
     pub(super) fn on_peer_message(&mut self, message: PeerMessage) -> Result<(), Error> {
         let PeerMessage { from, saved_log_end, millis_since_leader_contact, payload } = message;
-        self.peers_last_leader_contact = self.peers_last_leader_contact.max(self.now.plus(-millis_since_leader_contact));
+        self.peers_last_leader_contact =
+            self.peers_last_leader_contact.max(self.now.plus(-millis_since_leader_contact));
         match payload {
             Payload::Raft(message) => {
                 if matches!(message, Message::Heartbeat { .. }) {
@@ -204,7 +205,10 @@ impl Log {
                 // need not be on disk yet, because the write that saves the entry also saves `hard_state`.
                 let raft = self.member().raft();
                 let is_from_leader = raft.leader() == Some(from) && raft.term() == snapshot.position.epoch;
-                if is_from_leader && self.hard_state.term == raft.term() && snapshot.position > self.newest_entry.position {
+                if is_from_leader
+                    && self.hard_state.term == raft.term()
+                    && snapshot.position > self.newest_entry.position
+                {
                     self.groups = groups;
                     self.set_newest_entry(snapshot);
                 }

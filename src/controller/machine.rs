@@ -469,7 +469,8 @@ impl<R> Machine<R> {
 
     /// Returns the state whose changes trigger a notification: the master epoch, and whether the master must hand over.
     fn role_state(&self, name: &str) -> (i32, bool) {
-        let is_handing_over = self.liveness.groups.get(name).is_some_and(|liveness| liveness.master_state.is_handing_over);
+        let is_handing_over =
+            self.liveness.groups.get(name).is_some_and(|liveness| liveness.master_state.is_handing_over);
         (self.log.groups.get(name).map_or(0, |group| group.master_epoch), is_handing_over)
     }
 

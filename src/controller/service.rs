@@ -68,8 +68,12 @@ pub async fn start(
         |pool_full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(pool_full) };
     let LockedDir { lock, state_file_content } =
         share.run(move || storage::open(&*disk, &config_copy)).await.map_err(pool_error)??;
-    let machine =
-        Machine::open(config.clone(), state_file_content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
+    let machine = Machine::open(
+        config.clone(),
+        state_file_content.as_deref(),
+        env.clock.monotonic().into(),
+        env.entropy.next_u64(),
+    )?;
     let (mailbox, inputs) = mailbox::bounded(WAITING_INPUTS_MAX);
     let owner = "controller".into();
     let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);

@@ -241,7 +241,9 @@ impl Admission {
         } else if has_reservation {
             return Ok(());
         } else if requests > 0 && lane_bytes + bytes > bytes_max {
-            format!("the {server} holds {lane_bytes} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})")
+            format!(
+                "the {server} holds {lane_bytes} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})"
+            )
         } else if requests > 0 && exceeds_memory_share(incoming, memory) {
             format!(
                 "the {server} holds {memory} bytes of {label} requests in flight, and its share of the container's \
@@ -315,11 +317,17 @@ impl Service for AdmissionService {
             connection.set_on_probation(false);
         }
         let (lane, polls) = (policy.lane, connection.long_polls_in_flight());
-        let connection_requests = if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
+        let connection_requests =
+            if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
         let (memory_share, has_reservation) =
             (connection.lane_byte_limit(), lane == Lane::Send && connection.has_reservation());
-        if let Err(reason) = self.admission.try_admit(IncomingRequest { lane, bytes, connection_requests, memory_share, has_reservation })
-        {
+        if let Err(reason) = self.admission.try_admit(IncomingRequest {
+            lane,
+            bytes,
+            connection_requests,
+            memory_share,
+            has_reservation,
+        }) {
             return request.reply.respond(busy_response(&reason));
         }
         if connection.has_reservation() {
@@ -453,7 +461,9 @@ mod tests {
         let admission = Admission::new(Port::Broker, AdmissionLimits { fetch, ..LIMITS }, Arc::new(SystemClock::new()));
         let pulls = |_| {
             (1..)
-                .take_while(|connection_requests| admission.try_admit(incoming(Lane::Fetch, 200, *connection_requests)).is_ok())
+                .take_while(|connection_requests| {
+                    admission.try_admit(incoming(Lane::Fetch, 200, *connection_requests)).is_ok()
+                })
                 .count()
         };
         (0..connections).map(pulls).collect()
@@ -464,7 +474,9 @@ mod tests {
         let admission = Admission::new(Port::Broker, AdmissionLimits::default(), Arc::new(SystemClock::new()));
         let memory_share = 16 * (200 + POLL_OVERHEAD_BYTES);
         let is_admitted = |connection_requests: &usize| {
-            admission.try_admit(IncomingRequest { memory_share, ..incoming(Lane::Fetch, 200, *connection_requests) }).is_ok()
+            admission
+                .try_admit(IncomingRequest { memory_share, ..incoming(Lane::Fetch, 200, *connection_requests) })
+                .is_ok()
         };
         let admitted: [usize; 6] = std::array::from_fn(|_| (1..).take_while(is_admitted).count());
         assert_eq!(admitted, [8, 4, 2, 1, 1, 1]);

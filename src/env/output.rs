@@ -166,7 +166,9 @@ impl<T: Write> Writer<T> {
         let (mut text, mut unreported_drops) = (Vec::new(), 0);
         while let Some(dropped) = self.wait_for_text(&mut text) {
             unreported_drops += self.write_and_count_failed_lines(&text) + dropped;
-            if unreported_drops > 0 && self.write_and_count_failed_lines((self.drop_notice)(unreported_drops).as_bytes()) == 0 {
+            if unreported_drops > 0
+                && self.write_and_count_failed_lines((self.drop_notice)(unreported_drops).as_bytes()) == 0
+            {
                 unreported_drops = 0;
             }
             text.clear();
@@ -184,8 +186,11 @@ impl<T: Write> Writer<T> {
                 return None;
             }
             if let Some(flush_interval) = self.flush_interval {
-                (pending, _) =
-                    self.queue.text_arrived.wait_timeout(pending, flush_interval).unwrap_or_else(PoisonError::into_inner);
+                (pending, _) = self
+                    .queue
+                    .text_arrived
+                    .wait_timeout(pending, flush_interval)
+                    .unwrap_or_else(PoisonError::into_inner);
                 break;
             }
             pending = self.queue.text_arrived.wait(pending).unwrap_or_else(PoisonError::into_inner);

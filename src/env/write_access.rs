@@ -33,7 +33,9 @@ fn advice(dir: &Path) -> Option<String> {
     }
     // The advised command changes the owner of only the data directory, never of a parent such as /var/lib.
     let mkdir_prefix = if nearest_existing == dir { String::new() } else { format!("mkdir -p {quoted_dir} && ") };
-    Some(format!("user {user} may not write to {path}: as root, run: {mkdir_prefix}chown -R {user}:{group} {quoted_dir}"))
+    Some(format!(
+        "user {user} may not write to {path}: as root, run: {mkdir_prefix}chown -R {user}:{group} {quoted_dir}"
+    ))
 }
 
 /// Checks `path` and the entries up to `depth` levels below it. Returns the first one that this process cannot write,

@@ -52,7 +52,8 @@ impl BootLines {
 
     /// Removes and returns the lines that are due, given the brokers that are running.
     pub(super) fn take_due(&mut self, running: &[&BrokerIdentity], now_millis: i64) -> String {
-        let due = self.pending.extract_if(.., |(broker, _)| broker.as_ref().is_none_or(|broker| running.contains(&broker)));
+        let due =
+            self.pending.extract_if(.., |(broker, _)| broker.as_ref().is_none_or(|broker| running.contains(&broker)));
         let mut text: String = due.map(|(_, line)| line + "\n").collect();
         if self.pending.is_empty() && std::mem::take(&mut self.is_proxy_pending) {
             let now = DateTime::from_timestamp_millis(now_millis).unwrap_or_default();

@@ -50,7 +50,10 @@ pub(super) struct ConfDir<'a> {
 }
 
 impl<'a> ConfDir<'a> {
-    pub(super) fn find(host_env: &HostEnv, directories: &'a dyn Directories) -> Result<ConfDir<'a>, AmbiguousMountError> {
+    pub(super) fn find(
+        host_env: &HostEnv,
+        directories: &'a dyn Directories,
+    ) -> Result<ConfDir<'a>, AmbiguousMountError> {
         let current_dir = &host_env.current_dir;
         let home = (host_env.var)("ROCKETMQ_HOME").filter(|home| !home.is_empty());
         let home = home.map(|home| normalize_path(&current_dir.join(home)));

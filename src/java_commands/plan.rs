@@ -12,7 +12,7 @@ use crate::config::{HostEnv, JavaOptions, JavaServer, Override};
 use super::arguments::{
     Arguments, BROKER_CONFIG, BROKER_FILES, CONFIG, ENABLE_PROXY, NAMESRV, PROXY_CONFIG, PROXY_MODE,
 };
-use super::conf_dir::{ConfDir, Directories, AmbiguousMountError};
+use super::conf_dir::{AmbiguousMountError, ConfDir, Directories};
 use super::system_properties::{PROXY_CONFIG_PATH, SystemProperties, with_variable};
 
 /// The input for loading the configuration.
@@ -55,16 +55,26 @@ impl Plan {
             add_override("namesrvAddr", arguments.value(NAMESRV).map(str::to_owned), "-n");
         }
         let broker_files = arguments.value(BROKER_FILES).map(|files| files.split(':').filter(|it| !it.is_empty()));
-        add_override("brokerConfigPaths", broker_files.map(|files| files.map(locate).collect::<Vec<_>>().join(":")), "-b");
+        add_override(
+            "brokerConfigPaths",
+            broker_files.map(|files| files.map(locate).collect::<Vec<_>>().join(":")),
+            "-b",
+        );
         if options.server == JavaServer::Proxy {
             let mode = arguments.has(ENABLE_PROXY).then_some("local").or(arguments.value(PROXY_MODE));
             add_override("proxyMode", mode.map(str::to_ascii_uppercase), "-pm");
-            add_override("brokerConfigPath", arguments.value(CONFIG).or(arguments.value(BROKER_CONFIG)).map(locate), "-bc");
+            add_override(
+                "brokerConfigPath",
+                arguments.value(CONFIG).or(arguments.value(BROKER_CONFIG)).map(locate),
+                "-bc",
+            );
             let explicit_file = arguments.value(PROXY_CONFIG).or(properties.get(PROXY_CONFIG_PATH));
             let separate_proxy_home = proxy_home.filter(|dir| Some(dir) != home.as_ref());
             options.file = explicit_file
                 .map(|file| conf.locate(file))
-                .or(separate_proxy_home.map(|dir| dir.join("conf/rmq-proxy.json")).filter(|file| directories.exists(file)))
+                .or(separate_proxy_home
+                    .map(|dir| dir.join("conf/rmq-proxy.json"))
+                    .filter(|file| directories.exists(file)))
                 .or_else(|| conf.default_file(Path::new("rmq-proxy.json")));
         }
 

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::env::ServerProcess;
 
-use super::{Error, ServerNames, SERVERS, server_names};
+use super::{Error, SERVERS, ServerNames, server_names};
 
 /// Runs the command and returns its output.
 pub(super) fn run(arguments: &[String]) -> Result<String, Error> {

@@ -11,7 +11,7 @@ use crate::store::owner;
 use super::arguments::{self, Arguments, HELP, PRINT_ALL, PRINT_IMPORTANT};
 use super::boot_lines::BootLines;
 use super::plan::Plan;
-use super::{Error, CommandOutcome, server_names};
+use super::{CommandOutcome, Error, server_names};
 
 /// Maximum size of one log file in `~/logs/rocketmqlogs`.
 const LOG_FILE_BYTES: u64 = 128 << 20;
@@ -24,7 +24,11 @@ const IMPORTANT_KEYS: &str = "
     brokerName brokerRole deleteWhen fileReservedTime flushDiskType listenPort namesrvAddr storePathCommitLog
     storePathRootDir";
 
-pub(super) fn run(server: JavaServer, raw_arguments: &[String], log_filter: Option<&str>) -> Result<CommandOutcome, Error> {
+pub(super) fn run(
+    server: JavaServer,
+    raw_arguments: &[String],
+    log_filter: Option<&str>,
+) -> Result<CommandOutcome, Error> {
     let flags = arguments::flags(server, raw_arguments);
     let arguments = Arguments::parse(flags, raw_arguments)?;
     if arguments.has(HELP) {

@@ -171,7 +171,10 @@ fn files_mounted_under_another_version_take_precedence() {
     // A directory with its own `bin` is a separate installation, not a mount, so its files are ignored.
     let installation = ("/home/rocketmq-5.3.1/bin/mqbroker", "");
     assert_eq!(broker_name("--enable-proxy", &[stock, mounted, installation]).unwrap(), "stock");
-    assert_eq!(broker_name("--enable-proxy", &[stock, ("/home/rocketmq-tools/conf/broker.conf", "")]).unwrap(), "stock");
+    assert_eq!(
+        broker_name("--enable-proxy", &[stock, ("/home/rocketmq-tools/conf/broker.conf", "")]).unwrap(),
+        "stock"
+    );
     assert!(broker_name("-c ../conf/missing.conf", &[stock, mounted]).unwrap_err().contains("missing.conf"));
     let second = ("/home/rocketmq-4.9.4/conf/broker.conf", "");
     assert!(broker_name("--enable-proxy", &[stock, mounted, second]).unwrap_err().contains("keep only one"));
@@ -211,7 +214,8 @@ fn only_the_ports_that_java_opens_are_opened_unless_metrics_are_enabled() {
         let config = load(server, "", &[], &[NAMESRV_ADDR]);
         assert_eq!((config.http, config.container.ports.are_enabled()), (None, server == Container), "{server:?}");
     }
-    let http_address = |server, line, text, vars| load(server, line, &[("/f", text)], vars).http.unwrap().listen.to_string();
+    let http_address =
+        |server, line, text, vars| load(server, line, &[("/f", text)], vars).http.unwrap().listen.to_string();
     assert_eq!(http_address(Broker, "-c /f", "metricsExporterType=PROM", &[]), "0.0.0.0:5557");
     assert_eq!(http_address(Broker, "-c /f", "metricsExporterType=PROM\nbindAddress=::1", &[]), "[::1]:5557");
     let json =

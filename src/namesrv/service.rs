@@ -20,8 +20,8 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::core::{Core, Effects, Response};
 use super::duplicate_master::{self, ConflictDecision};
 use super::files::{File, Files};
-use super::registration_queues::RegistrationQueues;
 use super::push::{self, BrokerNotifier};
+use super::registration_queues::RegistrationQueues;
 use super::request::{self, BrokerRequest};
 use super::settings::Settings;
 use super::table::{Limits, MinBrokerChanged, Registration, Rules};
@@ -267,7 +267,9 @@ impl Service for Handle {
         // Large registrations are parsed on another thread. `registration_queues` keeps related requests in order.
         if request::is_topic_deletion(&request.command) {
             let handle = self.clone();
-            return self.registration_queues.submit_after_all(Computation::new(0, move || handle.parse_and_queue(request)));
+            return self
+                .registration_queues
+                .submit_after_all(Computation::new(0, move || handle.parse_and_queue(request)));
         }
         let Some(broker_name) = request::affected_broker_name(&request.command).map(str::to_owned) else {
             return self.parse_and_queue(request);

@@ -317,7 +317,11 @@ mod tests {
                 out.add_histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
             });
             let out = text(Format::Text, vec![source]);
-            assert_eq!(out.matches(&format!("=\"{escaped}\"")).count(), 2 * 5, "two labels in each of five lines: {out}");
+            assert_eq!(
+                out.matches(&format!("=\"{escaped}\"")).count(),
+                2 * 5,
+                "two labels in each of five lines: {out}"
+            );
         }
     }
 

@@ -68,7 +68,11 @@ pub fn start(filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error
 /// # Errors
 /// The same as for [`start`]. An unwritable file is not an error: a warning goes to stderr, and the writer
 /// tries to open the file again for each line.
-pub fn start_with_optional_file(file: Option<&LogFile>, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
+pub fn start_with_optional_file(
+    file: Option<&LogFile>,
+    filter: Option<&str>,
+    env_filter: Option<&str>,
+) -> Result<(), Error> {
     start_outputs(file, None, filter, env_filter)
 }
 

@@ -122,7 +122,11 @@ mod tests {
 
     #[test]
     fn only_messages_in_their_real_topic_are_dispatched() {
-        assert!(accepts_messages_of("%LMQ%a", "t") && accepts_messages_of("%LMQ%$t$a", "t") && !accepts_messages_of("%LMQ%$u$a", "t"));
+        assert!(
+            accepts_messages_of("%LMQ%a", "t")
+                && accepts_messages_of("%LMQ%$t$a", "t")
+                && !accepts_messages_of("%LMQ%$u$a", "t")
+        );
         let system_topics = [topic_name::SCHEDULE, topic_name::WHEEL_TIMER, topic_name::TRANSACTION_HALF];
         for topic in system_topics.into_iter().chain(["%RETRY%g", "%DLQ%g", "%LMQ%b"]) {
             assert!(!accepts_messages_of("%LMQ%a", topic), "{topic}");

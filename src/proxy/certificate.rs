@@ -24,7 +24,11 @@ impl ProxyTls {
 }
 
 /// Reads and validates the configured certificate and key files. `handshakes` limits concurrent TLS handshakes.
-pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk, handshakes: &Arc<HandshakeLimiter>) -> Result<ProxyTls, Error> {
+pub(crate) fn load(
+    options: &config::Proxy,
+    disk: &dyn Disk,
+    handshakes: &Arc<HandshakeLimiter>,
+) -> Result<ProxyTls, Error> {
     let load =
         |options| TlsServer::load(options, disk, handshakes).map_err(|error| Error::Certificate(error.to_string()));
     let grpc = load(&options.grpc_tls)?;

@@ -107,7 +107,9 @@ impl Error {
             ),
             Error::NoGroup(group) => format!("group not found: {group}; {self}"),
             Error::NoMaster(broker) => format!("{PROXY_EXCEPTION_PREFIX}cannot find broker {broker}; {self}"),
-            Error::ConfiguredLimitReached(_) | Error::FixedLimitReached(..) | Error::Call(_) if self.code() == Code::TooManyRequests => {
+            Error::ConfiguredLimitReached(_) | Error::FixedLimitReached(..) | Error::Call(_)
+                if self.code() == Code::TooManyRequests =>
+            {
                 format!("flow limit; {self}")
             }
             Error::Broker { code: response::POLLING_FULL, .. } => format!("polling full; {self}"),
@@ -172,7 +174,9 @@ mod tests {
     #[test]
     fn overload_errors_start_with_the_java_proxy_texts() {
         let polling_full = Error::Broker { code: response::POLLING_FULL, remark: "NO_MESSAGE_IN_QUEUE".to_owned() };
-        for (error, text) in [(Error::ConfiguredLimitReached("limits.sessions"), "flow limit; "), (polling_full, "polling full; ")] {
+        for (error, text) in
+            [(Error::ConfiguredLimitReached("limits.sessions"), "flow limit; "), (polling_full, "polling full; ")]
+        {
             assert!(error.status().message.starts_with(text), "{error:?}");
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Shared;
 use crate::observe::catalogue as series;
-use crate::observe::exposition::{OwnerLabels, MetricsSource, to_sample};
+use crate::observe::exposition::{MetricsSource, OwnerLabels, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 
 pub(super) struct CallMetrics {

@@ -131,8 +131,8 @@ impl Proxy {
         let new_client = || {
             Client::new(&proxy_name, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy()
         };
-        let namesrv_client =
-            new_client().with_credentials(container_access.security().credentials_for_namesrv_and_controller(&options.access));
+        let namesrv_client = new_client()
+            .with_credentials(container_access.security().credentials_for_namesrv_and_controller(&options.access));
         let routes =
             Arc::new(routes::Routes::new(&options.namesrv_addrs, container_name_servers, &namesrv_client, &env.clock));
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
@@ -160,7 +160,8 @@ impl Proxy {
             metrics: metrics::CallMetrics::new(recorder.clone()),
             proxy_name: Arc::clone(&proxy_name),
         });
-        let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, new_client(), dispatch)).transpose()?;
+        let remoting =
+            (options.remoting_port != 0).then(|| remoting::open(&shared, new_client(), dispatch)).transpose()?;
         // Reload the certificate and key files periodically.
         shared.tls.files().iter().for_each(|files| files.watch(options.certificate_interval, &shared.env));
         shared.spawn(TaskKind::Access, follow_access_changes(Arc::clone(&shared)));

@@ -181,8 +181,9 @@ impl Routes {
 
     async fn cached_masters(&self, max_age: Duration) -> Result<Arc<Masters>, Error> {
         let load = || async {
-            let info: ClusterInfo =
-                decode_body(self.sign_and_send_to_any_namesrv(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
+            let info: ClusterInfo = decode_body(
+                self.sign_and_send_to_any_namesrv(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?,
+            )?;
             let with_master = |(name, broker): (String, BrokerData)| {
                 Master::from_broker_data(&broker).map(|master| (name.into(), (broker.cluster, master)))
             };
@@ -193,8 +194,9 @@ impl Routes {
 
     async fn load_route(&self, topic: &str) -> Result<Arc<Route>, Error> {
         let header = RouteRequest { topic, accept_standard_json_only: None };
-        let response =
-            self.sign_and_send_to_any_namesrv(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext))).await?;
+        let response = self
+            .sign_and_send_to_any_namesrv(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext)))
+            .await?;
         if response.code == response::TOPIC_NOT_EXIST {
             return Err(Error::NoRoute(topic.to_owned()));
         }
@@ -253,7 +255,10 @@ impl Route {
     /// Returns the master of the named broker if it has readable queues, otherwise that of the next readable broker in
     /// round-robin order.
     pub(super) fn readable_master(&self, name: &str) -> Option<&Master> {
-        let next = || self.readable_brokers().nth(self.round_robin.fetch_add(1, Relaxed).checked_rem(self.readable_brokers().count())?);
+        let next = || {
+            self.readable_brokers()
+                .nth(self.round_robin.fetch_add(1, Relaxed).checked_rem(self.readable_brokers().count())?)
+        };
         self.readable_brokers().find(|queues| &*queues.master.name == name).or_else(next).map(|queues| &queues.master)
     }
 

@@ -129,7 +129,10 @@ mod tests {
     #[test]
     fn learners_follow_the_configuration() {
         let check = |present: &[u32], wanted: &[u32], expected: Option<MemberChange>| {
-            assert_eq!(next_learner_change(&membership_with_learners(present), &config(&[0, 1, 2, 3, 4], wanted)), expected);
+            assert_eq!(
+                next_learner_change(&membership_with_learners(present), &config(&[0, 1, 2, 3, 4], wanted)),
+                expected
+            );
         };
         // The arguments are the current learners, the configured learners, and the expected change.
         check(&[], &[], None);

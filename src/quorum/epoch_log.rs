@@ -107,8 +107,7 @@ mod tests {
     /// epochs as `number-start`, or is `None` if no write begins.
     fn assert_state(epoch_log: &mut EpochLog, is_saved: bool, expected_write: Option<&str>) {
         assert_eq!(epoch_log.is_saved(), is_saved);
-        let lines =
-            epoch_log.begin_write(Moment(5_000)).map(|text| text.lines().skip(2).collect::<Vec<_>>().join(" "));
+        let lines = epoch_log.begin_write(Moment(5_000)).map(|text| text.lines().skip(2).collect::<Vec<_>>().join(" "));
         assert_eq!(lines.as_deref(), expected_write);
     }
 

@@ -195,7 +195,8 @@ impl Raft {
             State::Follower | State::Leader(_) => return,
         };
         let voters = self.saved_hard_state.membership.voters.iter().copied();
-        let remaining_voters: Vec<MemberId> = voters.filter(|voter| *voter != self.me && !tally.has_vote_from(*voter)).collect();
+        let remaining_voters: Vec<MemberId> =
+            voters.filter(|voter| *voter != self.me && !tally.has_vote_from(*voter)).collect();
         for voter in remaining_voters {
             self.send_after_save(voter, message.clone());
         }

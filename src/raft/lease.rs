@@ -16,7 +16,11 @@ impl Raft {
     /// Returns when the leader sent the newest heartbeat that a majority has acknowledged. A member's acknowledgement
     /// also covers all earlier heartbeats. `acked_send_time` returns the same kind of time for a single member. The
     /// leader counts as having acknowledged a heartbeat sent at `now`.
-    fn quorum_acked_send_time(&self, now: Moment, acked_send_time: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
+    fn quorum_acked_send_time(
+        &self,
+        now: Moment,
+        acked_send_time: impl Fn(MemberId) -> Option<Moment>,
+    ) -> Option<Moment> {
         self.saved_hard_state
             .membership
             .quorum_value(|member| if member == self.me { Some(now) } else { acked_send_time(member) })
@@ -27,7 +31,8 @@ impl Raft {
     pub(super) fn holds_lease(&self, now: Moment, leader_state: &LeaderState) -> bool {
         let acked_send_time =
             |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
-        self.quorum_acked_send_time(now, acked_send_time).is_some_and(|sent_at| now.since(sent_at) < self.options.lease_millis())
+        self.quorum_acked_send_time(now, acked_send_time)
+            .is_some_and(|sent_at| now.since(sent_at) < self.options.lease_millis())
     }
 
     /// Returns when the leader must step down if it gets no further acknowledgements. Every voter is treated as having
@@ -36,9 +41,13 @@ impl Raft {
     pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
         let acked_send_time = |member: MemberId| {
             let sent_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
-            Some(sent_at.map_or(leader_state.membership_effective_at, |sent_at| sent_at.max(leader_state.membership_effective_at)))
+            Some(sent_at.map_or(leader_state.membership_effective_at, |sent_at| {
+                sent_at.max(leader_state.membership_effective_at)
+            }))
         };
-        self.quorum_acked_send_time(now, acked_send_time).unwrap_or(leader_state.membership_effective_at).plus(self.options.election_min_millis)
+        self.quorum_acked_send_time(now, acked_send_time)
+            .unwrap_or(leader_state.membership_effective_at)
+            .plus(self.options.election_min_millis)
     }
 
     /// Returns whether this voter has received a leader's heartbeat so recently that it must still refuse to vote.

@@ -86,10 +86,15 @@ impl Raft {
             return Err(ChangeRefused::Transferring);
         }
         // The marker is the first record of the leader's term.
-        let has_committed_in_term = leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
+        let has_committed_in_term =
+            leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
         let majority_has_committed_data = self.majority_matched_offset(leader_state) >= self.committed;
         let is_membership_saved_locally = self.hard_state.membership == self.saved_hard_state.membership;
-        if !(has_committed_in_term && majority_has_committed_data && is_membership_saved_locally && self.is_membership_saved_by_majority(leader_state)) {
+        if !(has_committed_in_term
+            && majority_has_committed_data
+            && is_membership_saved_locally
+            && self.is_membership_saved_by_majority(leader_state))
+        {
             return Err(ChangeRefused::PreviousChangePending);
         }
         self.saved_hard_state.membership.with_change(change)

@@ -202,7 +202,12 @@ fn a_leader_detects_lagging_followers() {
     let now = raft.next_deadline();
     raft.tick(now, LOG, &mut Vec::new());
     let membership = member().membership().clone();
-    deliver_message(&mut raft, now.0, 1, Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership });
+    deliver_message(
+        &mut raft,
+        now.0,
+        1,
+        Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership },
+    );
     deliver_message(&mut raft, now.0, 1, Message::VoteAnswer { term: Term(3), granted: true });
     assert_eq!(raft.role(), Role::Leader);
     assert!(!raft.has_lagging_follower(now, LOG.end), "no follower has responded yet");
@@ -393,7 +398,8 @@ fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
         membership: member().membership().clone(),
         ..HardState::default()
     };
-    let start_member = || Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(0), 1);
+    let start_member =
+        || Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(0), 1);
     let mut raft = start_member();
     assert_eq!(deliver_message(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
     assert_eq!(deliver_message(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);

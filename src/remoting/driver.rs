@@ -157,8 +157,11 @@ impl Driver {
         owned_socket(&mut self.socket)?.outbound.append(commands, self.connection.counters());
         let is_socket_full = self.write(context)?;
         let pause_bytes = self.connection.transport().limits().outbox_pause_bytes;
-        let read_state =
-            if draining || (is_socket_full && queued_bytes > pause_bytes) { ReadState::Paused } else { self.read(context)? };
+        let read_state = if draining || (is_socket_full && queued_bytes > pause_bytes) {
+            ReadState::Paused
+        } else {
+            self.read(context)?
+        };
         if read_state == ReadState::Progress {
             return Ok(true);
         }

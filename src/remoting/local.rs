@@ -82,7 +82,8 @@ impl LocalConnection {
             if !(client.poll_outbox(context) && server.poll_outbox(context)) {
                 return Poll::Ready(());
             }
-            let (has_delivered_to_server, has_delivered_to_client) = (server.receive_from(client, context), client.receive_from(server, context));
+            let (has_delivered_to_server, has_delivered_to_client) =
+                (server.receive_from(client, context), client.receive_from(server, context));
             if !has_delivered_to_server && !has_delivered_to_client {
                 return Poll::Pending;
             }

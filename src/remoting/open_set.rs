@@ -62,7 +62,11 @@ struct SweepRules {
 }
 
 /// Updates a connection's history with a new sample and returns the reason to close it, if any.
-fn check_timeouts(history: SweepHistory, sample: ActivitySample, rules: SweepRules) -> (SweepHistory, Option<CloseReason>) {
+fn check_timeouts(
+    history: SweepHistory,
+    sample: ActivitySample,
+    rules: SweepRules,
+) -> (SweepHistory, Option<CloseReason>) {
     // A connection is not idle while the peer waits for a response, because this side is then the slow one. The
     // exception is a peer that has stopped reading, so that writes are blocked.
     let is_idle = sample.io_count == history.io_count && (sample.is_write_blocked || !sample.has_requests_in_flight);
@@ -76,7 +80,8 @@ fn check_timeouts(history: SweepHistory, sample: ActivitySample, rules: SweepRul
         same_frame_sweeps,
     };
     let frame_limit = if rules.partial_frame_memory_low { rules.low_memory_sweeps_max } else { rules.idle_sweeps_max };
-    let blocked_limit = if rules.outbound_memory_exhausted { rules.low_memory_sweeps_max } else { rules.idle_sweeps_max };
+    let blocked_limit =
+        if rules.outbound_memory_exhausted { rules.low_memory_sweeps_max } else { rules.idle_sweeps_max };
     let reason = if sample.is_write_blocked && idle_sweeps >= blocked_limit {
         Some(CloseReason::SlowPeer)
     } else if idle_sweeps >= rules.idle_sweeps_max {

@@ -336,7 +336,11 @@ impl Drop for ReplySlot {
             let remark = "the request was given up before a response was sent, because its handler is stopping or has \
                  failed; try again";
             let code = response::SYSTEM_ERROR;
-            self.finish(Command { code, remark: Some(remark.to_owned()), ..Command::default() }, true, Writer::ConnectionTask);
+            self.finish(
+                Command { code, remark: Some(remark.to_owned()), ..Command::default() },
+                true,
+                Writer::ConnectionTask,
+            );
         }
     }
 }

@@ -163,7 +163,8 @@ impl Epochs {
         }
         let (own_oldest, leader_oldest) = (self.list.first()?, leader.list.first()?);
         let is_leader_newer = self.newest()?.number < leader_oldest.number;
-        (is_leader_newer && own_oldest.start <= leader_oldest.start && leader_oldest.start <= end).then_some(leader_oldest.start)
+        (is_leader_newer && own_oldest.start <= leader_oldest.start && leader_oldest.start <= end)
+            .then_some(leader_oldest.start)
     }
 
     /// Like [`Epochs::consistent_point`], but for an elected leader, whose log is authoritative regardless of the epoch
@@ -303,8 +304,9 @@ mod tests {
     #[test]
     fn restarts_from_the_same_log_get_distinct_epoch_numbers() {
         let existing_epochs = epochs(&[(1, 0), (500, 300)]);
-        let number =
-            |second: i64, random| existing_epochs.next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + second) * 1_000), random));
+        let number = |second: i64, random| {
+            existing_epochs.next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + second) * 1_000), random))
+        };
         assert_eq!([number(600, 7), number(601, 7)], [600, 601]);
         // The clock was set back.
         assert_eq!([number(400, 7), number(400, 8)], [508, 509]);

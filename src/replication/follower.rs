@@ -469,8 +469,9 @@ mod tests {
     #[test]
     fn a_member_behind_the_leaders_retention_reports_a_log_gap() {
         let log_with = |end: i64, list: &[(i32, i64)]| LogState { term: Some(Term(3)), ..log(end, end, list) };
-        let log_gap =
-            |end, first| Err(LinkCloseReason::FollowerMustResync { end: PhysicalOffset(end), first: PhysicalOffset(first) });
+        let log_gap = |end, first| {
+            Err(LinkCloseReason::FollowerMustResync { end: PhysicalOffset(end), first: PhysicalOffset(first) })
+        };
         let welcome = |list: &[(i32, i64)]| Welcome {
             end: PhysicalOffset(9_000),
             epochs: epochs(list),
@@ -481,7 +482,8 @@ mod tests {
         member.on_welcome(Moment(1), &welcome(&[(1, 0), (3, 8_000)]), &own_log).unwrap();
         assert_eq!(member.on_frame(Moment(2), &header(1, 5_000, 50)), log_gap(100, 5_000));
         // The leader has also deleted the epochs of the missing range.
-        let handshake_result = |list: &[(i32, i64)]| follower(&own_log).on_welcome(Moment(1), &welcome(list), &own_log).map(drop);
+        let handshake_result =
+            |list: &[(i32, i64)]| follower(&own_log).on_welcome(Moment(1), &welcome(list), &own_log).map(drop);
         assert_eq!(handshake_result(&[(3, 8_000)]), log_gap(100, 8_000));
         // Epoch 3 starts at offset 50, so the follower's later bytes were never committed. Its earlier bytes cannot be
         // matched either, because the leader has deleted epoch 1.

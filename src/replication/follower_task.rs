@@ -215,7 +215,8 @@ impl<T> FollowerTask<T> {
             return Ok((link, Dialect::Ours, accepted.welcome.reign));
         }
         let address = leader.address.as_deref().ok_or(DisconnectReason::NoLeader)?;
-        let connecting = async { self.security.secure_outgoing(self.link_kind, address, Stream::connect(address).await?).await };
+        let connecting =
+            async { self.security.secure_outgoing(self.link_kind, address, Stream::connect(address).await?).await };
         let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
         let mut stream = connecting.await.map_err(|_| DisconnectReason::Timeout)?.map_err(LinkError::from)?;
         let state = self.log_state.borrow_and_update().clone();

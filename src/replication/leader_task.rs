@@ -218,12 +218,14 @@ impl LeaderTask {
             Ok(Ok(follower_hello)) => follower_hello,
             Ok(Err(error)) => return self.log_rejection(remote, &error),
             Err(_) => {
-                return self.log_rejection(remote, &LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis });
+                return self
+                    .log_rejection(remote, &LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis });
             }
         };
         let (dialect, replica, term, first_report) = match follower_hello {
             FollowerHello::Java(_) if !self.log_state.borrow().accepts_followers => {
-                return self.log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
+                return self
+                    .log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
             }
             FollowerHello::Java(report) => (Dialect::Java, FollowerIdentity::Host(remote.ip()), None, Some(report)),
             FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
@@ -239,8 +241,11 @@ impl LeaderTask {
                 if let Err(error) = send_welcome.await {
                     return self.log_rejection(remote, &error);
                 }
-                let replica_with_id =
-                    if follower_hello == FollowerHello::Native(hello) { FollowerIdentity::Broker } else { FollowerIdentity::Learner };
+                let replica_with_id = if follower_hello == FollowerHello::Native(hello) {
+                    FollowerIdentity::Broker
+                } else {
+                    FollowerIdentity::Learner
+                };
                 (Dialect::Ours, replica_with_id(hello.broker), hello.term, None)
             }
         };
@@ -257,7 +262,8 @@ impl LeaderTask {
         };
         let log = self.log_state.borrow().clone();
         if !log.accepts_followers {
-            return self.log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: log.term, current_term: log.term });
+            return self
+                .log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: log.term, current_term: log.term });
         }
         let replica = if is_learner { FollowerIdentity::Learner(broker) } else { FollowerIdentity::Broker(broker) };
         // `from_last_file` asks for Java's behaviour, in which an empty slave receives only the newest file. On this
@@ -361,8 +367,12 @@ impl LeaderTask {
             other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
         };
         match is_unexpected {
-            true => tracing::warn!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave rejected"),
-            false => tracing::info!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave disconnected"),
+            true => {
+                tracing::warn!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave rejected")
+            }
+            false => {
+                tracing::info!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave disconnected")
+            }
         }
         if was_announced {
             // The event does not matter if the broker has stopped.

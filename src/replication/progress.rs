@@ -76,7 +76,9 @@ impl Session {
     pub fn name(&self) -> String {
         match (self.remote, self.replica) {
             (Some(remote), _) => remote.to_string(),
-            (None, FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id)) => format!("broker {id} of this process"),
+            (None, FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id)) => {
+                format!("broker {id} of this process")
+            }
             (None, FollowerIdentity::Host(host)) => host.to_string(),
         }
     }
@@ -199,7 +201,8 @@ mod tests {
     #[test]
     fn a_broker_counts_once_however_many_links_it_has() {
         let broker_1 = FollowerIdentity::Broker(BrokerId(1));
-        let mut progress = progress(&[(7, broker_1, 900), (9, broker_1, 950), (8, FollowerIdentity::Broker(BrokerId(2)), 400)]);
+        let mut progress =
+            progress(&[(7, broker_1, 900), (9, broker_1, 950), (8, FollowerIdentity::Broker(BrokerId(2)), 400)]);
         check(&progress, &[950, 400]);
         progress.on_report(SessionId(8), PhysicalOffset(960));
         progress.on_report(SessionId(9), PhysicalOffset(940));
@@ -212,7 +215,10 @@ mod tests {
 
     #[test]
     fn a_learner_is_not_an_in_sync_slave() {
-        let progress = progress(&[(1, FollowerIdentity::Broker(BrokerId(1)), 900), (2, FollowerIdentity::Learner(BrokerId(2)), 900)]);
+        let progress = progress(&[
+            (1, FollowerIdentity::Broker(BrokerId(1)), 900),
+            (2, FollowerIdentity::Learner(BrokerId(2)), 900),
+        ]);
         assert_eq!(progress.in_sync_count(PhysicalOffset(900), 20), 2);
         assert_eq!(progress.in_sync_count_without_learners(PhysicalOffset(900), 20), 1);
     }
@@ -220,7 +226,11 @@ mod tests {
     #[test]
     fn java_slaves_of_one_host_count_once_by_their_newest_link() {
         let (host, other) = (IpAddr::from([10, 0, 0, 7]), IpAddr::from([10, 0, 0, 8]));
-        let links = [(1, FollowerIdentity::Host(host), 900), (2, FollowerIdentity::Host(host), 300), (3, FollowerIdentity::Host(other), 500)];
+        let links = [
+            (1, FollowerIdentity::Host(host), 900),
+            (2, FollowerIdentity::Host(host), 300),
+            (3, FollowerIdentity::Host(other), 500),
+        ];
         let mut progress = progress(&links);
         check(&progress, &[500, 300]);
         progress.on_opened(SessionId(4), session(FollowerIdentity::Host(host), 0));

@@ -41,7 +41,11 @@ impl Rate {
         match now.since(self.window_start) {
             0..1_000 => {}
             1_000..2_000 => {
-                *self = Rate { window_start: self.window_end(), current_second_bytes: 0, previous_second_bytes: self.current_second_bytes }
+                *self = Rate {
+                    window_start: self.window_end(),
+                    current_second_bytes: 0,
+                    previous_second_bytes: self.current_second_bytes,
+                }
             }
             _ => *self = Rate { window_start: now, current_second_bytes: 0, previous_second_bytes: 0 },
         }

@@ -334,7 +334,11 @@ impl Sender {
             let epoch_end = log.epochs.epoch_end_at(next).unwrap_or(log.end).min(log.end);
             let file_end = next.0 - next.0 % log.segment_bytes + log.segment_bytes;
             let available_bytes = usize::try_from(epoch_end.0.min(file_end) - next.0).unwrap_or(0);
-            return Ok(Step::Send { epoch, at: next, max: available_bytes.min(allowed_bytes).min(self.options.batch_bytes) });
+            return Ok(Step::Send {
+                epoch,
+                at: next,
+                max: available_bytes.min(allowed_bytes).min(self.options.batch_bytes),
+            });
         }
         let heartbeat_at = self.last_sent.plus(self.options.heartbeat_millis);
         if now >= heartbeat_at || now < self.last_sent {

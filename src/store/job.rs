@@ -401,7 +401,11 @@ fn delete_segments(
     // The reserve file holds back disk space for emergencies. Saving the max offsets may use that space only if the log
     // files are on the same disk as the reserve. Deleting the log files then frees the space to recreate the reserve.
     let is_log_on_reserve_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
-    shared.queues.ends_file.save_expired(disk, &shared.queues, is_log_on_reserve_disk.then(|| store.reserve()).as_deref());
+    shared.queues.ends_file.save_expired(
+        disk,
+        &shared.queues,
+        is_log_on_reserve_disk.then(|| store.reserve()).as_deref(),
+    );
     for base in segments {
         let path = shared.log.path_of(*base);
         disk.remove(&path).map_err(Error::io("delete", &path))?;

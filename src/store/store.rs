@@ -18,7 +18,7 @@ use super::dispatch::dispatcher::Arrival;
 use super::dispatch::reput::{Reput, ReputError, ReputOutput};
 use super::error::{AppendError, Error};
 use super::job::{Job, JobDone, StopWork, Work, WorkResult, WriteTails};
-use super::message::{Append, Appended, AppendItem};
+use super::message::{Append, AppendItem, Appended};
 use super::read::view::View;
 use super::recovery::RecoveredStore;
 use super::replica::truncate::Truncation;

@@ -168,12 +168,20 @@ impl AccessOptions {
         let credentials = match (access_key, self.secret_key.clone().or(secret_key)) {
             (Some(access_key), Some(secret_key)) => Some(Credentials { access_key, secret_key }),
             (None, None) => None,
-            _ => return Err(InvalidConnectionSettings("an access key and a secret key must be given together".to_owned())),
+            _ => {
+                return Err(InvalidConnectionSettings(
+                    "an access key and a secret key must be given together".to_owned(),
+                ));
+            }
         };
         Ok(ConnectionSettings { namesrv: file.namesrv_addr, credentials, tls, timeout: DEFAULT_TIMEOUT })
     }
 
-    fn tls_client(&self, host: &HostEnv, file: &ConnectionFile) -> Result<Option<TlsClient>, InvalidConnectionSettings> {
+    fn tls_client(
+        &self,
+        host: &HostEnv,
+        file: &ConnectionFile,
+    ) -> Result<Option<TlsClient>, InvalidConnectionSettings> {
         let invalid = |reason: &str| InvalidConnectionSettings(reason.to_owned());
         let path = |flag: &Option<PathBuf>, name: &str, in_file: &Option<PathBuf>| {
             flag.clone().or_else(|| env_var(host, name).map(PathBuf::from)).or_else(|| in_file.clone())
@@ -200,7 +208,9 @@ impl AccessOptions {
         if !self.tls && !is_requested && options == TlsClientOptions::default() {
             return Ok(None);
         }
-        TlsClient::new(&options).map(Some).map_err(|error| InvalidConnectionSettings(format!("cannot set up TLS: {error}")))
+        TlsClient::new(&options)
+            .map(Some)
+            .map_err(|error| InvalidConnectionSettings(format!("cannot set up TLS: {error}")))
     }
 }
 

@@ -216,7 +216,9 @@ impl Broker {
         loop {
             let ((_, bytes), ()) = allocated(|| machine.turn(*now, 1, inputs, host));
             *turn_bytes += bytes;
-            host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::MetadataFileSaved { file, result: Ok(()) })));
+            host.saved
+                .drain(..)
+                .for_each(|file| inputs.push(Input::Event(Event::MetadataFileSaved { file, result: Ok(()) })));
             host.scans.drain(..).for_each(|scan| inputs.push(Input::Event(scan.run(&machine.store.view()))));
             host.computations.drain(..).for_each(|event| inputs.push(Input::Event(event.run())));
             host.jobs.drain(..).for_each(|job| inputs.push(Input::Job(job.run(&SystemDisk))));

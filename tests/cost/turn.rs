@@ -72,7 +72,9 @@ fn measure_turns(name: &'static str, budget: (f64, f64), root: &Path, sends: &[C
     let client = Client { connection: ConnectionId(1), remote: ([127, 0, 0, 1], 40_000).into() };
     let mut ids = (0..).map(RequestId);
     let stage = measure_stage(name, budget, MESSAGES, || {
-        host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::MetadataFileSaved { file, result: Ok(()) })));
+        host.saved
+            .drain(..)
+            .for_each(|file| inputs.push(Input::Event(Event::MetadataFileSaved { file, result: Ok(()) })));
         for (command, id) in sends.iter().cloned().zip(&mut ids) {
             inputs.push(Input::Event(Event::Request { id, client: client.clone(), command }));
         }

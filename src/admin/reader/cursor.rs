@@ -138,13 +138,18 @@ impl Cursor {
             ..PullRequest::default()
         };
         let reply = admin
-            .call_accepting_any_code(&self.broker, command(request::PULL_MESSAGE, |ext| header.encode(ext)), long_poll_time)
+            .call_accepting_any_code(
+                &self.broker,
+                command(request::PULL_MESSAGE, |ext| header.encode(ext)),
+                long_poll_time,
+            )
             .await?;
         use response::{PULL_NOT_FOUND, PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY, SUCCESS};
         if !matches!(reply.code, SUCCESS | PULL_NOT_FOUND | PULL_RETRY_IMMEDIATELY | PULL_OFFSET_MOVED) {
             return Err(rejection(&self.broker, request::PULL_MESSAGE, reply));
         }
-        let offsets = PullResponse::decode(&reply.ext).map_err(|error| malformed_response_error(&self.broker, error))?;
+        let offsets =
+            PullResponse::decode(&reply.ext).map_err(|error| malformed_response_error(&self.broker, error))?;
         let messages = Message::decode_all(&self.broker, &reply.body.to_bytes())?;
         self.buffer.extend(messages.into_iter().filter(|message| filter.matches(message)));
         let (next, outcome) = next_offset_after_pull(&self.broker, self.queue, self.next, reply.code, &offsets);
@@ -156,10 +161,17 @@ impl Cursor {
 
 /// Returns the next offset after a pull at `from`. The broker's `nextBeginOffset` is never used to move backwards: for
 /// an offset beyond the end of the queue, a broker may suggest the queue's start, which would repeat every message.
-fn next_offset_after_pull(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, PullOutcome) {
+fn next_offset_after_pull(
+    broker: &Broker,
+    queue: i32,
+    from: i64,
+    code: i32,
+    offsets: &PullResponse,
+) -> (i64, PullOutcome) {
     let (next, min, max) = (offsets.next_begin_offset.0, offsets.min_offset.0, offsets.max_offset.0);
-    let out_of_range =
-        |description: String| PullOutcome::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {description}", broker.name)));
+    let out_of_range = |description: String| {
+        PullOutcome::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {description}", broker.name)))
+    };
     if from < min && code != response::SUCCESS {
         (min, out_of_range(format!("{} messages were deleted before they could be read", min - from)))
     } else if code == response::PULL_OFFSET_MOVED && from > max {
@@ -205,7 +217,11 @@ mod tests {
         assert_eq!(pull_at(3, response::SUCCESS, [7, 0, 9]), (7, PullOutcome::Advanced));
         assert_eq!(pull_at(3, response::PULL_RETRY_IMMEDIATELY, [9, 0, 9]), (9, PullOutcome::Advanced));
         assert_eq!(pull_at(9, response::PULL_NOT_FOUND, [9, 0, 9]), (9, PullOutcome::Idle));
-        assert_eq!(pull_at(12, response::PULL_NOT_FOUND, [12, 0, 9]), (12, PullOutcome::Idle), "a new leader is catching up");
+        assert_eq!(
+            pull_at(12, response::PULL_NOT_FOUND, [12, 0, 9]),
+            (12, PullOutcome::Idle),
+            "a new leader is catching up"
+        );
         // After a reset of the group's consumer offset, the broker suggests that offset. The cursor must ignore it.
         assert_eq!(pull_at(3, response::PULL_OFFSET_MOVED, [8, 0, 9]), (3, PullOutcome::Idle));
         assert!(matches!(pull_at(3, response::PULL_OFFSET_MOVED, [5, 5, 9]), (5, PullOutcome::OffsetOutOfRange(_))));

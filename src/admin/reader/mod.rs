@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use self::cursor::{Cursor, ReadContext, PullOutcome};
+use self::cursor::{Cursor, PullOutcome, ReadContext};
 use super::client::{concurrently, try_concurrently};
 use super::error::split_off_errors;
 use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial, Scope};
@@ -281,7 +281,11 @@ impl Reader {
         let is_new = self.reported_failures.get(broker).is_none_or(|was_denied| is_denied && !was_denied);
         *self.reported_failures.entry(broker.to_owned()).or_default() |= is_denied;
         if is_new || self.phase == Phase::Opened {
-            self.ready_events.push_back(if self.follow { ReadEvent::Interrupted(error) } else { ReadEvent::Gap(error) });
+            self.ready_events.push_back(if self.follow {
+                ReadEvent::Interrupted(error)
+            } else {
+                ReadEvent::Gap(error)
+            });
         }
     }
 
@@ -326,7 +330,9 @@ impl Reader {
             LiveEvent::Pulled(mut cursor, outcome) => {
                 match outcome {
                     Ok(PullOutcome::OffsetOutOfRange(gap)) => self.ready_events.push_back(ReadEvent::Gap(gap)),
-                    Ok(PullOutcome::Advanced | PullOutcome::Idle) => _ = self.reported_failures.remove(&cursor.broker.name),
+                    Ok(PullOutcome::Advanced | PullOutcome::Idle) => {
+                        _ = self.reported_failures.remove(&cursor.broker.name)
+                    }
                     Err(error) => self.report_failure(&cursor.broker.name, error),
                 }
                 self.ready_events.extend(cursor.buffer.drain(..).map(ReadEvent::Message));

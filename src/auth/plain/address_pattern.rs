@@ -14,12 +14,15 @@ pub(super) struct AddressPattern {
 
 impl AddressPattern {
     pub(super) fn parse(text: &str) -> Option<AddressPattern> {
-        let parse_single_address = |text: &str| text.trim().parse::<IpAddr>().ok().map(|ip| ip.to_canonical()..=ip.to_canonical());
+        let parse_single_address =
+            |text: &str| text.trim().parse::<IpAddr>().ok().map(|ip| ip.to_canonical()..=ip.to_canonical());
         let ranges = if matches!(text, "*" | "*.*.*.*" | "*:*:*:*:*:*:*:*") {
             vec![IpAddr::from(Ipv4Addr::UNSPECIFIED)..=IpAddr::from([u16::MAX; 8])]
         } else if let Some((prefix, list)) = text.strip_suffix('}').and_then(|text| text.split_once('{')) {
             let prefix = Some(prefix).filter(|prefix| prefix.ends_with(['.', ':']))?;
-            list.split(',').map(|last| parse_single_address(&format!("{prefix}{}", last.trim()))).collect::<Option<_>>()?
+            list.split(',')
+                .map(|last| parse_single_address(&format!("{prefix}{}", last.trim())))
+                .collect::<Option<_>>()?
         } else if !text.contains(['*', '-']) {
             text.split(',').filter(|item| !item.is_empty()).map(parse_single_address).collect::<Option<_>>()?
         } else if text.contains(':') {

@@ -87,7 +87,9 @@ impl PlainAcl {
         }
         // The parser's message is left out because it quotes the file, which holds secret keys.
         let file: Option<AclFile> = serde_saphyr::from_str(content).map_err(|error| match error.location() {
-            Some(location) => format!("malformed YAML or unexpected value at line {}, column {}", location.line(), location.column()),
+            Some(location) => {
+                format!("malformed YAML or unexpected value at line {}, column {}", location.line(), location.column())
+            }
             None => "malformed YAML".to_owned(),
         })?;
         let AclFile { global_white_remote_addresses, accounts } = file.unwrap_or_default();
@@ -123,7 +125,8 @@ impl PlainAcl {
         let access_key = validate_key(entry.access_key, "accessKey")?;
         let mut parse_or_deny = |permission: &str| {
             parse_permission(permission).unwrap_or_else(|| {
-                self.warnings.push(format!("account {access_key:?}: the unknown permission {permission:?} counts as DENY"));
+                self.warnings
+                    .push(format!("account {access_key:?}: the unknown permission {permission:?} counts as DENY"));
                 Actions::default()
             })
         };
@@ -131,7 +134,8 @@ impl PlainAcl {
             default: permission.as_deref().map(&mut parse_or_deny).unwrap_or_default(),
             ..Grants::default()
         };
-        let (mut topics, mut groups) = (grants_with_default(entry.default_topic_perm), grants_with_default(entry.default_group_perm));
+        let (mut topics, mut groups) =
+            (grants_with_default(entry.default_topic_perm), grants_with_default(entry.default_group_perm));
         for item in entry.group_perms.unwrap_or_default() {
             let (name, permission) = split_item(&item)?;
             groups.by_name.insert(name.to_owned(), parse_or_deny(permission));

@@ -179,7 +179,10 @@ impl PlainAcl {
         let signature = signature?;
         let access_key = signature.access_key();
         let account = self.accounts.get(access_key);
-        if account.and_then(|account| account.whitelisted_addresses.as_ref()).is_some_and(|pattern| pattern.matches(source)) {
+        if account
+            .and_then(|account| account.whitelisted_addresses.as_ref())
+            .is_some_and(|pattern| pattern.matches(source))
+        {
             return Ok(PlainAllowReason::AccountAddress(access_key));
         }
         signature.verify(account.map(|account| &account.secret))?;
@@ -192,7 +195,8 @@ impl PlainAcl {
     /// or the `whiteRemoteAddress` of the account `access_key`.
     #[must_use]
     pub fn is_whitelisted(&self, access_key: Option<&str>, source: IpAddr) -> bool {
-        let account_addresses = access_key.and_then(|access_key| self.accounts.get(access_key)?.whitelisted_addresses.as_ref());
+        let account_addresses =
+            access_key.and_then(|access_key| self.accounts.get(access_key)?.whitelisted_addresses.as_ref());
         self.global_whitelist.iter().chain(account_addresses).any(|pattern| pattern.matches(source))
     }
 

@@ -37,7 +37,8 @@ fn request_with_all_fields(code: i32, topic: &str, group: &str) -> Command {
         suspendTimeoutMillis subVersion offset delayLevel timestamp tranStateTableOffset commitLogOffset \
         commitOrRollback maxNum beginTimestamp endTimestamp invisibleTime pollTime bornTime initMode readQueueNums \
         writeQueueNums perm index count maxMsgNum";
-    let text_fields = "producerGroup defaultTopic msgId recallHandle clientID clientId key extraInfo topicFilterType isForce";
+    let text_fields =
+        "producerGroup defaultTopic msgId recallHandle clientID clientId key extraInfo topicFilterType isForce";
     let mut fields = format!("topic={topic} originTopic={topic}");
     for name in ["consumerGroup", "group", "groupName", "srcGroup", "destGroup", "compareGroup"] {
         fields += &format!(" {name}={group}");

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{request_with_all_fields, fixed_seed_config, ip, served_codes};
+use super::{fixed_seed_config, ip, request_with_all_fields, served_codes};
 use crate::auth::*;
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{request_with_all_fields, command, fixed_seed_config, served_codes};
+use super::{command, fixed_seed_config, request_with_all_fields, served_codes};
 use crate::auth::{RightsError, required_rights};
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::own;
@@ -50,7 +50,10 @@ fn every_served_code_needs_a_right_and_no_other_code_has_a_rule() {
             );
         }
         for code in [-1, 0, UPDATE_AND_CREATE_ACL_CONFIG, POP_ROLLBACK] {
-            assert_eq!(required_rights(port, &request_with_all_fields(code, "t", "g"), "c"), Err(RightsError::NoRule(code)));
+            assert_eq!(
+                required_rights(port, &request_with_all_fields(code, "t", "g"), "c"),
+                Err(RightsError::NoRule(code))
+            );
         }
     }
 }
@@ -121,7 +124,8 @@ fn special_topic_names_map_to_the_rights_of_their_group_or_topic() {
 
 #[test]
 fn authorization_parses_bodies_as_leniently_as_the_handlers() {
-    let body_with_duplicates = r#"{"consumerGroup":"x","consumerGroup":"g","mqSet":[{"topic":7},{"topic":"7","queueId":1}]}"#;
+    let body_with_duplicates =
+        r#"{"consumerGroup":"x","consumerGroup":"g","mqSet":[{"topic":7},{"topic":"7","queueId":1}]}"#;
     assert_eq!(rights(&command(LOCK_BATCH_MQ, "", body_with_duplicates)), "Sub on Group:g, Sub on Topic:7");
     // `c` and `t` are the short names of the group and the topic in a batch ack.
     let acks = r#"{"acks":[{"c":"g","t":"t","r":"1"},{"consumerGroup":"h","topic":"u"}]}"#;

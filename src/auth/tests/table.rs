@@ -38,12 +38,15 @@ fn allows(table: &AccessTable, action: Action, resource: &str) -> bool {
 #[test]
 fn custom_precedes_default_and_the_most_specific_entry_decides() {
     let by_precedence = ["Topic:abc", "Topic:ab*", "Topic:a*", "Topic:*", "*"];
-    let by_precedence: Vec<_> = ["Custom", "Default"].iter().flat_map(|policy| by_precedence.map(|item| (policy, item))).collect();
+    let by_precedence: Vec<_> =
+        ["Custom", "Default"].iter().flat_map(|policy| by_precedence.map(|item| (policy, item))).collect();
     for (rank, (policy, resource)) in by_precedence.iter().enumerate() {
         for (other_policy, other_resource) in &by_precedence[rank + 1..] {
             for (effect, opposite) in [("Allow", "Deny"), ("Deny", "Allow")] {
-                let entries =
-                    [format!("{policy} {effect} Pub {resource}"), format!("{other_policy} {opposite} All {other_resource}")];
+                let entries = [
+                    format!("{policy} {effect} Pub {resource}"),
+                    format!("{other_policy} {opposite} All {other_resource}"),
+                ];
                 assert_eq!(allows(&table(&[&entries[0], &entries[1]]), Action::Pub, "Topic:abc"), effect == "Allow");
             }
         }

@@ -21,8 +21,11 @@ impl Caller {
     /// users.
     pub(super) fn identify(command: &Command, table: &AccessTable, container_credentials: &[Credentials]) -> Caller {
         let Ok(signature) = Signature::from_command(command) else { return Caller::Anonymous };
-        let container = container_credentials.iter().find(|credentials| credentials.access_key == signature.access_key());
-        if let Some(credentials) = container.filter(|credentials| signature.verify(Some(&credentials.secret_key)).is_ok()) {
+        let container =
+            container_credentials.iter().find(|credentials| credentials.access_key == signature.access_key());
+        if let Some(credentials) =
+            container.filter(|credentials| signature.verify(Some(&credentials.secret_key)).is_ok())
+        {
             return Caller::Super(credentials.clone());
         }
         match table.authenticate(&signature) {

@@ -73,7 +73,8 @@ fn decode(bytes: &[u8]) -> Result<Content, String> {
     struct Versioned {
         version: u32,
     }
-    let describe_error = |error: serde_json::Error| format!("malformed at line {}, column {}", error.line(), error.column());
+    let describe_error =
+        |error: serde_json::Error| format!("malformed at line {}, column {}", error.line(), error.column());
     let Versioned { version } = serde_json::from_slice(bytes).map_err(describe_error)?;
     if version != FORMAT_VERSION {
         return Err(format!("it has format version {version}, and this release reads version {FORMAT_VERSION}"));

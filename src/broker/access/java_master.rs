@@ -58,7 +58,12 @@ mod tests {
         let (mut java_users, mut ledger) = (JavaUserDigests::default(), Ledger::default());
         let mut poll = |ledger: &mut Ledger, users: &[User]| {
             let infos: Vec<_> = users.iter().map(|user| user.to_info(true)).collect();
-            java_users.adopt(ledger, Millis(1), &infos, &users.iter().filter_map(User::to_acl_info).collect::<Vec<_>>());
+            java_users.adopt(
+                ledger,
+                Millis(1),
+                &infos,
+                &users.iter().filter_map(User::to_acl_info).collect::<Vec<_>>(),
+            );
             describe(ledger)
         };
         ledger.put(ledger.next_stamp(Millis(1)), &user("own", "p", &[]));

@@ -99,7 +99,10 @@ impl Replicas {
 
     /// Returns the ids of the replicas that replicate the commit log but do not fetch users. An id is `None` if the
     /// replica has not sent it.
-    pub(super) fn not_fetching_users<'a>(&'a self, view: &'a ReplicaGroupView) -> impl Iterator<Item = Option<BrokerId>> + 'a {
+    pub(super) fn not_fetching_users<'a>(
+        &'a self,
+        view: &'a ReplicaGroupView,
+    ) -> impl Iterator<Item = Option<BrokerId>> + 'a {
         let overdue = view.links.iter().filter(|(_, age)| *age >= FIRST_REQUEST_TIMEOUT).map(|(id, _)| *id);
         overdue.filter(|id| id.is_none_or(|id| !self.0.contains_key(&id)))
     }
@@ -123,7 +126,9 @@ impl Replicas {
     /// `started_empty` is whether the master started without its file of users.
     pub(super) fn enough_have_reported(&self, view: &ReplicaGroupView, started_empty: bool) -> bool {
         match &view.mode {
-            HaMode::MasterSlave { known_slaves, expects_slave: true, .. } if known_slaves.is_empty() && started_empty => {
+            HaMode::MasterSlave { known_slaves, expects_slave: true, .. }
+                if known_slaves.is_empty() && started_empty =>
+            {
                 self.0.keys().any(|id| self.has_saved(*id, 0))
             }
             HaMode::MasterSlave { known_slaves, .. } => self.count_saved(known_slaves, 0) == known_slaves.len(),
@@ -153,7 +158,8 @@ mod tests {
     fn dledger_needs_a_majority_of_voters_to_acknowledge_and_to_start_leading() {
         for (others, needed) in [(0, 0), (1, 1), (2, 1), (3, 2), (4, 2)] {
             let voters = (1..=others).map(BrokerId).collect();
-            let view = ReplicaGroupView { mode: HaMode::Dledger { voters }, links: vec![(Some(BrokerId(4)), Duration::MAX)] };
+            let view =
+                ReplicaGroupView { mode: HaMode::Dledger { voters }, links: vec![(Some(BrokerId(4)), Duration::MAX)] };
             assert_eq!(view.may_give_up_on_reports(), others == 0);
             let links = (1..=needed).map(|id| (Some(BrokerId(id)), FIRST_REQUEST_TIMEOUT)).collect();
             assert!(ReplicaGroupView { links, ..view.clone() }.may_give_up_on_reports());
@@ -181,7 +187,8 @@ mod tests {
             assert!(!replicas(&[(1, Some(4))]).required_have_saved(&view(Some(FIRST_REQUEST_TIMEOUT)), 5));
             assert!(replicas(&[(1, Some(5))]).required_have_saved(&view(None), 5));
         }
-        let fenced = ReplicaGroupView { mode: HaMode::Controller { sync_state_set: ids(&[]), is_fenced: true }, links: vec![] };
+        let fenced =
+            ReplicaGroupView { mode: HaMode::Controller { sync_state_set: ids(&[]), is_fenced: true }, links: vec![] };
         assert!(!replicas(&[]).required_have_saved(&fenced, 5));
     }
 

@@ -193,6 +193,9 @@ impl Storage {
         if state.is_closed {
             return Err(Error::Busy { reason: "the broker is stopping".to_owned() });
         }
-        self.io_share.run(move || job(&mut state)).await.map_err(|pool_full| Error::Busy { reason: pool_full.to_string() })?
+        self.io_share
+            .run(move || job(&mut state))
+            .await
+            .map_err(|pool_full| Error::Busy { reason: pool_full.to_string() })?
     }
 }

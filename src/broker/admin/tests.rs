@@ -182,7 +182,9 @@ fn groups_are_validated_queried_and_deleted() {
             "a rejected group must not exist"
         );
     }
-    assert!(successful_body(&mut broker, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
+    assert!(
+        successful_body(&mut broker, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#)
+    );
     broker.create_topic("t");
     broker.commit_offset("t", "g", 1);
     check(&mut broker, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], (0, ""));
@@ -248,7 +250,11 @@ fn group_offsets_can_be_cloned_and_correction_offsets_queried() {
     // Queries the smallest offset among the groups that are not excluded. The result is `i64::MAX` if the compared
     // group is behind that offset.
     let query_correction = |broker: &mut TestBroker, excluded_groups: &str, compared_group: &str| {
-        successful_body(broker, QUERY_CORRECTION_OFFSET, &[("topic", "t"), ("filterGroups", excluded_groups), ("compareGroup", compared_group)])
+        successful_body(
+            broker,
+            QUERY_CORRECTION_OFFSET,
+            &[("topic", "t"), ("filterGroups", excluded_groups), ("compareGroup", compared_group)],
+        )
     };
     assert_eq!(query_correction(&mut broker, "g,i", "x"), r#"{"correctionOffsets":{"0":5}}"#);
     assert_eq!(query_correction(&mut broker, "g,i", "g"), format!(r#"{{"correctionOffsets":{{"0":{}}}}}"#, i64::MAX));
@@ -352,7 +358,11 @@ fn broker_config_updates_are_validated_and_applied() {
     let mut broker = TestBroker::new();
     let before = successful_body(&mut broker, GET_BROKER_CONFIG, &[]);
     assert!(before.contains("\nbrokerPermission=6\n"), "{before}");
-    assert_eq!(successful_body(&mut broker, GET_BROKER_CONFIG, &[]), before, "reading the configuration must not change it");
+    assert_eq!(
+        successful_body(&mut broker, GET_BROKER_CONFIG, &[]),
+        before,
+        "reading the configuration must not change it"
+    );
     let mut check = |text: &str, expected: (i32, &str)| {
         let (code, remark, _) = response_parts(&broker.call(UPDATE_BROKER_CONFIG, &[], text));
         assert_eq!((code, remark.as_str()), expected, "{text}");
@@ -397,7 +407,10 @@ fn metadata_tables_are_served_to_slaves_and_tools() {
     assert!(successful_body(&mut broker, GET_ALL_DELAY_OFFSET, &[]).contains(r#""offsetTable":{}"#));
     assert_eq!(successful_body(&mut broker, GET_ALL_MESSAGE_REQUEST_MODE, &[]), r#"{"messageRequestModeMap":{}}"#);
     let unversioned = r#""dataVersion":{"counter":0,"stateVersion":-1,"timestamp":0}"#;
-    assert_eq!(successful_body(&mut broker, GET_TIMER_METRICS, &[]), format!(r#"{{{unversioned},"timingCount":{{}}}}"#));
+    assert_eq!(
+        successful_body(&mut broker, GET_TIMER_METRICS, &[]),
+        format!(r#"{{{unversioned},"timingCount":{{}}}}"#)
+    );
     assert!(successful_body(&mut broker, GET_BROKER_HA_STATUS, &[]).contains(r#""master":true"#));
     let system = successful_body(&mut broker, GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
     for topic in ["TBW102", r#""b""#, r#""c""#, "rmq_sys_SYNC_BROKER_MEMBER_b"] {

@@ -34,7 +34,11 @@ impl Heartbeat {
         let has_subscriptions = !data.without_sub || fingerprint == 0;
         let to_group_heartbeat = |mut data: ConsumerData| {
             let subscriptions = std::mem::take(&mut data.subscription_data_set);
-            GroupHeartbeat { data, fingerprint, subscriptions: has_subscriptions.then(|| index_by_topic(subscriptions)) }
+            GroupHeartbeat {
+                data,
+                fingerprint,
+                subscriptions: has_subscriptions.then(|| index_by_topic(subscriptions)),
+            }
         };
         Ok(Heartbeat {
             client_id: data.client_id.into(),

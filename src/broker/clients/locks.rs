@@ -42,7 +42,8 @@ impl Locks {
         let group_locks = self.groups.entry(group.to_owned()).or_default();
         let mut granted = BTreeSet::new();
         for queue in queues {
-            let is_available = group_locks.get(queue).is_none_or(|lock| lock.client_id == client || lock.is_expired(now));
+            let is_available =
+                group_locks.get(queue).is_none_or(|lock| lock.client_id == client || lock.is_expired(now));
             if is_available {
                 group_locks.insert(queue.clone(), Lock { client_id: client.to_owned(), renewed_at: now });
                 granted.insert(queue.clone());

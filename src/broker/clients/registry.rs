@@ -257,8 +257,9 @@ impl Consumers {
             consumer_group.client_ids.add(&client_id);
             self.memberships.0.insert((connection, Arc::clone(group)));
         }
-        let topics_changed =
-            heartbeat.subscriptions.is_some_and(|listed| update_subscriptions(&mut consumer_group.subscriptions, listed));
+        let topics_changed = heartbeat
+            .subscriptions
+            .is_some_and(|listed| update_subscriptions(&mut consumer_group.subscriptions, listed));
         GroupChanges { needs_rebalance: joined || topics_changed, fingerprint_changed }
     }
 
@@ -410,14 +411,20 @@ mod tests {
             producers.register(group, ConnectionId(connection), member_with_id(client));
         }
         let connection_of = |producers: &Producers, client: &str| producers.connection_of(client).map(|id| id.0);
-        assert_eq!(["a", "ab", "b", ""].map(|client| connection_of(&producers, client)), [Some(3), Some(2), None, None]);
+        assert_eq!(
+            ["a", "ab", "b", ""].map(|client| connection_of(&producers, client)),
+            [Some(3), Some(2), None, None]
+        );
         producers.on_connection_closed(ConnectionId(3));
         producers.unregister("g", ConnectionId(1));
         assert_eq!(connection_of(&producers, "a"), Some(1));
         producers.register("h", ConnectionId(1), member_with_id("c"));
         assert_eq!(["a", "c"].map(|client| connection_of(&producers, client)), [None, Some(1)]);
         producers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
-        assert_eq!((connection_of(&producers, "c"), producers.by_client.len(), producers.memberships.0.len()), (None, 0, 0));
+        assert_eq!(
+            (connection_of(&producers, "c"), producers.by_client.len(), producers.memberships.0.len()),
+            (None, 0, 0)
+        );
     }
 
     #[test]

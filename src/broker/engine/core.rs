@@ -40,7 +40,7 @@ use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::ha::dledger::deferred_queries::DeferredQueries;
 use crate::broker::ha::dledger::handler::deferred_offset_queries::deferred_queries_deadline;
 use crate::broker::ha::dledger::handler::metadata::{
-    append_metadata_changes, is_recreating_topics, recreate_topic, finish_dispatched_deletions,
+    append_metadata_changes, finish_dispatched_deletions, is_recreating_topics, recreate_topic,
 };
 use crate::broker::ha::dledger::handler::offsets::retry_offsets_append;
 use crate::broker::ha::replication::catch_up::CatchUp;
@@ -153,7 +153,8 @@ impl Core {
     ) -> Result<Core, (MetadataFile, json::JsonError)> {
         let now = time.wall;
         let error_in_file = |file: MetadataFile| move |error| (file, error);
-        let topics = Topics::load(loaded.topics.as_deref(), &config, now).map_err(error_in_file(MetadataFile::Topics))?;
+        let topics =
+            Topics::load(loaded.topics.as_deref(), &config, now).map_err(error_in_file(MetadataFile::Topics))?;
         let groups = Groups::load(loaded.groups.as_deref(), now).map_err(error_in_file(MetadataFile::Groups))?;
         let offsets = loaded.consumer_offsets.as_deref().map(ConsumerOffsets::from_json).transpose();
         let mut offsets = offsets.map_err(error_in_file(MetadataFile::offsets(&config.store)))?.unwrap_or_default();
@@ -163,7 +164,8 @@ impl Core {
             // log they reflect. The file may still hold one if the store once belonged to a member.
             offsets.set_log_position(None);
         }
-        let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(error_in_file(MetadataFile::RequestModes))?;
+        let modes =
+            RequestModes::load(loaded.request_modes.as_deref()).map_err(error_in_file(MetadataFile::RequestModes))?;
         let level_delays_millis: Vec<i64> =
             config.delay_levels.0.iter().map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)).collect();
         let mut delays = Delays::new(time, &level_delays_millis);

@@ -214,7 +214,8 @@ impl Machine {
             } else {
                 self.core.turn_budget.charge_event(&event);
                 self.core.handle(now, event, &mut actions);
-                inputs.must_yield = self.core.turn_budget.is_spent() || self.core.consumer_state.filters.is_turn_budget_spent();
+                inputs.must_yield =
+                    self.core.turn_budget.is_spent() || self.core.consumer_state.filters.is_turn_budget_spent();
             }
         }
         self.finish_turn(now, day, &mut actions, host);
@@ -244,8 +245,8 @@ impl Machine {
             Input::Event(event) => self.core.handle(now, event, actions),
             Input::Replication(link_event @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. })) => {
                 let (core, store) = (&mut self.core, &mut self.store);
-                let (result, _) =
-                    host.run_log_write(LogWrite::Replicated, || apply_replication((core, store), now, link_event, actions));
+                let (result, _) = host
+                    .run_log_write(LogWrite::Replicated, || apply_replication((core, store), now, link_event, actions));
                 if let Err(error) = result {
                     self.rejected_writes += 1;
                     if let ReplicationError::Fatal(reason) = error {
@@ -313,7 +314,11 @@ impl Machine {
         self.execute_all(now, actions, host);
         self.update_timer_wheel();
         if self.store.is_disk_check_due(now.steady) {
-            self.store.pin_pending_messages(retention_backlog(&self.core.consumer_state, &self.core.schedule, &self.core.context));
+            self.store.pin_pending_messages(retention_backlog(
+                &self.core.consumer_state,
+                &self.core.schedule,
+                &self.core.context,
+            ));
         }
         self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }
@@ -376,7 +381,9 @@ impl Machine {
         assert_eq!(results.len(), batch.len(), "one result for each append");
         for (pending, result) in batch.drain(..).zip(results) {
             match pending {
-                PendingAppend::Messages(_, after_append) => core.on_appended(now, elapsed, after_append, result, actions),
+                PendingAppend::Messages(_, after_append) => {
+                    core.on_appended(now, elapsed, after_append, result, actions)
+                }
                 PendingAppend::FastPath(send) => core.on_fast_path_appended(elapsed, send, result, actions),
             }
         }

@@ -19,7 +19,11 @@ use crate::store::{OldestPendingMessages, Priority};
 /// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
 /// ([`crate::store::View::pending_deletion_end`]) once those messages have been copied forward and the copies are
 /// durable.
-pub(super) fn retention_backlog(consumer_state: &ConsumerState, schedule: &ScheduledMessages, context: &BrokerContext) -> OldestPendingMessages {
+pub(super) fn retention_backlog(
+    consumer_state: &ConsumerState,
+    schedule: &ScheduledMessages,
+    context: &BrokerContext,
+) -> OldestPendingMessages {
     OldestPendingMessages {
         oldest_half_offset: Some(
             consumer_state.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
@@ -61,7 +65,9 @@ impl AfterAppend {
             AfterAppend::Transaction(append) if append.is_copy_forward() => Priority::Essential,
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
-            AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => Priority::PendingWork,
+            AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => {
+                Priority::PendingWork
+            }
             // These are a DLedger leader's first record of a term and its consumer offsets. The leader needs both in
             // order to complete accepted work, so they have the same priority as that work.
             AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::PendingWork,

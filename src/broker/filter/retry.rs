@@ -192,7 +192,11 @@ impl RetryFilter {
             }
         }
         let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
-        ReadBatch { result: ReadResult { status, bytes: records.len(), ..batch.result }, records: records.into(), lengths }
+        ReadBatch {
+            result: ReadResult { status, bytes: records.len(), ..batch.result },
+            records: records.into(),
+            lengths,
+        }
     }
 
     /// Returns the owning group if the record is a POP retry. `ORIGIN_GROUP` alone does not prove that, because a pull

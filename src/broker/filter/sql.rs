@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn expressions_are_cached_until_the_cache_is_full() {
         let mut filters = FilterCache::default();
-        let mut get_filter = |expression: &str| filters.get_or_parse_filter(true, "SQL92", expression).unwrap().unwrap();
+        let mut get_filter =
+            |expression: &str| filters.get_or_parse_filter(true, "SQL92", expression).unwrap().unwrap();
         let first = get_filter("a = 1");
         assert!(Arc::ptr_eq(&first, &get_filter("a = 1")));
         for number in 0..=CACHE_BYTES_MAX / 60_000 {

@@ -75,7 +75,8 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
         // A held request is a long poll that was suspended before the messages arrived.
         for is_held in [false, true] {
             let mut broker = broker_with_sql_enabled();
-            let held_request: Option<RequestId> = is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
+            let held_request: Option<RequestId> =
+                is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
             let reads_before = broker.reads;
             produce(&mut broker, std::iter::repeat_n("other", NON_MATCHING_MESSAGES).chain(["s2999"]));
             let id = held_request.unwrap_or_else(|| broker.send(consume_request(code, 0, &shops_expression(0))));

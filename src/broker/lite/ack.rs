@@ -97,7 +97,8 @@ impl Scan for InheritedAck {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let Delivery { pair, offset, pop_time } = &self.delivery;
         let store_time = view.store_time(&pair.topic, LMQ_QUEUE_ID, *offset, read_mode)?;
-        Ok(ReadOutcome::InheritedAck(self.clone(), Ok(store_time.is_some_and(|store_time| store_time <= *pop_time))).into())
+        Ok(ReadOutcome::InheritedAck(self.clone(), Ok(store_time.is_some_and(|store_time| store_time <= *pop_time)))
+            .into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
@@ -106,7 +107,9 @@ impl Scan for InheritedAck {
 }
 
 fn stale_handle_error() -> Error {
-    Error::MessageNotInFlight { reason: "the delivery of this handle is over; an unacknowledged message comes again".to_owned() }
+    Error::MessageNotInFlight {
+        reason: "the delivery of this handle is over; an unacknowledged message comes again".to_owned(),
+    }
 }
 
 impl Lite {

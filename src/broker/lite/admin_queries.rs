@@ -189,8 +189,7 @@ impl Scan for AdminQueryScan {
             PendingLookup::OffsetRange(queue) => {
                 let range = view.queue_range(queue, LMQ_QUEUE_ID);
                 let last_store_time = store_time(queue, range.max + -1)?.max(0);
-                body["topicOffset"] =
-                    json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last_store_time });
+                body["topicOffset"] = json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last_store_time });
                 // Java derives `shardingToBroker` from the route. Here it means that this broker has received messages
                 // for the lite topic.
                 body["shardingToBroker"] = (range.max.0 > 0).into();
@@ -199,8 +198,7 @@ impl Scan for AdminQueryScan {
                 let last_store_time = store_time(queue, QueueOffset(offset.0.saturating_sub(1)))?.max(0);
                 body["totalLagCount"] = max_offset(queue).0.saturating_sub(offset.0).into();
                 body["earliestUnconsumedTimestamp"] = store_time(queue, *offset)?.into();
-                body["liteTopicOffsetWrapper"] =
-                    json!({ "brokerOffset": max_offset(queue).0, "consumerOffset": offset.0, "lastTimestamp": last_store_time });
+                body["liteTopicOffsetWrapper"] = json!({ "brokerOffset": max_offset(queue).0, "consumerOffset": offset.0, "lastTimestamp": last_store_time });
             }
             PendingLookup::GroupLag(consumer_offsets, top_k) => {
                 let mut lags = Vec::new();

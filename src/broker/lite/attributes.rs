@@ -29,10 +29,7 @@ pub(super) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
 }
 
 /// Looks up a topic, and fails unless it is a parent of lite topics.
-pub(super) fn parent_topic<'c>(
-    metadata: &'c Metadata,
-    topic: &str,
-) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
+pub(super) fn parent_topic<'c>(metadata: &'c Metadata, topic: &str) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
     let (name, config) = metadata.topic(topic)?;
     let reason = || format!("topic {topic} has no lite topics: it needs the attribute message.type=LITE");
     if is_parent_topic(config) { Ok((name, config)) } else { Err(Error::InvalidParameter { reason: reason() }) }

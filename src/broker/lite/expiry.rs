@@ -100,7 +100,8 @@ impl Lite {
         // `life_millis_min` is `minLiteTTl`, the minimum time to live of a lite topic. No sweep starts until the broker
         // itself has been running for that long.
         let started_recently = now.steady.since(context.broker.started.steady) < options.life_millis_min;
-        if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.broker.is_slave() {
+        if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.broker.is_slave()
+        {
             return;
         }
         // Wait until the store has dispatched the records of earlier masters and all deletion records. Those records
@@ -137,8 +138,9 @@ impl Lite {
         });
         if !expired.is_empty() {
             tracing::info!(broker = %broker.identity, count = expired.len(), "lite topics have expired");
-            let lines =
-                expired.iter().map(|entry| LiteDeletion::Expired { queue: &entry.queue, end: entry.max_offset }.to_string());
+            let lines = expired
+                .iter()
+                .map(|entry| LiteDeletion::Expired { queue: &entry.queue, end: entry.max_offset }.to_string());
             journal::write(context, LITE_DELETIONS_QUEUE, lines);
         }
     }

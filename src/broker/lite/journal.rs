@@ -222,7 +222,13 @@ impl Lite {
         if from > end {
             // The saved offset is beyond the end of the journal, whose tail was lost. Move it back, because new records
             // will reuse those queue offsets.
-            context.offsets.commit(context.broker.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, end);
+            context.offsets.commit(
+                context.broker.time.wall,
+                LITE_JOURNAL,
+                LITE_JOURNAL_GROUP,
+                LITE_DELETIONS_QUEUE,
+                end,
+            );
         }
         if from < end || with_evictions {
             journal.replay = ReplayState::Reading;

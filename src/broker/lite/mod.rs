@@ -88,8 +88,11 @@ impl Lite {
     /// Returns a summary of a group's in-flight messages in a lite topic.
     pub(super) fn in_flight(&self, key: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
         let lease = self.leases.get(key)?;
-        let in_flight =
-            InFlight { oldest_offset: lease.consumer_offset(), message_count: lease.unacked.len() as i64, next_offset: lease.end };
+        let in_flight = InFlight {
+            oldest_offset: lease.consumer_offset(),
+            message_count: lease.unacked.len() as i64,
+            next_offset: lease.end,
+        };
         Some([(LMQ_QUEUE_ID, in_flight)].into())
     }
 

@@ -91,9 +91,9 @@ impl Lite {
             (OffsetKind::Policy, _) => None,
             (OffsetKind::Offset, offset) => Some(QueueOffset(offset)),
             (OffsetKind::TailN, count) => Some(QueueOffset(current.unwrap_or(range.max).0.saturating_sub(count))),
-            (OffsetKind::Timestamp, _) => {
-                resolved.get(&topic_group.topic).and_then(|resolved| resolved.offset_if_current(context, &topic_group.topic))
-            }
+            (OffsetKind::Timestamp, _) => resolved
+                .get(&topic_group.topic)
+                .and_then(|resolved| resolved.offset_if_current(context, &topic_group.topic)),
         };
         if let Some(target) = target {
             self.move_offset_to(context, &topic_group, target);

@@ -196,7 +196,9 @@ impl Lite {
             {
                 // Suspending a lease makes its messages visible again without counting the delivery as an attempt.
                 for pair in &lost_attempt.topic_groups {
-                    self.change_lease(context, pair, Some(lost_attempt.pop_request_id), |lease| lease.redeliver_without_counting(now.steady));
+                    self.change_lease(context, pair, Some(lost_attempt.pop_request_id), |lease| {
+                        lease.redeliver_without_counting(now.steady)
+                    });
                 }
             }
         }
@@ -266,8 +268,9 @@ impl Lite {
 
     /// Returns how long polls stay suspended past their deadlines: 0, unless the broker is still checking for messages.
     pub(super) fn poll_grace_millis(&self) -> i64 {
-        let is_up_to_date =
-            self.journal.is_replayed() && self.wildcard_lookups_in_flight == 0 && !self.subscriptions.has_woken_consumers();
+        let is_up_to_date = self.journal.is_replayed()
+            && self.wildcard_lookups_in_flight == 0
+            && !self.subscriptions.has_woken_consumers();
         if is_up_to_date { 0 } else { POLL_GRACE_MILLIS }
     }
 
@@ -319,7 +322,12 @@ impl Lite {
             let (count, end) = (in_flight.len(), in_flight.last().map_or(from, |last| last.offset + 1));
             self.leases.insert(
                 &pair,
-                QueueLease { unacked: in_flight, end, pop_request_id: poll.request_id, client: Arc::clone(&consumer.client) },
+                QueueLease {
+                    unacked: in_flight,
+                    end,
+                    pop_request_id: poll.request_id,
+                    client: Arc::clone(&consumer.client),
+                },
             );
             messages_left -= count;
             queues.push((pair, from, count));
@@ -350,7 +358,9 @@ impl Lite {
         let may_be_stale = self.is_serving && !self.journal.is_replayed();
         if may_be_stale || queue_scans.is_err() {
             for (pair, ..) in &queues {
-                self.change_lease(context, pair, Some(poll.request_id), |lease| lease.redeliver_without_counting(now.steady));
+                self.change_lease(context, pair, Some(poll.request_id), |lease| {
+                    lease.redeliver_without_counting(now.steady)
+                });
             }
         }
         let queue_scans = match queue_scans {
@@ -409,7 +419,8 @@ impl Lite {
         pop_request_id: Option<RequestId>,
         change: impl FnOnce(&mut QueueLease),
     ) {
-        let has_matching_lease = self.leases.get(pair).is_some_and(|lease| pop_request_id.is_none_or(|poll| poll == lease.pop_request_id));
+        let has_matching_lease =
+            self.leases.get(pair).is_some_and(|lease| pop_request_id.is_none_or(|poll| poll == lease.pop_request_id));
         let Some(mut lease) = has_matching_lease.then(|| self.leases.remove(pair)).flatten() else { return };
         let previous_offset = lease.consumer_offset();
         change(&mut lease);

@@ -89,7 +89,9 @@ pub fn parse_changes(text: &str) -> Result<Attributes, Error> {
         let (name, value) = match part.split_once('=') {
             Some((name, value)) if name.starts_with('+') => (name, value),
             None if part.starts_with('-') => (part, ""),
-            _ => return Err(system_error(format!("attribute format is wrong: {part:?}, expected +name=value or -name"))),
+            _ => {
+                return Err(system_error(format!("attribute format is wrong: {part:?}, expected +name=value or -name")));
+            }
         };
         if changes.insert(name.to_owned(), value.to_owned()).is_some() {
             return Err(system_error(format!("key duplication: {name}")));
@@ -107,11 +109,18 @@ pub fn apply_topic_attribute_changes(current: Option<&Attributes>, changes: &Att
 }
 
 /// Returns a group's attributes after applying `changes`, by the same rules as `apply_topic_attribute_changes`.
-pub(super) fn apply_group_attribute_changes(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+pub(super) fn apply_group_attribute_changes(
+    current: Option<&Attributes>,
+    changes: &Attributes,
+) -> Result<Attributes, Error> {
     apply_changes(GROUP_ATTRIBUTES, current, changes)
 }
 
-fn apply_changes(specs: &[AttributeSpec], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+fn apply_changes(
+    specs: &[AttributeSpec],
+    current: Option<&Attributes>,
+    changes: &Attributes,
+) -> Result<Attributes, Error> {
     let mut altered = current.cloned().unwrap_or_default();
     for (prefixed_name, value) in changes {
         let (is_addition, name) = match (prefixed_name.strip_prefix('+'), prefixed_name.strip_prefix('-')) {
@@ -120,7 +129,9 @@ fn apply_changes(specs: &[AttributeSpec], current: Option<&Attributes>, changes:
             // A configuration that was read from a broker and sent back has no `+` or `-` before its attribute names.
             // Accept its unchanged entries.
             (None, None) if altered.get(prefixed_name) == Some(value) => continue,
-            (None, None) => return Err(system_error(format!("wrong format key: {prefixed_name}, expected a sign before it"))),
+            (None, None) => {
+                return Err(system_error(format!("wrong format key: {prefixed_name}, expected a sign before it")));
+            }
         };
         if changes.contains_key(&format!("{}{name}", if is_addition { '-' } else { '+' })) {
             return Err(system_error(format!("alter duplication key. key: {name}")));
@@ -183,7 +194,8 @@ mod tests {
             pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
         };
         let current = current.map(to_attributes);
-        let actual = parse_changes(changes).and_then(|changes| apply_topic_attribute_changes(current.as_ref(), &changes));
+        let actual =
+            parse_changes(changes).and_then(|changes| apply_topic_attribute_changes(current.as_ref(), &changes));
         let actual = actual.map_err(|error| format!("{} {error}", error.code()));
         assert_eq!(actual, expected.map(to_attributes).map_err(str::to_owned), "{changes}");
     }

@@ -80,8 +80,9 @@ impl Metadata {
         context.check_memory_for_new_entry(|| {
             // A slave adds no groups, and no broker adds `%LMQ%` groups. System groups are created despite the
             // shortage, because other servers depend on them.
-            let is_exempt =
-                context.is_slave() || context.serves_lmq_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+            let is_exempt = context.is_slave()
+                || context.serves_lmq_group(name)
+                || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
             !is_exempt && context.config.topics.auto_create_group && self.groups.get(name).is_none()
         })?;
         self.get_or_create_group_despite_low_memory(context, name)
@@ -105,7 +106,11 @@ impl Metadata {
     ///
     /// - The broker is a slave, or a DLedger leader with too many uncommitted metadata changes.
     /// - It is a `%LMQ%` group and `enableLmq` is set. This applies even if automatic creation is off.
-    fn find_or_create_group(&mut self, context: &BrokerContext, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+    fn find_or_create_group(
+        &mut self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if context.serves_lmq_group(name) {
             return self.group_or_lmq_group(context, name).ok();
         }
@@ -141,7 +146,8 @@ impl Metadata {
     #[must_use]
     pub fn is_being_deleted(&self, context: &BrokerContext, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;
-        !being_deleted.is_empty() && being_deleted.get(topic).is_some_and(|record_end| context.view.dispatched() < *record_end)
+        !being_deleted.is_empty()
+            && being_deleted.get(topic).is_some_and(|record_end| context.view.dispatched() < *record_end)
     }
 
     /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).

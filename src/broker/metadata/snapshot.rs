@@ -91,8 +91,13 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
 
     /// Returns the names whose entries differ from the master's. They are taken from `precomputed`, the result of an
     /// earlier `compare`, unless the local table has changed since.
-    pub(super) fn differing_names(&self, master: &BTreeMap<String, C>, precomputed: Option<Differences>) -> Vec<Arc<str>> {
-        let still_valid = precomputed.filter(|precomputed| precomputed.local_revision == (self.change_count, self.version));
+    pub(super) fn differing_names(
+        &self,
+        master: &BTreeMap<String, C>,
+        precomputed: Option<Differences>,
+    ) -> Vec<Arc<str>> {
+        let still_valid =
+            precomputed.filter(|precomputed| precomputed.local_revision == (self.change_count, self.version));
         still_valid.unwrap_or_else(|| self.compare(master)).names
     }
 }

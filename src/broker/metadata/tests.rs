@@ -14,8 +14,8 @@ use crate::broker::testing::messages::{
 };
 use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::broker::transactions::tests::{
-    ACTING_MASTER_CONFIG, CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, collect_checks, end_transaction, end_request, transaction_ids, send_half_message,
-    resume_checks,
+    ACTING_MASTER_CONFIG, CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, collect_checks, end_request, end_transaction,
+    resume_checks, send_half_message, transaction_ids,
 };
 use crate::config::Role;
 use crate::protocol::codes::{request, response};
@@ -62,7 +62,8 @@ fn transaction_commits_to_a_remaining_queue_after_its_queue_was_removed() {
         if should_restart {
             broker = broker.crash_and_reopen();
         }
-        let half = HalfReceipt { id: "a".to_owned(), queue_offset: "0".to_owned(), commit_log_offset: PhysicalOffset(0) };
+        let half =
+            HalfReceipt { id: "a".to_owned(), queue_offset: "0".to_owned(), commit_log_offset: PhysicalOffset(0) };
         assert_eq!((end_transaction(&mut broker, &half, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
     }
 }
@@ -73,7 +74,12 @@ fn transaction_metrics_are_removed_with_their_topic() {
     let half = send_half_message(&mut broker, "a", &[]);
     assert_eq!(end_transaction(&mut broker, &half, COMMIT), 0);
     let commits = |broker: &mut TestBroker| -> Vec<u64> {
-        broker.metrics_snapshot().transactions.iter().map(|(_, counts)| counts.commit_latency_buckets.iter().sum()).collect()
+        broker
+            .metrics_snapshot()
+            .transactions
+            .iter()
+            .map(|(_, counts)| counts.commit_latency_buckets.iter().sum())
+            .collect()
     };
     assert_eq!(commits(&mut broker), [1]);
     let id = broker.send(delete_topic_request());
@@ -93,16 +99,22 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
         slave.advance_millis(0);
         slave
     };
-    for (name, successor) in
-        [("same", (|broker| broker) as fn(_) -> _), ("restarted", TestBroker::crash_and_reopen), ("promoted", fail_over)]
-    {
+    for (name, successor) in [
+        ("same", (|broker| broker) as fn(_) -> _),
+        ("restarted", TestBroker::crash_and_reopen),
+        ("promoted", fail_over),
+    ] {
         let mut master = broker_with_topic("");
         let old = send_pending_messages(&mut master, "abc");
         recreate_topic(&mut master);
         let new = send_pending_messages(&mut master, "xyz");
         let mut broker = successor(master);
         advance_seconds(&mut broker, 7);
-        assert_eq!([end_transaction(&mut broker, &old, COMMIT), resume_checks(&mut broker, old.commit_log_offset)], [604, 604], "{name}");
+        assert_eq!(
+            [end_transaction(&mut broker, &old, COMMIT), resume_checks(&mut broker, old.commit_log_offset)],
+            [604, 604],
+            "{name}"
+        );
         assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "z", "{name}");
         assert_eq!([&old, &new].map(|half| end_transaction(&mut broker, half, COMMIT)), [604, 0], "{name}");
         assert_eq!(bodies(&broker, "t"), "xyz", "{name}");
@@ -140,7 +152,10 @@ fn retention_does_not_copy_forward_messages_of_a_deleted_topic() {
         send_half_message(&mut broker, &letters[1..], &[]);
     }
     expire_first_file(&mut broker);
-    assert_eq!((transaction_ids(&collect_checks(&mut broker, 10_000)), bodies(&broker, "t")), ("z".to_owned(), "y".to_owned()));
+    assert_eq!(
+        (transaction_ids(&collect_checks(&mut broker, 10_000)), bodies(&broker, "t")),
+        ("z".to_owned(), "y".to_owned())
+    );
 }
 
 #[test]

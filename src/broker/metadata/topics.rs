@@ -72,8 +72,11 @@ impl Topics {
     pub fn load(content: Option<&[u8]>, config: &Broker, now: Millis) -> Result<Topics, json::JsonError> {
         let file: TopicsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let uses_master_version = config.role == Role::Slave || config.dledger.is_some();
-        let mut topics =
-            Topics { versioning: VersionState::with_version(file.data_version), uses_master_version, ..Topics::default() };
+        let mut topics = Topics {
+            versioning: VersionState::with_version(file.data_version),
+            uses_master_version,
+            ..Topics::default()
+        };
         for (name, mut topic) in file.topic_config_table {
             topic.topic_name.clone_from(&name);
             topics.table.insert(name.into(), Arc::new(topic), 0);
@@ -203,7 +206,8 @@ impl Topics {
     pub fn template_for(&self, requested: &NewTopic<'_>, is_auto_create_enabled: bool) -> Option<Arc<TopicConfig>> {
         let (_, template) = self.table.get(requested.default_topic)?;
         let is_forbidden = requested.default_topic == topic_name::AUTO_CREATE && !is_auto_create_enabled;
-        (perm::is_inheritable(template.perm) && !is_forbidden && self.table.len() < TOPICS_MAX).then(|| Arc::clone(template))
+        (perm::is_inheritable(template.perm) && !is_forbidden && self.table.len() < TOPICS_MAX)
+            .then(|| Arc::clone(template))
     }
 
     /// Creates a topic for a producer's send, using `default_topic` as the template if it has the inherit permission

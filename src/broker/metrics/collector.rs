@@ -16,7 +16,7 @@ use crate::protocol::ids::Millis;
 use crate::store::{ReadMode, View};
 
 use super::lag::{GroupLag, GroupProgress, LagAggregator, SeriesSlots, find_series};
-use super::snapshot::{TOPIC_GROUP_SERIES_MAX, Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_SERIES_MAX};
+use super::snapshot::{Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX};
 use crate::broker::offsets::TopicGroup;
 use crate::broker::runtime::handle::{Control, Handle};
 use crate::broker::runtime::readers::Readers;

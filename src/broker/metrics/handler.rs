@@ -21,7 +21,7 @@ use super::stats::GroupTotals;
 use super::stats::MessageKind;
 use super::stats::TOPIC_GROUP_SERIES_MAX;
 use super::stats::TOPIC_SERIES_MAX;
-use crate::broker::clients::registry::{ConsumerGroup, ClientsByConnection};
+use crate::broker::clients::registry::{ClientsByConnection, ConsumerGroup};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
@@ -277,7 +277,8 @@ fn preregister_topic(metadata: &Metadata, stats: &mut Stats, context: &BrokerCon
         range.min < range.max
     };
     stats.preregister_topic(topic, || {
-        expected_kind(topic, config).is_some() && (is_within_series_limit || (0..config.write_queue_nums).any(has_messages))
+        expected_kind(topic, config).is_some()
+            && (is_within_series_limit || (0..config.write_queue_nums).any(has_messages))
     });
 }
 
@@ -333,7 +334,8 @@ fn collect_outgoing(
 /// reaches half the series limit, so that the combined series exist before they are first needed.
 fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Option<GroupCounts> {
     let totals = stats.other_pairs();
-    let is_unneeded = consumer_state.offsets.topic_group_count() < TOPIC_GROUP_SERIES_MAX / 2 && totals == GroupTotals::default();
+    let is_unneeded =
+        consumer_state.offsets.topic_group_count() < TOPIC_GROUP_SERIES_MAX / 2 && totals == GroupTotals::default();
     let counts = || GroupCounts {
         topic: OVERFLOW_LABEL.into(),
         group: OVERFLOW_LABEL.into(),
@@ -347,8 +349,14 @@ fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Opt
 
 /// Creates the series of topic-group pairs at 0. If there are more than `TOPIC_GROUP_SERIES_MAX` pairs, this is done
 /// only for those whose group has consumed a message that is still in the log.
-fn preregister_pairs(consumer_state: &ConsumerState, stats: &mut Stats, context: &BrokerContext, progress: &[GroupProgress]) {
-    let (is_within_series_limit, view) = (consumer_state.offsets.topic_group_count() <= TOPIC_GROUP_SERIES_MAX, &context.view);
+fn preregister_pairs(
+    consumer_state: &ConsumerState,
+    stats: &mut Stats,
+    context: &BrokerContext,
+    progress: &[GroupProgress],
+) {
+    let (is_within_series_limit, view) =
+        (consumer_state.offsets.topic_group_count() <= TOPIC_GROUP_SERIES_MAX, &context.view);
     for GroupProgress { pair, committed, .. } in
         progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none())
     {

@@ -191,7 +191,8 @@ impl<'a> LagAggregator<'a> {
 /// Finds the series that includes a pair's lag. That is the pair's own series if it has one, otherwise the sum for its
 /// group, otherwise the sum for all groups beyond the limit.
 pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair_lag: &GroupLag) -> Option<&'a mut GroupLag> {
-    let candidates = [(&*pair_lag.group, &*pair_lag.topic), (&*pair_lag.group, OVERFLOW_LABEL), (OVERFLOW_LABEL, OVERFLOW_LABEL)];
+    let candidates =
+        [(&*pair_lag.group, &*pair_lag.topic), (&*pair_lag.group, OVERFLOW_LABEL), (OVERFLOW_LABEL, OVERFLOW_LABEL)];
     let index_of = |labels| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == labels);
     let found = candidates.into_iter().find_map(index_of)?;
     lags.get_mut(found)
@@ -249,7 +250,10 @@ mod tests {
         let mut slots = SeriesSlots::default();
         let all = (0..2 * TOPIC_GROUP_SERIES_MAX + 3).map(|group| lag(0, group, 2));
         let others = collect_overflow(&mut slots, all);
-        assert_eq!((others.len(), others.iter().map(|(_, messages, _)| messages).sum()), (TOPIC_GROUP_SERIES_MAX + 1, 4_006));
+        assert_eq!(
+            (others.len(), others.iter().map(|(_, messages, _)| messages).sum()),
+            (TOPIC_GROUP_SERIES_MAX + 1, 4_006)
+        );
         assert!(others.contains(&(OVERFLOW_LABEL.to_owned(), 6, Some(2))));
     }
 

@@ -21,8 +21,8 @@ use crate::store::timers;
 pub use super::lag::GroupLag;
 use super::lag::GroupProgress;
 pub use super::stats::{
-    GroupTotals, MessageKind, MessageRates, TOPIC_GROUP_SERIES_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram,
-    TOPIC_SERIES_MAX,
+    GroupTotals, MessageKind, MessageRates, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram,
+    TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX,
 };
 pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, CreationHistogram, CreationKind};
 use crate::broker::offsets::TopicGroup;

@@ -1,7 +1,9 @@
 //! Tests of the topic and consumer group metrics that a scrape returns.
 
 use crate::broker::engine::event::Event;
-use crate::broker::metrics::snapshot::{GroupTotals, MessageKind, OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX};
+use crate::broker::metrics::snapshot::{
+    GroupTotals, MessageKind, OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX,
+};
 use crate::broker::metrics::stats::Stats;
 use crate::broker::testing::{TestBroker, command};
 use crate::protocol::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, MessageModel, SubscriptionData};
@@ -199,7 +201,12 @@ fn aggregated_topic_totals_never_decrease() {
     }
     let aggregated_message_count = |broker: &mut TestBroker| {
         let snapshot = broker.metrics_snapshot();
-        snapshot.incoming.iter().filter(|counts| &*counts.topic == OVERFLOW_LABEL).map(|counts| counts.messages).sum::<u64>()
+        snapshot
+            .incoming
+            .iter()
+            .filter(|counts| &*counts.topic == OVERFLOW_LABEL)
+            .map(|counts| counts.messages)
+            .sum::<u64>()
     };
     assert_eq!(aggregated_message_count(&mut broker), 2);
     broker.machine.core.stats.remove_topic(&format!("t{}", TOPIC_SERIES_MAX + 1));

@@ -60,7 +60,10 @@ impl Serialize for SerializableQueueOffsets<'_> {
 }
 
 fn serializable_view(table: &OffsetsByTopicGroup) -> BTreeMap<String, SerializableQueueOffsets<'_>> {
-    table.iter().map(|(key, offsets)| (key.to_string(), SerializableQueueOffsets { offsets, omitted_queue: None })).collect()
+    table
+        .iter()
+        .map(|(key, offsets)| (key.to_string(), SerializableQueueOffsets { offsets, omitted_queue: None }))
+        .collect()
 }
 
 impl ConsumerOffsets {

@@ -135,8 +135,9 @@ impl ConsumerOffsets {
         // If the slave has missed lite topic deletions, ignore its lite topic offsets, because they may belong to lite
         // topics that no longer exist.
         let lacks_deletions = slave.applied_lite_deletion_count() < self.applied_lite_deletion_count();
-        let should_merge =
-            |topic: &str| topic_exists(lite::parent_or_self(topic)) && !(lacks_deletions && lite::split(topic).is_some());
+        let should_merge = |topic: &str| {
+            topic_exists(lite::parent_or_self(topic)) && !(lacks_deletions && lite::split(topic).is_some())
+        };
         let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);
         // A slave that runs Java or an older release has no rewind records. However, it copies the data version along

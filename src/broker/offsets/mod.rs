@@ -162,7 +162,10 @@ impl ConsumerOffsets {
     }
 
     /// Returns a computation that reads the whole table as it is now.
-    pub fn compute_on_snapshot<T: 'static>(&self, read: impl FnOnce(&ConsumerOffsets) -> T + Send + 'static) -> Computation<T> {
+    pub fn compute_on_snapshot<T: 'static>(
+        &self,
+        read: impl FnOnce(&ConsumerOffsets) -> T + Send + 'static,
+    ) -> Computation<T> {
         let snapshot = self.snapshot();
         Computation::new(self.committed.len() + self.pulled.len(), move || read(&snapshot))
     }
@@ -350,8 +353,13 @@ impl ConsumerOffsets {
     pub fn remove_lite_topics(&mut self, now: Millis, queues: &[&str], parents: &[&str]) {
         self.remove_pairs(now, |table| {
             let named_queue_pairs = queues.iter().flat_map(|queue| table.pairs_of_topic(queue)).map(|(key, _)| key);
-            let child_topic_pairs = parents.iter().flat_map(|parent| table.pairs_with_topic_prefix(lite::queue_name(parent, "")));
-            named_queue_pairs.chain(child_topic_pairs).filter(|key| lite::split(&key.topic).is_some()).cloned().collect()
+            let child_topic_pairs =
+                parents.iter().flat_map(|parent| table.pairs_with_topic_prefix(lite::queue_name(parent, "")));
+            named_queue_pairs
+                .chain(child_topic_pairs)
+                .filter(|key| lite::split(&key.topic).is_some())
+                .cloned()
+                .collect()
         });
     }
 

@@ -62,7 +62,10 @@ impl OffsetsByTopicGroup {
     }
 
     /// Iterates over the pairs of one topic.
-    pub(super) fn pairs_of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
+    pub(super) fn pairs_of_topic<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
         self.offsets.range(TopicGroup::key(topic, "")..).take_while(move |(pair, _)| *pair.topic == *topic)
     }
 

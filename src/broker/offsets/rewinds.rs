@@ -21,7 +21,12 @@ impl Rewinds {
     /// Converts from the file format `{"topic@group":time}`.
     #[must_use]
     pub fn from_file(table: BTreeMap<String, i64>) -> Rewinds {
-        Rewinds(table.into_iter().filter_map(|(key, rewound_at)| Some((TopicGroup::parse_key(&key)?, Millis(rewound_at)))).collect())
+        Rewinds(
+            table
+                .into_iter()
+                .filter_map(|(key, rewound_at)| Some((TopicGroup::parse_key(&key)?, Millis(rewound_at))))
+                .collect(),
+        )
     }
 
     /// Converts to the file format `{"topic@group":time}`.

@@ -120,8 +120,9 @@ impl PopService {
         let (offset, now) = (header.offset, cx.broker.time);
         let handle_key =
             key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
-        let lease_ended_error =
-            || Error::MessageNotInFlight { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
+        let lease_ended_error = || Error::MessageNotInFlight {
+            reason: "the message was acknowledged, or its invisible time is over".to_owned(),
+        };
         let requires_exact_handle = ExactHandle::decode(&command.ext)?.exact_handle;
         let (previous_key, lease, attempt_id) = match self.leases.find(&handle_key.queue, offset) {
             // The handle belongs to an earlier delivery of the message.
@@ -129,7 +130,9 @@ impl PopService {
             Some((_, checkpoint, lease)) if self.is_ordered_handle_stale(checkpoint, lease) => {
                 return Err(lease_ended_error());
             }
-            Some((_, checkpoint, _)) if requires_exact_handle && checkpoint.key.visible_at() != handle_key.visible_at() => {
+            Some((_, checkpoint, _))
+                if requires_exact_handle && checkpoint.key.visible_at() != handle_key.visible_at() =>
+            {
                 return Err(lease_ended_error());
             }
             // An ordered pop's attempt id carries over to the new checkpoint. A consumer that missed the pop's response

@@ -34,7 +34,9 @@ impl PopService {
             _ => {}
         }
         if self.leases.cursor(queue).is_none() {
-            let start = committed.filter(|offset| offset.0 >= 0).or_else(|| initial_offset(queue, range, from_oldest, cx.broker));
+            let start = committed
+                .filter(|offset| offset.0 >= 0)
+                .or_else(|| initial_offset(queue, range, from_oldest, cx.broker));
             let Some(start) = start else { return };
             self.create_cursor(queue, start, cx);
         }
@@ -82,7 +84,12 @@ impl PopService {
     }
 
     /// Moves the cursor like `reset_to_committed`, but also keeps the ordered messages before `keep_before` in flight.
-    fn reset_to_committed_keeping_leases_before(&mut self, queue: &GroupQueue, keep_before: QueueOffset, cx: &Context<'_>) {
+    fn reset_to_committed_keeping_leases_before(
+        &mut self,
+        queue: &GroupQueue,
+        keep_before: QueueOffset,
+        cx: &Context<'_>,
+    ) {
         let Some(offset) = cx.offsets.committed(&queue.topic_group, queue.id) else { return self.drop_cursor(queue) };
         let cursor = self.leases.cursor_mut(queue);
         (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
@@ -142,7 +149,9 @@ impl PopService {
     /// a new delivery.
     fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
         let mut latest_pop_time = cx.broker.time.wall;
-        for offset in self.leases.cursor_mut(queue).leased_offsets().filter(|offset| *offset >= from).collect::<Vec<_>>() {
+        for offset in
+            self.leases.cursor_mut(queue).leased_offsets().filter(|offset| *offset >= from).collect::<Vec<_>>()
+        {
             latest_pop_time = self
                 .leases
                 .find(queue, offset)
@@ -184,11 +193,13 @@ impl PopService {
                 self.leases.remove_cursor(&queue);
             } else {
                 (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
-                let finished_offsets: Vec<_> = cursor.pinned_offsets().take_while(|offset| Some(*offset) < committed).collect();
+                let finished_offsets: Vec<_> =
+                    cursor.pinned_offsets().take_while(|offset| Some(*offset) < committed).collect();
                 finished_offsets.into_iter().for_each(|offset| self.end_lease(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.
-                self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
+                self.offset_commits
+                    .retain_until_next_commit_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
                 self.on_cursor_moved(&queue, cx);
             }
         }
@@ -233,7 +244,12 @@ impl PopService {
 
 /// Returns the offset at which a group starts in a queue that it has never read (Java: `getInitOffset`), or `None` if
 /// finding it needs data that is not in the page cache.
-fn initial_offset(queue: &GroupQueue, range: QueueRange, from_oldest: bool, context: &BrokerContext) -> Option<QueueOffset> {
+fn initial_offset(
+    queue: &GroupQueue,
+    range: QueueRange,
+    from_oldest: bool,
+    context: &BrokerContext,
+) -> Option<QueueOffset> {
     if from_oldest || topic_name::is_retry(&queue.topic_group.topic) {
         Some(range.min)
     } else if context.config.pop.begins_with_recent && range.min.0 == 0 {

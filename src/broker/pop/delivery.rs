@@ -67,11 +67,16 @@ impl PopService {
         }
         // A poll that gets no messages normally waits for another read. If this read made no progress in a queue, the
         // poll gets an empty response instead, so that the same read is not repeated forever.
-        let is_stuck =
-            batch.queue_batches.iter().any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.undeliverable_offsets.is_empty());
+        let is_stuck = batch
+            .queue_batches
+            .iter()
+            .any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.undeliverable_offsets.is_empty());
         let pop_time = self.pop_time(&batch, cx.broker);
         for queue_batch in &batch.queue_batches {
-            queue_batch.undeliverable_offsets.iter().for_each(|offset| self.drop_lost_message(&queue_batch.queue, *offset, cx));
+            queue_batch
+                .undeliverable_offsets
+                .iter()
+                .for_each(|offset| self.drop_lost_message(&queue_batch.queue, *offset, cx));
         }
         match kind {
             PollKind::Pop => self.put_batch_in_flight(&mut batch, pop_time, cx),
@@ -119,7 +124,8 @@ impl PopService {
 
     /// Remembers how far a notification or peek has scanned each queue, so that its next read continues from there.
     fn record_scanned_offsets(&mut self, topic_group: &TopicGroup, batch: &PollBatch) {
-        let mut waiting_polls = self.polls.get_mut(topic_group).into_iter().flat_map(|poll_queue| &mut poll_queue.waiting);
+        let mut waiting_polls =
+            self.polls.get_mut(topic_group).into_iter().flat_map(|poll_queue| &mut poll_queue.waiting);
         if let Some(waiting) = waiting_polls.find(|waiting| waiting.poll.request_id == batch.poll.request_id) {
             waiting.scanned_to.extend(
                 batch.queue_batches.iter().map(|queue_batch| (queue_batch.queue.clone(), queue_batch.scanned.end)),
@@ -182,7 +188,12 @@ impl PopService {
 }
 
 /// Builds the response to a pop or peek that found messages.
-fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, context: &BrokerContext) -> Command {
+fn messages_response(
+    topic_group: &TopicGroup,
+    batch: &PollBatch,
+    pop_time: Millis,
+    context: &BrokerContext,
+) -> Command {
     let header = PopResponse { rest_num: batch.remaining_messages as i64, ..pop_header(&batch.poll, pop_time) };
     let all_messages = batch.queue_batches.iter().flat_map(|queue_batch| &queue_batch.messages);
     let mut body = BytesMut::with_capacity(all_messages.map(|message| message.record.len()).sum());

@@ -41,7 +41,8 @@ impl PopState {
     /// none or if they exceed the size limit.
     #[must_use]
     pub fn hand_over(&mut self, context: &BrokerContext) -> Bytes {
-        let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_replay_complete) else {
+        let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_replay_complete)
+        else {
             return Bytes::new();
         };
         let records = service.encode_handover(context);
@@ -148,7 +149,8 @@ impl PopService {
         }
         // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`). Later checkpoints
         // of this handover may hold in-flight messages at lower offsets, and the committed offset must not pass those.
-        self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
+        self.offset_commits
+            .retain_until_next_commit_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::Context;
 use super::PopEffect;
 use super::long_poll::{Poll, PollKind, ReadState, WaitingPoll, subscribed_topic_group};
-use super::reader::{QueueWithoutCursor, PollPlan, QueueBacklog, PopRead};
+use super::reader::{PollPlan, PopRead, QueueBacklog, QueueWithoutCursor};
 use super::requests::{check_readable, empty_response};
 use super::service::PopService;
 use crate::broker::filter::retry;
@@ -171,8 +171,11 @@ impl PopService {
                 backlogs.extend(self.prepare_backlog(topic_group, &queue, &start_positions, queues_without_cursor, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
-            let removed_queues = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queue_count);
-            backlogs.extend(removed_queues.filter_map(|(other, cursor)| self.backlog_until(topic_group, other, cursor.next)));
+            let removed_queues =
+                self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queue_count);
+            backlogs.extend(
+                removed_queues.filter_map(|(other, cursor)| self.backlog_until(topic_group, other, cursor.next)),
+            );
         }
         for backlog in &mut backlogs {
             backlog.retry_filter = retry::retry_filter_for(cx.metadata, cx.offsets, &backlog.queue.topic_group);
@@ -278,7 +281,12 @@ impl PopService {
                 timed_out.extend(is_overdue.then_some(poll.request_id));
             } else if can_add_poll {
                 poll_queue.first_queue_rotation = poll_queue.first_queue_rotation.wrapping_add(1);
-                let order = QueueOrder::new(poll_queue.first_queue_rotation, poll, priority_order_percent, &cx.broker.config.pop);
+                let order = QueueOrder::new(
+                    poll_queue.first_queue_rotation,
+                    poll,
+                    priority_order_percent,
+                    &cx.broker.config.pop,
+                );
                 order.arrange(&mut backlog_indexes, &read.backlogs);
                 unassigned_messages = unassigned_messages.saturating_sub(poll.messages_max);
                 read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: false });

@@ -160,7 +160,11 @@ impl PopRead {
         self.queues_without_cursor.is_empty() && self.plans.is_empty()
     }
 
-    fn result_event(&self, initial_offsets: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<PollBatch>, String>) -> Event {
+    fn result_event(
+        &self,
+        initial_offsets: Vec<(GroupQueue, QueueOffset)>,
+        batches: Result<Vec<PollBatch>, String>,
+    ) -> Event {
         Event::PopScanned(PopScanResult {
             run_id: self.run_id,
             output: ScanOutput::Messages(ReadResult {
@@ -179,8 +183,15 @@ impl Scan for PopRead {
             initial_offsets.push((queue.clone(), initial_offset_by_age(view, queue, *range, read_mode)?));
         }
         let filter_budget = FilterBudget::new(read_mode);
-        let mut reader =
-            Reader { view, read_mode, filter_budget, bytes_read: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
+        let mut reader = Reader {
+            view,
+            read_mode,
+            filter_budget,
+            bytes_read: 0,
+            scanned_messages: 0,
+            messages_left: 0,
+            response_bytes: 0,
+        };
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
         for PollPlan { poll, backlog_indexes, is_repeated_attempt } in &self.plans {
@@ -260,7 +271,8 @@ impl Reader<'_> {
             let (id, lease) = backlog.redeliveries.remove(0);
             let is_wanted = |record: &Bytes| {
                 backlog.retry_filter.is_none()
-                    || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|parsed_record| backlog.accepts(&parsed_record))
+                    || RecordView::parse(record, BodyCrc::Trust)
+                        .is_ok_and(|parsed_record| backlog.accepts(&parsed_record))
             };
             match read_in_flight_message(self.view, &backlog.queue, &lease, self.read_mode)?.filter(is_wanted) {
                 Some(record) => {
@@ -279,7 +291,12 @@ impl Reader<'_> {
             backlog.unread.start = next;
         }
         backlog.is_blocked |= poll.is_ordered && !messages.is_empty();
-        Ok(QueueBatch { queue: backlog.queue.clone(), messages, scanned: start..backlog.unread.start, undeliverable_offsets })
+        Ok(QueueBatch {
+            queue: backlog.queue.clone(),
+            messages,
+            scanned: start..backlog.unread.start,
+            undeliverable_offsets,
+        })
     }
 
     /// Adds matching unread messages to `messages` and returns the offset at which to continue.
@@ -310,7 +327,10 @@ impl Reader<'_> {
             let is_taken = messages.iter().any(|message| message.lease.offset == offset);
             let next_offset = offset + 1;
             if !is_taken
-                && poll.sql_filter.as_ref().map_or(Ok(true), |filter| self.filter_budget.evaluate_and_charge(filter, &parsed_record))?
+                && poll
+                    .sql_filter
+                    .as_ref()
+                    .map_or(Ok(true), |filter| self.filter_budget.evaluate_and_charge(filter, &parsed_record))?
             {
                 let lease = Lease { offset, physical_offset: parsed_record.physical_offset, ..Lease::default() };
                 self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);

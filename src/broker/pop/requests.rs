@@ -86,7 +86,8 @@ impl PopService {
         }
         let (tags, sql_filter) = parse_filters(&header, cx)?;
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
-        let age_millis = if header.born_time == 0 { 0 } else { cx.broker.time.wall.since(Millis(header.born_time)).max(0) };
+        let age_millis =
+            if header.born_time == 0 { 0 } else { cx.broker.time.wall.since(Millis(header.born_time)).max(0) };
         let remaining_millis = header.poll_time.saturating_sub(age_millis);
         let options = &cx.broker.config.pop;
         // `polls_in_all` limits the waiting polls of the whole broker, and `polls_per_queue` those of one group in one
@@ -106,7 +107,11 @@ impl PopService {
             attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,
             sql_filter,
-            deadline: cx.broker.time.steady.plus(if is_at_poll_limit { 0 } else { remaining_millis.clamp(0, HOLD_MILLIS_MAX) }),
+            deadline: cx.broker.time.steady.plus(if is_at_poll_limit {
+                0
+            } else {
+                remaining_millis.clamp(0, HOLD_MILLIS_MAX)
+            }),
             late_millis: (remaining_millis < -LATE_TOLERANCE_MILLIS).then(|| remaining_millis.saturating_neg()),
             is_over_limit: is_at_poll_limit && remaining_millis > 0,
         };

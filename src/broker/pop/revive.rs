@@ -152,7 +152,8 @@ impl PopService {
         let expiring_before = self.find_checkpoints_in_expiring_files(cx.broker);
         let mut to_read = Vec::new();
         let in_expiring_files = self.revive_state.in_expiring_files.iter().map(|id| (*id, false));
-        for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(in_expiring_files) {
+        for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(in_expiring_files)
+        {
             let checkpoint =
                 self.leases.get(id).filter(|checkpoint| (checkpoint.phase == Phase::Expired) == is_expired);
             let Some(Checkpoint { key, leases, .. }) = checkpoint else { continue };
@@ -275,7 +276,8 @@ impl PopService {
         };
         self.leases.update(id, |checkpoint| {
             for existing in checkpoint.leases.iter_mut().filter(|existing| existing.offset == lease.offset) {
-                (existing.retention_copy_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical_offsets[0]);
+                (existing.retention_copy_offset, existing.physical_offset) =
+                    (Some(appended.queue_offset), appended.physical_offsets[0]);
             }
         });
         self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), lease.physical_offset);
@@ -354,16 +356,10 @@ impl Scan for ReadMessagesToCopy {
                 break;
             }
         }
-        Ok(Event::PopScanned(PopScanResult {
-            run_id: self.run_id,
-            output: ScanOutput::MessagesToCopy(Ok(to_copy)),
-        }))
+        Ok(Event::PopScanned(PopScanResult { run_id: self.run_id, output: ScanOutput::MessagesToCopy(Ok(to_copy)) }))
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        Event::PopScanned(PopScanResult {
-            run_id: self.run_id,
-            output: ScanOutput::MessagesToCopy(Err(reason)),
-        })
+        Event::PopScanned(PopScanResult { run_id: self.run_id, output: ScanOutput::MessagesToCopy(Err(reason)) })
     }
 }

@@ -71,7 +71,11 @@ impl ReviveLog {
             queues: BTreeMap::new(),
             // The commit log of a slave may end in the middle of a record, so a slave waits only for what is already
             // dispatched.
-            awaited_dispatch_offset: Some(if context.is_slave() { context.view.dispatched() } else { context.view.log_range().1 }),
+            awaited_dispatch_offset: Some(if context.is_slave() {
+                context.view.dispatched()
+            } else {
+                context.view.log_range().1
+            }),
             newest_popped_offsets: BTreeMap::new(),
             is_reading: false,
             next_read_at: Moment(0),
@@ -116,7 +120,9 @@ impl ReviveLog {
     /// Returns the read position in the queue with the most unread records.
     fn next_read_position(&self) -> Option<RevivePosition> {
         let unread_queues = self.queues.iter().filter(|(_, progress)| progress.next < progress.end);
-        unread_queues.max_by_key(|(_, progress)| progress.end - progress.next).map(|(queue, progress)| (*queue, progress.next))
+        unread_queues
+            .max_by_key(|(_, progress)| progress.end - progress.next)
+            .map(|(queue, progress)| (*queue, progress.next))
     }
 
     /// Returns whether the revive topic has records that the lease table does not reflect yet.
@@ -272,13 +278,15 @@ impl PopService {
         if self.is_replay_complete {
             self.init_cursor_from_committed(&key.queue, cx);
         } else {
-            let newest = self.revive_log.newest_popped_offsets.entry(Arc::clone(&key.queue.topic_group.topic)).or_default();
+            let newest =
+                self.revive_log.newest_popped_offsets.entry(Arc::clone(&key.queue.topic_group.topic)).or_default();
             *newest = checkpoint.min_physical_offset().max(*newest);
         }
         let cursor = self.leases.cursor_mut(&key.queue);
         cursor.next = cursor.next.max(next.unwrap_or_default());
         checkpoint.leases.retain(|lease| {
-            let existing_pop_time = self.leases.find(&key.queue, lease.offset).map(|(_, existing, _)| existing.key.pop_time);
+            let existing_pop_time =
+                self.leases.find(&key.queue, lease.offset).map(|(_, existing, _)| existing.key.pop_time);
             existing_pop_time < Some(key.pop_time) || existing_pop_time == Some(key.pop_time) && next.is_some()
         });
         for lease in &checkpoint.leases {

@@ -183,7 +183,8 @@ impl PopService {
         self.write_buffer.acks.clear();
         while let Some(record) = records.next() {
             // The responses go with the last record, so that they wait for all of the records.
-            let responses = if records.len() == 0 { std::mem::take(&mut self.write_buffer.responses) } else { Vec::new() };
+            let responses =
+                if records.len() == 0 { std::mem::take(&mut self.write_buffer.responses) } else { Vec::new() };
             let queue = (record.topic == *self.revive_log.topic()).then_some(record.queue);
             cx.effects.push(self.append_effect(smallvec![record], AppendPurpose::ReviveRecord { queue, responses }));
         }

@@ -140,7 +140,11 @@ impl PopService {
         // The write buffer counts the bytes of the responses that wait for a flush or for replicas, so tell it which
         // have been sent. If the broker holds no response back, all have been sent. Otherwise, only those whose records
         // end at or before `respondable_end` have.
-        self.write_buffer.on_responses_sent(if progress.has_waiters { progress.respondable_end } else { self.write_buffer.end });
+        self.write_buffer.on_responses_sent(if progress.has_waiters {
+            progress.respondable_end
+        } else {
+            self.write_buffer.end
+        });
         for read_result in std::mem::take(&mut self.read_results) {
             self.deliver(read_result, cx);
         }
@@ -287,7 +291,9 @@ impl PopState {
                 "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");
         }
         let unsent_responses = self.service.take().into_iter().flat_map(|service| service.write_buffer.responses);
-        effects.extend(unsent_responses.map(|(to, _)| PopEffect::Reply { to, response: not_loaded_error().to_response() }));
+        effects.extend(
+            unsent_responses.map(|(to, _)| PopEffect::Reply { to, response: not_loaded_error().to_response() }),
+        );
     }
 
     /// Returns the next time at which POP has work to do even if no event occurs.

@@ -172,7 +172,11 @@ impl PopService {
 ///
 /// The limit on timers per slot (`timerCongestNumEachSlot`) is not enforced here: if the ack of a twin were rejected,
 /// the twin would cause a redelivery.
-pub(super) fn to_timer_message(context: &BrokerContext, key: &CheckpointKey, mut record: NewMessage) -> Option<NewMessage> {
+pub(super) fn to_timer_message(
+    context: &BrokerContext,
+    key: &CheckpointKey,
+    mut record: NewMessage,
+) -> Option<NewMessage> {
     let (options, now) = (&context.config.timers, context.time.wall);
     if !options.enabled || key.remaining_millis(now) > options.delay_max_millis {
         return None;

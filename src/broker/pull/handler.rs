@@ -89,7 +89,8 @@ impl Core {
         }
         let (tags, filter) = self.resolve_subscription(client, &header, &group, &settings)?;
         let hold_until = hold_until(&self.context, &header);
-        let search_deadline = hold_until.unwrap_or_else(|| self.context.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
+        let search_deadline =
+            hold_until.unwrap_or_else(|| self.context.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
         let topic_group = TopicGroup { topic, group };
         let retry_filter = retry::retry_filter_for(&self.metadata, &self.consumer_state.offsets, &topic_group);
         let TopicGroup { topic, group } = topic_group;
@@ -142,8 +143,7 @@ impl Core {
             return Ok((codes.map_or(TagFilter::All, TagFilter::codes), None));
         }
         let consumer_group = self.clients.consumers.get(group);
-        let consumer_group =
-            consumer_group.ok_or_else(|| Error::NoConsumerRegistered { group: group.to_owned() })?;
+        let consumer_group = consumer_group.ok_or_else(|| Error::NoConsumerRegistered { group: group.to_owned() })?;
         if !settings.consume_broadcast_enable && consumer_group.message_model == MessageModel::Broadcasting {
             return Err(Error::BroadcastForbidden { group: group.to_owned() });
         }
@@ -202,7 +202,11 @@ impl HaState {
 
 /// Decides which broker the consumer should pull from next, and whether its offset may be corrected. Java's
 /// BrokerContainer never directs a consumer to a slave; mqcontainer does, like a standalone Java broker.
-fn response_policy_for(ha: &HaState, context: &BrokerContext, settings: &SubscriptionGroupConfig) -> PullResponsePolicy {
+fn response_policy_for(
+    ha: &HaState,
+    context: &BrokerContext,
+    settings: &SubscriptionGroupConfig,
+) -> PullResponsePolicy {
     let (hot_read_broker, cold_read_broker) = match context.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
@@ -361,12 +365,8 @@ impl PullOutcome {
     /// consumer to it unless the read is cold. A slave does not correct an out-of-range consumer offset unless
     /// `offsetCheckInSlave` is set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
-        let PullResponsePolicy {
-            hot_read_broker,
-            cold_read_broker,
-            slave,
-            may_have_incomplete_queues,
-        } = pull.response_policy;
+        let PullResponsePolicy { hot_read_broker, cold_read_broker, slave, may_have_incomplete_queues } =
+            pull.response_policy;
         let code = response_code(read.status, pull.from);
         let mut outcome = PullOutcome {
             code,

@@ -92,8 +92,10 @@ fn pulls_are_validated_in_the_same_order_as_in_java() {
 fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
     let mut broker = broker_with_consumer();
     // Version 1 of the subscription selects tag `b`, whose hash code is 98.
-    let old_subscription = r#"{"topic":"t","subString":"b","tagsSet":["b"],"codeSet":[98],"subVersion":1,"expressionType":"TAG"}"#;
-    let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{old_subscription}]}}"#);
+    let old_subscription =
+        r#"{"topic":"t","subString":"b","tagsSet":["b"],"codeSet":[98],"subVersion":1,"expressionType":"TAG"}"#;
+    let group =
+        format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{old_subscription}]}}"#);
     broker.call(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
     broker.produce("t", 0, "one", "TAGS\u{1}a\u{2}");
     let mut check = |elapsed_millis: i64, version: &str, expression_type: &str, code: i32| {

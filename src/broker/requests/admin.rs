@@ -55,7 +55,8 @@ impl Core {
                 consume_directly(&self.metadata, &self.clients, &self.context, to, command, actions)
             }
             request::QUERY_ASSIGNMENT => {
-                let assignment = assignment::query_assignment(&self.clients, &self.consumer_state, &self.context, command)?;
+                let assignment =
+                    assignment::query_assignment(&self.clients, &self.consumer_state, &self.context, command)?;
                 if let Some(response) = assignment.light_queue_response(&self.context) {
                     return Ok(response.into());
                 }
@@ -87,7 +88,9 @@ impl Core {
             request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(metadata, context, command)?.into(),
             request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(metadata, context, command)?.into(),
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => groups::update_group(metadata, context, command)?.into(),
-            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => groups::update_groups(metadata, context, command)?.into(),
+            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
+                groups::update_groups(metadata, context, command)?.into()
+            }
             request::UPDATE_AND_GET_GROUP_FORBIDDEN => {
                 groups::update_and_get_group_forbidden(metadata, context, command)?.into()
             }
@@ -100,7 +103,9 @@ impl Core {
             request::GET_TOPIC_CONFIG => topics::topic_config(metadata, context, command)?.into(),
             request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topics::system_topic_list(metadata).into(),
             request::QUERY_TOPIC_CONSUME_BY_WHO => topics::groups_of_topic(clients, consumer_state, command)?.into(),
-            request::QUERY_TOPICS_BY_CONSUMER => Outcome::Compute(topics::topics_of_group(consumer_state, context, command)?),
+            request::QUERY_TOPICS_BY_CONSUMER => {
+                Outcome::Compute(topics::topics_of_group(consumer_state, context, command)?)
+            }
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
             request::GET_TOPIC_STATS_INFO => stats::topic_stats(metadata, stats, context, command)?.into(),
             request::GET_CONSUME_STATS => {
@@ -109,7 +114,9 @@ impl Core {
             request::GET_BROKER_CONSUME_STATS => {
                 stats::broker_consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()
             }
-            request::QUERY_CONSUME_TIME_SPAN => stats::consume_time_span(metadata, consumer_state, context, command)?.into(),
+            request::QUERY_CONSUME_TIME_SPAN => {
+                stats::consume_time_span(metadata, consumer_state, context, command)?.into()
+            }
             request::GET_CONSUMER_CONNECTION_LIST => stats::consumer_connection(clients, command)?.into(),
             request::GET_PRODUCER_CONNECTION_LIST => stats::producer_connection(clients, command)?.into(),
             request::GET_ALL_PRODUCER_INFO => stats::producer_table(clients).into(),
@@ -120,10 +127,12 @@ impl Core {
                 Outcome::whole_table(command, broker_config::all_consumer_offsets(consumer_state))
             }
             request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule).into(),
-            request::GET_ALL_MESSAGE_REQUEST_MODE => {
-                Outcome::Compute(consumer_state.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }))
+            request::GET_ALL_MESSAGE_REQUEST_MODE => Outcome::Compute(
+                consumer_state.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }),
+            ),
+            request::SET_MESSAGE_REQUEST_MODE => {
+                assignment::set_mode(metadata, consumer_state, context, command)?.into()
             }
-            request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(metadata, consumer_state, context, command)?.into(),
             request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(context).into(),
             request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(metadata, context)),
             code => return Err(crate::broker::requests::unsupported::unsupported_code_error(code)),

@@ -14,7 +14,11 @@ use crate::protocol::requests::Requirement;
 
 /// Rejects requests that would make a slave diverge from its master: appends (`Write`), topic and group changes
 /// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false.
-pub(super) fn check_allowed_on_slave(context: &BrokerContext, code: i32, requirement: Requirement) -> Result<(), Error> {
+pub(super) fn check_allowed_on_slave(
+    context: &BrokerContext,
+    code: i32,
+    requirement: Requirement,
+) -> Result<(), Error> {
     if !context.is_slave() {
         return Ok(());
     }

@@ -93,7 +93,10 @@ fn resuming_a_transaction_check_requires_the_right_topic_and_committing_requires
     let half = send_half_message(&mut broker, "hidden-id", &[]);
     for guess in ["", "guess"] {
         let response = call_bound(&mut broker, end_request(&half, COMMIT, &[("transactionId", guess), ("msgId", "x")]));
-        assert!(response.code != 0 && !response.remark.unwrap().contains("hidden-id"), "a wrong id must be rejected without revealing the right one");
+        assert!(
+            response.code != 0 && !response.remark.unwrap().contains("hidden-id"),
+            "a wrong id must be rejected without revealing the right one"
+        );
     }
     let id = message_id::encode(broker.machine.core.context.store_host(), half.commit_log_offset);
     let resume = |topic| command(RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id), ("topic", topic)], "");

@@ -77,7 +77,8 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, contex
             let range = context.view.queue_range(topic, QueueId(0));
             range.min < range.max
         };
-        context.view
+        context
+            .view
             .topics()
             .iter()
             .filter(|topic| predicate(topic) && has_messages(topic))
@@ -145,7 +146,8 @@ fn first_timer_outside_wheel(disk: &dyn Disk, context: &BrokerContext) -> Option
     let (java_checkpoint, _) =
         TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
     let next_to_enqueue = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
-    let stored_at = context.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;
+    let stored_at =
+        context.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;
     let delivered_until = java_checkpoint.last_read;
     (delivered_until.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(next_to_enqueue)
 }
@@ -191,7 +193,8 @@ mod tests {
                 last_read: broker.now.wall.plus(wheel_ahead_millis),
                 ..Default::default()
             };
-            std::fs::write(core.context.config.store.config_dir().join("timercheck"), java_checkpoint.encode()).unwrap();
+            std::fs::write(core.context.config.store.config_dir().join("timercheck"), java_checkpoint.encode())
+                .unwrap();
             unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.context)
                 .concat()
                 .contains("timerRocksDBEnable")

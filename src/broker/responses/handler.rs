@@ -116,7 +116,8 @@ impl Core {
 
     fn wait_for_log(&mut self, durability: Durability, end: PhysicalOffset, waiting: AwaitingDurability) {
         let replicated = self.ha.replicated_offset(durability.replicas);
-        let slave_timeout = i64::try_from(self.context.config.replication.slave_timeout.as_millis()).unwrap_or(i64::MAX);
+        let slave_timeout =
+            i64::try_from(self.context.config.replication.slave_timeout.as_millis()).unwrap_or(i64::MAX);
         let appended_at = waiting.appended_at;
         let deadlines = Deadlines {
             flush: appended_at.plus(self.context.sync_flush_timeout_millis()),

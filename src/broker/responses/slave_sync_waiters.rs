@@ -166,7 +166,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Returns the eligible slaves that have been in contact within `SLAVE_EXPIRY_MILLIS`.
     fn active_slaves(&self, now: Moment) -> impl Iterator<Item = &SlaveProgress> {
-        let eligible_slaves = self.slaves.iter().filter(|(id, _)| self.eligible_slaves.as_ref().is_none_or(|ids| ids.contains(id)));
+        let eligible_slaves =
+            self.slaves.iter().filter(|(id, _)| self.eligible_slaves.as_ref().is_none_or(|ids| ids.contains(id)));
         eligible_slaves.map(|(_, slave)| slave).filter(move |slave| now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS)
     }
 
@@ -268,10 +269,11 @@ mod tests {
     fn topic_changes_notify_immediately_and_offset_changes_are_throttled() {
         let mut waiters: SlaveSyncWaiters<u32, ()> = SlaveSyncWaiters::default();
         let mut now = Moment(0);
-        let mut assert_due_watches = |waiters: &mut SlaveSyncWaiters<u32, ()>, at: i64, current: Revisions, expected: &[u32]| {
-            now = Moment(at);
-            assert_eq!(waiters.take_due_watches(now, current), expected);
-        };
+        let mut assert_due_watches =
+            |waiters: &mut SlaveSyncWaiters<u32, ()>, at: i64, current: Revisions, expected: &[u32]| {
+                now = Moment(at);
+                assert_eq!(waiters.take_due_watches(now, current), expected);
+            };
         assert!(waiters.add_watch(Moment(0), 1, BrokerId(1), revisions_at(1, 1), Moment(10_000)));
         assert_due_watches(&mut waiters, 5, revisions_at(1, 1), &[]);
         assert_due_watches(&mut waiters, 6, revisions_at(1, 2), &[1]);

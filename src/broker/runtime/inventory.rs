@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::handle::{Control, Handle};
-use crate::broker::clients::registry::{Member, ClientsByConnection};
+use crate::broker::clients::registry::{ClientsByConnection, Member};
 use crate::broker::engine::core::Core;
 use crate::broker::metrics::collector::STALLED_AFTER;
 use crate::broker::metrics::handler::{CHUNK_SIZE_MAX, MESSAGE_TYPE_ATTRIBUTE};

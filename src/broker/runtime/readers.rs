@@ -451,8 +451,9 @@ pub fn read_delayed_entries(
         let is_corrupt = record.is_none() && !has_expired();
         // In a delay queue, the tags code holds the due time.
         let due = Millis(entry.map_or(0, |entry| entry.tags_code));
-        let expiring_position =
-            entry.map(|entry| entry.physical_offset).filter(|position| expiring_before.is_some_and(|end| *position < end));
+        let expiring_position = entry
+            .map(|entry| entry.physical_offset)
+            .filter(|position| expiring_before.is_some_and(|end| *position < end));
         if let (Some(expiring_position), None) = (expiring_position, &copied_originals) {
             copied_originals = Some(find_copied_originals(view, level, expiring_position, read_mode)?);
         }
@@ -490,7 +491,8 @@ mod tests {
         let (broker, io_pool) = (TestBroker::new(), IoPool::start(1, 16).unwrap());
         let (task_result_sender, _task_results) = mailbox::bounded(1);
         let view = broker.machine.store.view();
-        let readers = Readers::new(view, Tasks::new(), (io_pool.create_share(1, 1), 1), task_result_sender, "test".into());
+        let readers =
+            Readers::new(view, Tasks::new(), (io_pool.create_share(1, 1), 1), task_result_sender, "test".into());
         let (lock, was_locked) = (Arc::clone(&readers.large_response_lock), Arc::new(Mutex::new(Vec::new())));
         let recorded = Arc::clone(&was_locked);
         let read = readers.read_many_queues(INLINE_ITEMS_MAX + 1, move |_, read_mode| {

@@ -98,7 +98,11 @@ impl ReplicationTaskSpawner<'_> {
     }
 
     /// Creates the task that replicates the commit log. `leader_endpoint_of` extracts the address from `source`.
-    fn new_follower<T>(&self, source: watch::Receiver<T>, leader_endpoint_of: fn(&T) -> LeaderEndpoint) -> FollowerTask<T> {
+    fn new_follower<T>(
+        &self,
+        source: watch::Receiver<T>,
+        leader_endpoint_of: fn(&T) -> LeaderEndpoint,
+    ) -> FollowerTask<T> {
         FollowerTask {
             broker_label: Arc::clone(self.broker_label),
             env: self.env.clone(),

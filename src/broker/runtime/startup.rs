@@ -39,9 +39,9 @@ use crate::broker::access::{AccessContext, LoadError, Storage};
 use crate::broker::engine::context::initial_role;
 use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::machine::Machine;
+use crate::broker::ha::acting_master::always_starts_pre_online;
 use crate::broker::ha::acting_master::escape::EscapeRequest;
 use crate::broker::ha::acting_master::handler::clamp_offsets_after_power_loss;
-use crate::broker::ha::acting_master::always_starts_pre_online;
 use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::Replica;
@@ -170,7 +170,13 @@ pub async fn start(
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
     let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_LIMIT);
     let resources = ActorResources {
-        readers: Readers::new(store.view(), env.tasks.clone(), (io_share.clone(), weight), task_result_sender.clone(), label.clone()),
+        readers: Readers::new(
+            store.view(),
+            env.tasks.clone(),
+            (io_share.clone(), weight),
+            task_result_sender.clone(),
+            label.clone(),
+        ),
         env: env.clone(),
         broker_label: label,
         config_dir: config.store.root.join("config"),
@@ -264,7 +270,13 @@ fn start_user_service(
         is_following: resources.is_following.subscribe(),
     };
     let env_and_label = (env.clone(), Arc::clone(&resources.broker_label));
-    UserService::start((Arc::clone(config), context), env_and_label, storage, (&resources.client, control.clone()), sources)
+    UserService::start(
+        (Arc::clone(config), context),
+        env_and_label,
+        storage,
+        (&resources.client, control.clone()),
+        sources,
+    )
 }
 
 /// Spawns the tasks that replicate the commit log and the metadata, in the task group of `env`. Returns the link on
@@ -497,8 +509,8 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
         // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
-    let must_wait =
-        slaves.needs_resync || !slaves.ids.is_empty() && (always_starts_pre_online(config) || disk.exists(&store.abort()));
+    let must_wait = slaves.needs_resync
+        || !slaves.ids.is_empty() && (always_starts_pre_online(config) || disk.exists(&store.abort()));
     let awaited = must_wait.then(|| slaves.clone());
     Ok((slaves, awaited))
 }

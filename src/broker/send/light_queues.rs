@@ -57,7 +57,10 @@ pub(super) fn check_dispatch_list(context: &BrokerContext, topic: &str, properti
 ///
 /// # Errors
 /// The limit on LMQs is reached, or the process has too little memory for a new one.
-pub(super) fn check_capacity<'n>(context: &BrokerContext, names: impl Iterator<Item = &'n str> + Clone) -> Result<(), Error> {
+pub(super) fn check_capacity<'n>(
+    context: &BrokerContext,
+    names: impl Iterator<Item = &'n str> + Clone,
+) -> Result<(), Error> {
     context.check_memory_for_new_entry(|| names.clone().any(|name| !context.view.has_lmq(name)))?;
     let limit = context.config.lite.topics_max;
     if context.view.has_capacity_for_lmqs(names, limit) { Ok(()) } else { Err(Error::LightQueuesFull { limit }) }

@@ -49,7 +49,8 @@ pub(super) fn without_stale_properties(
 fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_properties: &str) -> &'static [&'static str] {
     let has = |name| properties::get(client_properties, name).is_some();
     let numeric_property = |name| properties::get(client_properties, name)?.parse::<i64>().ok();
-    let is_time_in_future = numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > context.time.wall);
+    let is_time_in_future =
+        numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > context.time.wall);
     // `TIMER_OUT_MS` is present if the message has already waited as a timer, and holds the time of its timer wheel
     // slot.
     let Some(slot_time) = numeric_property(key::TIMER_OUT_MS) else {
@@ -65,7 +66,9 @@ fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_proper
     let matches_slot = |seconds: i64| {
         let time = numeric_property(key::TIMER_ENQUEUE_MS)
             .map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
-        time.is_some_and(|time| time.since(Millis(slot_time)).saturating_abs() <= 2 * context.config.timers.precision_millis)
+        time.is_some_and(|time| {
+            time.since(Millis(slot_time)).saturating_abs() <= 2 * context.config.timers.precision_millis
+        })
     };
     if is_time_in_future && !is_from_acting_master {
         // The producer has set a new delivery time.

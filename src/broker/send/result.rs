@@ -50,15 +50,12 @@ pub(crate) struct AppendResponseFields {
 }
 
 impl AppendResponseFields {
-    pub(crate) fn new(context: &BrokerContext, Appended { queue_offset, physical_offsets, .. }: Appended) -> AppendResponseFields {
+    pub(crate) fn new(
+        context: &BrokerContext,
+        Appended { queue_offset, physical_offsets, .. }: Appended,
+    ) -> AppendResponseFields {
         let (region, trace_on) = (context.config.requests.region_id.as_str().into(), context.config.requests.trace_on);
-        AppendResponseFields {
-            store_host: context.store_host(),
-            queue_offset,
-            physical_offsets,
-            region,
-            trace_on,
-        }
+        AppendResponseFields { store_host: context.store_host(), queue_offset, physical_offsets, region, trace_on }
     }
 }
 

@@ -106,13 +106,18 @@ impl Checker {
 }
 
 impl Transactions {
-    pub(super) fn advance_check_round(&mut self, context: &BrokerContext, effects: &mut dyn Effects<TransactionEffect>) {
+    pub(super) fn advance_check_round(
+        &mut self,
+        context: &BrokerContext,
+        effects: &mut dyn Effects<TransactionEffect>,
+    ) {
         if self.table.is_empty() {
             return;
         }
         let now = context.time.steady;
         // Bring the next round forward if `transactionCheckInterval` was shortened at run time.
-        self.checker.next_round = self.checker.next_round.min(now.plus(context.config.transactions.check_interval_millis));
+        self.checker.next_round =
+            self.checker.next_round.min(now.plus(context.config.transactions.check_interval_millis));
         self.begin_rescue_if_needed(context);
         if self.checker.next_deadline().is_none_or(|due| now < due) {
             return;
@@ -202,7 +207,8 @@ impl Transactions {
         };
         if let Some(round) = &mut self.checker.running {
             round.last_visited = halves.last().map(|(offset, _)| *offset);
-            round.next_step = context.time.steady.plus(if halves.len() < HALVES_PER_STEP_MAX { 0 } else { STEP_PAUSE_MILLIS });
+            round.next_step =
+                context.time.steady.plus(if halves.len() < HALVES_PER_STEP_MAX { 0 } else { STEP_PAUSE_MILLIS });
         }
         let is_rescue = self.checker.running.is_some_and(|round| round.is_rescue);
         let mut free_bytes = context.view.bytes_available_for_sends();
@@ -231,7 +237,9 @@ impl Transactions {
             match (self.role, stored_half) {
                 (TransactionRole::ActingMaster, Some(stored_half)) => self.escape_half(context, stored_half, effects),
                 (TransactionRole::ActingMaster, None) => self.remove_open_half(offset),
-                (_, Some(stored_half)) if !is_rescue && free_bytes == 0 => self.check_without_copy(context, stored_half),
+                (_, Some(stored_half)) if !is_rescue && free_bytes == 0 => {
+                    self.check_without_copy(context, stored_half)
+                }
                 (_, stored_half) => self.copy_forward_or_give_up(context, offset, stored_half, effects),
             }
         }
@@ -241,7 +249,8 @@ impl Transactions {
     fn check_without_copy(&mut self, context: &BrokerContext, StoredHalf { offset, message, .. }: StoredHalf) {
         if let Some(half) = self.table.get(offset).filter(|_| !is_immune(context, &message)) {
             let (physical, store_time) = (half.physical, context.time.wall);
-            let location = Appended { queue_offset: offset, physical_offsets: [physical].into(), end: physical, store_time };
+            let location =
+                Appended { queue_offset: offset, physical_offsets: [physical].into(), end: physical, store_time };
             self.checker.queue_check(message, &location);
             self.checker.has_checked_without_copy = true;
         }
@@ -260,7 +269,12 @@ impl Transactions {
         // The transaction may have ended during the read.
         let removed_half @ Some(_) = self.table.remove(offset) else { return };
         let Some(StoredHalf { message, fingerprint, .. }) = stored_half else {
-            return self.write(context, None, TransactionWrite::internal(removed_half, WriteKind::OpRecordOnly), effects);
+            return self.write(
+                context,
+                None,
+                TransactionWrite::internal(removed_half, WriteKind::OpRecordOnly),
+                effects,
+            );
         };
         let checks: i32 = records::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
         let sends_check = !self.checker.running.is_some_and(|round| round.is_rescue) && !is_immune(context, &message);
@@ -285,7 +299,10 @@ impl Transactions {
         self.write(
             context,
             Some(copy.clone()),
-            TransactionWrite::internal(removed_half, WriteKind::Copy { copy: Box::new(copy), fingerprint, sends_check }),
+            TransactionWrite::internal(
+                removed_half,
+                WriteKind::Copy { copy: Box::new(copy), fingerprint, sends_check },
+            ),
             effects,
         );
     }
@@ -311,7 +328,12 @@ impl Transactions {
     }
 
     /// Forwards a half message to another master, which stores it as a new transaction and checks it.
-    fn escape_half(&mut self, context: &BrokerContext, stored_half: StoredHalf, effects: &mut dyn Effects<TransactionEffect>) {
+    fn escape_half(
+        &mut self,
+        context: &BrokerContext,
+        stored_half: StoredHalf,
+        effects: &mut dyn Effects<TransactionEffect>,
+    ) {
         if self.table.get(stored_half.offset).is_none() {
             return;
         }
@@ -322,7 +344,12 @@ impl Transactions {
 
     /// Handles the result of forwarding a half message. After a failure, the transaction stays open for the next round.
     /// A result from before the last role change has an outdated `generation` and is ignored.
-    pub fn on_escaped(&mut self, context: &BrokerContext, (generation, offset): (u64, QueueOffset), result: Result<(), String>) {
+    pub fn on_escaped(
+        &mut self,
+        context: &BrokerContext,
+        (generation, offset): (u64, QueueOffset),
+        result: Result<(), String>,
+    ) {
         if generation != self.generation {
             return;
         }

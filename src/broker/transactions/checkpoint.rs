@@ -73,7 +73,11 @@ impl Transactions {
 
     /// Computes a checkpoint unless one is pending, and returns the pending checkpoint if it may be stored now.
     /// `durable_end` is the commit log offset below which no crash or failover can lose records.
-    pub fn advance_checkpoint(&mut self, context: &BrokerContext, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
+    pub fn advance_checkpoint(
+        &mut self,
+        context: &BrokerContext,
+        durable_end: PhysicalOffset,
+    ) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
         // An acting master cannot write, so it forwards open transactions to other masters. It does not wait between
         // checkpoints, because the master that it stands in for may return at any moment and ask which transactions
@@ -82,7 +86,8 @@ impl Transactions {
         checkpoints.next_due = context.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {
             checkpoints.is_changed = false;
-            checkpoints.max_offsets.op_offset = context.view.queue_range(topic_name::TRANSACTION_OP_HALF, TRANSACTION_QUEUE_ID).max;
+            checkpoints.max_offsets.op_offset =
+                context.view.queue_range(topic_name::TRANSACTION_OP_HALF, TRANSACTION_QUEUE_ID).max;
             let oldest_open_transaction = self.table.iter_after(None).next();
             let offsets = oldest_open_transaction.map_or(checkpoints.max_offsets, |half| CheckpointOffsets {
                 half_offset: half.offset,

@@ -108,7 +108,10 @@ impl Transactions {
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
-        let open_offset = request.end_request.as_ref().and_then(|end_request| self.open_half_at(end_request.half_queue_offset, request.physical_offset));
+        let open_offset = request
+            .end_request
+            .as_ref()
+            .and_then(|end_request| self.open_half_at(end_request.half_queue_offset, request.physical_offset));
         let cached = open_offset.and_then(|offset| self.table.take_cached(offset));
         if let (Some(end_request), Some(half)) = (&request.end_request, cached) {
             validate_end(context, end_request, &half)?;
@@ -125,7 +128,8 @@ impl Transactions {
     }
 
     fn read_requested_half(&self, request: Request) -> TransactionEffect {
-        let open_half = request.end_request.as_ref().and_then(|end_request| self.table.get(end_request.half_queue_offset));
+        let open_half =
+            request.end_request.as_ref().and_then(|end_request| self.table.get(end_request.half_queue_offset));
         let lookup = HalfLookup {
             physical_offset: request.physical_offset,
             // The reader looks up whether the transaction has already ended, unless the table proves that it is open. A
@@ -208,8 +212,9 @@ impl Transactions {
         let StoredHalf { offset, message, fingerprint, outcome } = stored;
         // This is `None` for a given-up message, which is stored in another topic.
         let half_offset = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
-        let open_offset =
-            self.open_half_at(offset, request.physical_offset).or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
+        let open_offset = self
+            .open_half_at(offset, request.physical_offset)
+            .or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
         // Outcomes are ordered `Unknown < GivenUp < RolledBack < Committed`, so `max` prefers a decision.
         let outcome = match (open_offset, half_offset) {
             // A commit that was found in the store's key index overrides the table of open transactions. A Java broker
@@ -242,7 +247,14 @@ impl Transactions {
         let half = ParsedHalf::from_half(context, message);
         validate_end(context, end_request, &half)?;
         if is_undecided {
-            self.end_transaction(context, (request, end_request), half, (open_offset, Some(fingerprint)), resolve_queue, effects)?;
+            self.end_transaction(
+                context,
+                (request, end_request),
+                half,
+                (open_offset, Some(fingerprint)),
+                resolve_queue,
+                effects,
+            )?;
             return Ok(Disposition::Appending);
         }
         let is_same_decision = (end_request.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
@@ -262,16 +274,23 @@ impl Transactions {
     ) -> Result<(), Error> {
         if end_request.decision == Decision::Commit {
             let message = &mut half.message;
-            message.queue = resolve_queue(&message.topic, message.queue, request.physical_offset)?.ok_or(TOPIC_DELETED)?;
+            message.queue =
+                resolve_queue(&message.topic, message.queue, request.physical_offset)?.ok_or(TOPIC_DELETED)?;
         }
         let closed_half = open_offset.and_then(|offset| self.table.remove(offset));
         let topic = Arc::clone(&half.message.topic);
-        let ended_with = |outcome| EndedTransaction { half_offset: end_request.half_queue_offset, fingerprint, outcome };
+        let ended_with =
+            |outcome| EndedTransaction { half_offset: end_request.half_queue_offset, fingerprint, outcome };
         let (message, write_kind) = match end_request.decision {
-            Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended_with(TransactionOutcome::RolledBack) }),
+            Decision::Rollback => {
+                (None, WriteKind::Rollback { topic, ended: ended_with(TransactionOutcome::RolledBack) })
+            }
             Decision::Commit => {
-                let write_kind =
-                    WriteKind::Commit { topic, born: half.message.born_timestamp, ended: ended_with(TransactionOutcome::Committed) };
+                let write_kind = WriteKind::Commit {
+                    topic,
+                    born: half.message.born_timestamp,
+                    ended: ended_with(TransactionOutcome::Committed),
+                };
                 (Some(half.into_committed(request.physical_offset)), write_kind)
             }
         };
@@ -293,8 +312,9 @@ fn validate_end(context: &BrokerContext, end_request: &EndRequest, half: &Parsed
     if !end_request.ids.contains(&half.id) && !end_request.ids[0].is_empty() {
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
-    let has_expired =
-        |immunity: i64| context.time.wall.since(half.message.born_timestamp) > immunity.max(context.config.transactions.timeout_millis);
+    let has_expired = |immunity: i64| {
+        context.time.wall.since(half.message.born_timestamp) > immunity.max(context.config.transactions.timeout_millis)
+    };
     if !end_request.is_check_response && half.immunity_millis.is_some_and(has_expired) {
         return Err(Error::TransactionClosed {
             why: "its check immunity time has expired, so only the response to a check-back can end it",

@@ -84,7 +84,13 @@ pub(crate) fn handle(
         };
         (header.commit_log_offset, Some(end_request))
     };
-    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical_offset: half_physical_offset, end_request, scope };
+    let request = Request {
+        request_id: to,
+        expects_response: !command.is_oneway(),
+        physical_offset: half_physical_offset,
+        end_request,
+        scope,
+    };
     crate::broker::requests::deferred(transactions.handle_request(
         context,
         request,
@@ -96,7 +102,8 @@ pub(crate) fn handle(
 /// Handles the result of a store read.
 pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadResult, actions: &mut Vec<Action>) {
     let Core { transactions, metadata, context, .. } = core;
-    let destination_queue = |topic: &str, queue, physical_offset| metadata.destination_queue(context, topic, queue, physical_offset);
+    let destination_queue =
+        |topic: &str, queue, physical_offset| metadata.destination_queue(context, topic, queue, physical_offset);
     match transactions.on_read_done(context, result, &destination_queue, actions) {
         // The request repeats a decision that is already in the commit log.
         Some(Request { request_id: to, expects_response: true, .. }) => respond_to_duplicate(core, to, ok(), actions),
@@ -117,12 +124,19 @@ pub(in crate::broker) fn on_write_done(
     if let (Some(topic), Ok(appended)) = (write.committed_topic(), &result) {
         // A commit may append an op record, which marks the half message as finished, after the message itself. The
         // topic's statistics count only the message.
-        let op_record_bytes = appended.physical_offsets.get(1).map_or(0, |start| (appended.end - *start).unsigned_abs());
+        let op_record_bytes =
+            appended.physical_offsets.get(1).map_or(0, |start| (appended.end - *start).unsigned_abs());
         stats.record_put(context.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
     }
     if write.is_give_up() && result.is_ok() {
         let (queue_count, is_ordered, topic_sys_flag) = (1, false, 0);
-        metadata.topics.get_or_create(context.time.wall, TRANSACTION_CHECK_MAX_TIME, queue_count, is_ordered, topic_sys_flag);
+        metadata.topics.get_or_create(
+            context.time.wall,
+            TRANSACTION_CHECK_MAX_TIME,
+            queue_count,
+            is_ordered,
+            topic_sys_flag,
+        );
     }
     if let (false, Err(error)) = (write.expects_response, &result) {
         tracing::warn!(broker = %context.identity, %error, "cannot write a transaction record; the transaction stays open until the next check round");
@@ -169,7 +183,10 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     transactions.maintain(
         context,
         role,
-        || CheckpointOffsets { half_offset: saved_offset(TRANSACTION_HALF), op_offset: saved_offset(TRANSACTION_OP_HALF) },
+        || CheckpointOffsets {
+            half_offset: saved_offset(TRANSACTION_HALF),
+            op_offset: saved_offset(TRANSACTION_OP_HALF),
+        },
         actions,
     );
     if !transactions.is_checkpoint_due(context.time.steady) {

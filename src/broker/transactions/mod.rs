@@ -181,7 +181,12 @@ impl Transactions {
     ///
     /// # Errors
     /// Fails if transactions are disabled or too many are open.
-    pub fn prepare(&self, context: &BrokerContext, group: &str, message: &mut NewMessage) -> Result<PreparedHalf, Error> {
+    pub fn prepare(
+        &self,
+        context: &BrokerContext,
+        group: &str,
+        message: &mut NewMessage,
+    ) -> Result<PreparedHalf, Error> {
         if context.config.requests.reject_transaction {
             return Err(Error::TransactionRejected { broker: context.config.addresses.client.to_string() });
         }
@@ -350,7 +355,10 @@ impl Transactions {
             return replay.next_deadline(context);
         }
         let round = self.checker.next_deadline().filter(|_| !self.table.is_empty());
-        [round, self.checker.pending_checks_retry_at(context), self.checkpoints.next_deadline()].into_iter().flatten().min()
+        [round, self.checker.pending_checks_retry_at(context), self.checkpoints.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns the transaction counters by topic. The entry without a name sums up all topics that have no counters of

@@ -150,7 +150,11 @@ fn read_half(view: &View, lookup: HalfLookup, read_mode: ReadMode) -> Result<Opt
         offset: record.queue_offset,
         message: NewMessage::from_record(&record, &bytes),
         fingerprint: Fingerprint::from_record(&record, topic),
-        outcome: if lookup.needs_outcome { look_up_outcome(view, &record, topic)? } else { TransactionOutcome::Unknown },
+        outcome: if lookup.needs_outcome {
+            look_up_outcome(view, &record, topic)?
+        } else {
+            TransactionOutcome::Unknown
+        },
     }))
 }
 

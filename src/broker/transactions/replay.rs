@@ -91,7 +91,8 @@ impl Replay {
     }
 
     pub(super) fn next_deadline(&self, context: &BrokerContext) -> Option<Moment> {
-        self.due.or_else(|| (self.next.is_none() && self.end <= context.view.dispatched()).then_some(context.time.steady))
+        self.due
+            .or_else(|| (self.next.is_none() && self.end <= context.view.dispatched()).then_some(context.time.steady))
     }
 }
 
@@ -104,10 +105,12 @@ impl Transactions {
         load_checkpoint: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
-        let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= context.view.dispatched()) else { return };
+        let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= context.view.dispatched()) else {
+            return;
+        };
         if replay.next.is_none() {
-            let [half_range, op_range] =
-                [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| context.view.queue_range(topic, TRANSACTION_QUEUE_ID));
+            let [half_range, op_range] = [TRANSACTION_HALF, TRANSACTION_OP_HALF]
+                .map(|topic| context.view.queue_range(topic, TRANSACTION_QUEUE_ID));
             let saved_checkpoint = load_checkpoint();
             // Ignore a checkpoint that lies beyond the end of either queue. It was saved before the commit log lost its
             // tail. If that tail held commits or rollbacks, half messages before the checkpoint are open again.
@@ -170,9 +173,9 @@ impl Transactions {
                 .with_fingerprint(*fingerprint)
                 .find(|half| half.physical == *half_position)
                 .or_else(|| table.open_copy_of(*fingerprint)),
-            ReplayEntry::OpRecord(offset) => {
-                table.get(*offset).or_else(|| table.open_copy_of(replay.fingerprints_by_original_offset.remove(offset)?))
-            }
+            ReplayEntry::OpRecord(offset) => table
+                .get(*offset)
+                .or_else(|| table.open_copy_of(replay.fingerprints_by_original_offset.remove(offset)?)),
         };
         if let Some(offset) = finished_half.map(|half| half.offset) {
             self.table.remove(offset);
@@ -196,7 +199,8 @@ impl Transactions {
     /// Adds a replayed half message to the table of open transactions.
     fn inherit_half(&mut self, context: &BrokerContext, replayed: ReplayedHalf) {
         let age = context.time.wall.since(replayed.store_time).max(0);
-        let due = context.time.steady.plus(super::check_delay_millis(context, replayed.immunity_millis).saturating_sub(age));
+        let due =
+            context.time.steady.plus(super::check_delay_millis(context, replayed.immunity_millis).saturating_sub(age));
         let half = OpenHalf::new(replayed.topic, replayed.offsets, self.checkpoints.max_op_offset(), due);
         self.checkpoints.observe_half(half.offset);
         self.table.insert(OpenHalf {
@@ -213,7 +217,12 @@ impl Transactions {
             let missing_op_records: Vec<_> = replay.missing_op_records.into_iter().collect();
             for halves in missing_op_records.chunks(OFFSETS_PER_OP_RECORD_MAX) {
                 let op_record = self.record_builder.op_record(context, halves);
-                self.write(context, Some(op_record), TransactionWrite::internal(None, WriteKind::OpRecordOnly), effects);
+                self.write(
+                    context,
+                    Some(op_record),
+                    TransactionWrite::internal(None, WriteKind::OpRecordOnly),
+                    effects,
+                );
             }
         }
     }
@@ -228,9 +237,9 @@ pub(super) fn read_chunk(
     let from = match start {
         ReplayStart::Log(position) => position,
         // If the half message's queue entry has expired or is corrupt, replay the whole commit log.
-        ReplayStart::Half(offset) => {
-            view.queue_entry(TRANSACTION_HALF, TRANSACTION_QUEUE_ID, offset, read_mode)?.map_or(PhysicalOffset(0), |unit| unit.physical_offset)
-        }
+        ReplayStart::Half(offset) => view
+            .queue_entry(TRANSACTION_HALF, TRANSACTION_QUEUE_ID, offset, read_mode)?
+            .map_or(PhysicalOffset(0), |unit| unit.physical_offset),
     };
     let mut entries = Vec::new();
     let next = view.walk(from..end, CHUNK_BYTES, read_mode, &mut |record| collect_entries(record, &mut entries))?;

@@ -300,7 +300,11 @@ impl TransportPlan {
         }
         self.dial_targets.retain(|address, target| target.is_dialing || addresses_to_dial.contains_key(address));
         for address in addresses_to_dial.into_keys() {
-            self.dial_targets.entry(address).or_insert(DialTarget { is_dialing: false, failures: 0, next_dial_at: now });
+            self.dial_targets.entry(address).or_insert(DialTarget {
+                is_dialing: false,
+                failures: 0,
+                next_dial_at: now,
+            });
         }
     }
 
@@ -461,8 +465,13 @@ mod tests {
             let container = ContainerId(other);
             let first = plan.on_stream_opened(container, address(first_is_outbound), Duration::ZERO, &mut actions);
             let second = plan.on_stream_opened(container, address(!first_is_outbound), Duration::ZERO, &mut actions);
-            let is_first_closed = actions == first.map(|stream| Action::Close { stream }).into_iter().collect::<Vec<_>>();
-            assert_eq!((second.is_none(), is_first_closed), (first_stays, !first_stays), "{own_id} {first_is_outbound}");
+            let is_first_closed =
+                actions == first.map(|stream| Action::Close { stream }).into_iter().collect::<Vec<_>>();
+            assert_eq!(
+                (second.is_none(), is_first_closed),
+                (first_stays, !first_stays),
+                "{own_id} {first_is_outbound}"
+            );
             assert_eq!(plan.stream_count(), 1);
         };
         check(1, 2, true, true);

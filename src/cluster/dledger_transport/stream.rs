@@ -64,7 +64,8 @@ pub(super) async fn dial(
     let stream = connected.map_err(|_| DialError::Other)?.map_err(to_dial_error)?;
     let remote = stream.remote();
     let handshake = async {
-        let secured = tokio::time::timeout(HANDSHAKE_TIMEOUT, security.secure_outgoing(LinkKind::Raft, address, stream));
+        let secured =
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, security.secure_outgoing(LinkKind::Raft, address, stream));
         let mut stream = secured.await??;
         let greeting = exchange_greetings(address, &mut stream, container_id, security);
         Ok::<_, io::Error>((tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting).await??, stream))

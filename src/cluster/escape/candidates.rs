@@ -20,7 +20,11 @@ pub(crate) struct Candidate {
 /// Returns the writable masters in a route that are in the same cluster as `forwarder` but have another broker name. An
 /// acting master has no writable queue and is left out. `is_route_of_message_topic` is false if the route is that of
 /// the auto-create topic, whose queue counts do not apply to the message's topic.
-pub(crate) fn from_route(route: TopicRouteData, forwarder: &BrokerIdentity, is_route_of_message_topic: bool) -> Vec<Candidate> {
+pub(crate) fn from_route(
+    route: TopicRouteData,
+    forwarder: &BrokerIdentity,
+    is_route_of_message_topic: bool,
+) -> Vec<Candidate> {
     let TopicRouteData { broker_datas, queue_datas, .. } = route;
     let write_queue_count_of = |name: &str| {
         let is_writable =
@@ -32,7 +36,11 @@ pub(crate) fn from_route(route: TopicRouteData, forwarder: &BrokerIdentity, is_r
     let to_candidate = |mut data: crate::protocol::body::route::BrokerData| {
         let queue_count = write_queue_count_of(&data.broker_name)?;
         let address = data.broker_addrs.remove(&BrokerId::MASTER.0)?;
-        Some(Candidate { name: data.broker_name, address, write_queue_count: is_route_of_message_topic.then_some(queue_count) })
+        Some(Candidate {
+            name: data.broker_name,
+            address,
+            write_queue_count: is_route_of_message_topic.then_some(queue_count),
+        })
     };
     other_brokers.filter_map(to_candidate).collect()
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::plan::{CallKind, Outcome};
 use super::{ActingMasterOptions, DuplicateMaster, Registration};
 use crate::broker::metadata::snapshot::RegisteredTopics;
-use crate::broker::{Members, MasterAddresses};
+use crate::broker::{MasterAddresses, Members};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::oversized::BODY_BYTES_MAX;
 use crate::protocol::body::register::INFLATED_MAX;
@@ -236,7 +236,9 @@ fn parse_members(registration: &Registration, body: &[u8]) -> Outcome {
         json::from_java::<BrokerMemberGroupBody>(body).map(|body| body.broker_member_group.broker_addrs)
     };
     match addresses {
-        Ok(addresses) => Outcome::Members(Members(addresses.into_iter().map(|(id, address)| (BrokerId(id), address)).collect())),
+        Ok(addresses) => {
+            Outcome::Members(Members(addresses.into_iter().map(|(id, address)| (BrokerId(id), address)).collect()))
+        }
         Err(error) => Outcome::Failed(format!("its list of members cannot be read: {error}")),
     }
 }

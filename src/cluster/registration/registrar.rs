@@ -12,7 +12,7 @@ use super::calls::{self, EncodedBody};
 use super::dns_lookup::NameServerNames;
 use super::plan::{Call, CallKind, LogEvent, Outcome, RegistrationPayload, RegistrationPlan, Timestamps};
 use super::{DuplicateMaster, NameServerStatus, RegistrationUpdate};
-use crate::broker::{Members, MasterAddresses};
+use crate::broker::{MasterAddresses, Members};
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
 use crate::env::sleep_or_pending;
@@ -485,7 +485,8 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
     let encode = Computation::new(item_count, move || EncodedBody::new(&payload.registration, payload.topics.as_ref()));
     let body = body.get_or_init(|| compute_pool.run(encode)).await.clone()?;
     // Signing hashes the whole body, so with credentials a large request is also built on the compute pool.
-    let (item_count, payload) = (if registration.credentials.is_some() { item_count } else { 0 }, Arc::clone(&call.payload));
+    let (item_count, payload) =
+        (if registration.credentials.is_some() { item_count } else { 0 }, Arc::clone(&call.payload));
     let sign = Computation::new(item_count, move || calls::command(CallKind::Register, &payload.registration, &body));
     Ok(compute_pool.run(sign).await)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps};
 use super::{ActingMasterOptions, Registration};
-use crate::broker::{Members, MasterAddresses};
+use crate::broker::{MasterAddresses, Members};
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 
@@ -179,7 +179,14 @@ fn check(events: impl IntoIterator<Item = Event>, expected: &[&[&str]], register
 #[test]
 fn a_slow_name_server_does_not_delay_registration_with_the_others() {
     check(
-        [NameServers(&["n1", "n2"]), Update("a"), succeeded("n2", "a"), Wait(31), succeeded("n2", "a"), succeeded("n1", "a")],
+        [
+            NameServers(&["n1", "n2"]),
+            Update("a"),
+            succeeded("n2", "a"),
+            Wait(31),
+            succeeded("n2", "a"),
+            succeeded("n1", "a"),
+        ],
         &[&[], &["Register a at n1", "Register a at n2"], &[], &["Register a at n2"], &[], &[]],
         &["a at n1", "a at n2"],
     );
@@ -245,12 +252,16 @@ fn without_force_register_a_broker_registers_only_when_its_data_version_differs(
         &["a at n"],
     );
     check(
-        start().into_iter().chain([Completed("n", "a", Outcome::VersionCompared { differs: true }), succeeded("n", "a")]),
+        start()
+            .into_iter()
+            .chain([Completed("n", "a", Outcome::VersionCompared { differs: true }), succeeded("n", "a")]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &["Register a at n"], &[]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([UpdateWithoutForceRegister("a"), Completed("n", "a", Outcome::VersionCompared { differs: false })]),
+        start()
+            .into_iter()
+            .chain([UpdateWithoutForceRegister("a"), Completed("n", "a", Outcome::VersionCompared { differs: false })]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Register a at n"]],
         &["a at n"],
     );
@@ -428,7 +439,15 @@ fn a_removed_broker_is_unregistered_from_each_name_server_that_may_know_it() {
     );
     // A broker that returns during its unregistration registers again afterwards.
     check(
-        [NameServers(&["n"]), Update("a"), succeeded("n", "a"), Remove("a"), Update("a"), succeeded("n", "a"), succeeded("n", "a")],
+        [
+            NameServers(&["n"]),
+            Update("a"),
+            succeeded("n", "a"),
+            Remove("a"),
+            Update("a"),
+            succeeded("n", "a"),
+            succeeded("n", "a"),
+        ],
         &[&[], &["Register a at n"], &[], &["Unregister a at n"], &[], &["Register a at n"], &[]],
         &["a at n"],
     );
@@ -531,8 +550,11 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
     let now = |seconds| Timestamps { monotonic: Duration::from_secs(seconds), wall: Millis(0) };
     plan.set_name_servers(&["n".into()], now(0));
     plan.update(Registration { identity: slave.clone(), id, force_register: false, ..registration("a") }, now(0));
-    let master_outcome =
-        Outcome::SlaveRegistered(MasterAddresses { address: Some("old".to_owned()), ha_address: None, local_link: None });
+    let master_outcome = Outcome::SlaveRegistered(MasterAddresses {
+        address: Some("old".to_owned()),
+        ha_address: None,
+        local_link: None,
+    });
     let sent_calls = |plan: &mut RegistrationPlan, from: u64, to: u64| {
         let mut sent = Vec::new();
         for seconds in from..to {

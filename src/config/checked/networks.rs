@@ -45,7 +45,12 @@ impl ClientNetworks {
         let parse_range = |text: &str| AddressList::parse([text]).ok();
         Ok(ClientNetworks {
             ports: parse_list(ports, "networks.ports", "a port, such as outside=19876", parse_port)?,
-            clients: parse_list(clients, "networks.clients", "an address range, such as office=10.1.0.0/16", parse_range)?,
+            clients: parse_list(
+                clients,
+                "networks.clients",
+                "an address range, such as office=10.1.0.0/16",
+                parse_range,
+            )?,
         })
     }
 }

@@ -90,21 +90,39 @@ fn a_java_proxy_file_takes_acl_and_security_keys() {
 #[test]
 fn settings_that_would_protect_less_than_they_seem_to_are_errors() {
     let with_broker_keys = |lines: &str| format!("{BROKER}{lines}");
-    assert_diagnostic(&with_broker_keys("authorizationEnabled = true"), ":3: authorizationEnabled without authenticationEnabled");
+    assert_diagnostic(
+        &with_broker_keys("authorizationEnabled = true"),
+        ":3: authorizationEnabled without authenticationEnabled",
+    );
     assert_diagnostic(&with_broker_keys("aclEnable = true\nauthenticationEnabled = true"), "cannot be combined");
     assert_diagnostic(
         &with_broker_keys("authenticationEnabled = true\nauthenticationProvider = \"com.x.Ldap\""),
         "plug-ins cannot be loaded",
     );
-    assert_diagnostic(&with_broker_keys("authenticationEnabled = true\ninitAuthenticationUser = \"{s3cr3t\""), "must be JSON");
-    assert_diagnostic("[[broker]]\ninclude = \"stray.conf\"", "stray.conf:2: security.require_credentials is not read here");
+    assert_diagnostic(
+        &with_broker_keys("authenticationEnabled = true\ninitAuthenticationUser = \"{s3cr3t\""),
+        "must be JSON",
+    );
+    assert_diagnostic(
+        "[[broker]]\ninclude = \"stray.conf\"",
+        "stray.conf:2: security.require_credentials is not read here",
+    );
     let with_security_keys = |lines: &str| format!("{BROKER}[security]\n{lines}");
     assert_diagnostic(&with_security_keys("require_credentials = true"), ":4: require_credentials without access_key");
     assert_diagnostic(&with_security_keys("secret_key = \"s3cr3t\""), "secret_key without access_key");
     assert_diagnostic(&with_security_keys("access_key = \"a:b\"\nsecret_key = \"s3cr3t\""), "without spaces, colons");
-    assert_diagnostic(&with_security_keys("ha.unsigned_addresses = [\"slave.example\"]"), "expected list of IP addresses");
-    assert_diagnostic(&format!("{BROKER}{CREDENTIALS}http.user = \"node\"\nhttp.password = \"x\""), "same as access_key");
-    assert_diagnostic(&format!("{BROKER}{CREDENTIALS}namesrv.close_routes = true"), "without namesrv.require_credentials");
+    assert_diagnostic(
+        &with_security_keys("ha.unsigned_addresses = [\"slave.example\"]"),
+        "expected list of IP addresses",
+    );
+    assert_diagnostic(
+        &format!("{BROKER}{CREDENTIALS}http.user = \"node\"\nhttp.password = \"x\""),
+        "same as access_key",
+    );
+    assert_diagnostic(
+        &format!("{BROKER}{CREDENTIALS}namesrv.close_routes = true"),
+        "without namesrv.require_credentials",
+    );
     let misspelled = diagnostic_lines(load_file("broker.conf", "brokerName=a\nsecurity.require_credential=true"));
     assert!(misspelled[0].starts_with("broker.conf:2: unknown key require_credential"), "{misspelled:?}");
 }
@@ -113,8 +131,14 @@ fn settings_that_would_protect_less_than_they_seem_to_are_errors() {
 fn unusable_values_are_only_warnings_while_access_control_is_off() {
     assert_diagnostic(&format!("{BROKER}authenticationProvider = \"com.x.Ldap\""), "warning: ");
     assert_diagnostic(&format!("{BROKER}initAuthenticationUser = \"s3cr3t\""), "warning: ");
-    assert_diagnostic(&format!("{BROKER}quota.user.send_bytes_per_second = 1"), "warning: container.toml:1: quota.user: has no");
-    assert_diagnostic(&format!("{BROKER}aclEnable = true\nauthenticationEnabled = true\nauthorizationEnabled = true"), "warning: ");
+    assert_diagnostic(
+        &format!("{BROKER}quota.user.send_bytes_per_second = 1"),
+        "warning: container.toml:1: quota.user: has no",
+    );
+    assert_diagnostic(
+        &format!("{BROKER}aclEnable = true\nauthenticationEnabled = true\nauthorizationEnabled = true"),
+        "warning: ",
+    );
 }
 
 #[test]
@@ -194,7 +218,10 @@ fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
     };
     // The default bind address is not loopback.
     let unprotected = format!("[namesrv]\n[http]\n{BROKER}");
-    assert_eq!(warned_keys(&unprotected), ["authenticationEnabled", "require_credentials of [security] (namesrv, admin, ha)"]);
+    assert_eq!(
+        warned_keys(&unprotected),
+        ["authenticationEnabled", "require_credentials of [security] (namesrv, admin, ha)"]
+    );
     let protected = format!("{unprotected}authenticationEnabled = true\n{CREDENTIALS}require_credentials = true\n");
     assert_eq!(warned_keys(&protected), [""; 0]);
     assert_eq!(

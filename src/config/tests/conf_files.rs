@@ -184,13 +184,16 @@ fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
         expect_ok("n:1 m:1", 0),
         "a broker's file takes precedence over the environment"
     );
-    assert_eq!(addrs_and_warning_count(&format!("[namesrv]\n{two_brokers}"), [b_conf, c_conf], &[]), expect_ok("127.0.0.1:9876", 1));
+    assert_eq!(
+        addrs_and_warning_count(&format!("[namesrv]\n{two_brokers}"), [b_conf, c_conf], &[]),
+        expect_ok("127.0.0.1:9876", 1)
+    );
     assert_eq!(
         addrs_and_warning_count(&format!("[container]\nnamesrvAddr = \"x:1\"\n{two_brokers}"), [b_conf, c_conf], &[]),
         expect_ok("x:1", 1)
     );
-    let conflicting =
-        addrs_and_warning_count(two_brokers, [b_conf, &format!("{c_conf}namesrvAddr=o:1\n")], &[]).map_err(|errors| errors.to_string());
+    let conflicting = addrs_and_warning_count(two_brokers, [b_conf, &format!("{c_conf}namesrvAddr=o:1\n")], &[])
+        .map_err(|errors| errors.to_string());
     let expected = "c.conf:3: namesrvAddr of c-0 differs from that of b-0: all brokers of a process use the same NameServers, \
          so set them in [container]";
     assert_eq!(conflicting, Err(expected.to_owned()));

@@ -66,7 +66,9 @@ fn the_proxy_inherits_the_tls_section_unless_it_has_its_own_settings() {
 #[test]
 fn a_proxy_that_requires_certificates_but_accepts_plaintext_is_reported() {
     let base_toml = "[namesrv]\n[tls]\nserver.mode = \"enforcing\"\ngrpc.need.client.auth = \"require\"\n[proxy]\n";
-    let warns = |proxy_toml: &str| load("container.toml", &format!("{base_toml}{proxy_toml}")).1.contains("plaintext clients need no");
+    let warns = |proxy_toml: &str| {
+        load("container.toml", &format!("{base_toml}{proxy_toml}")).1.contains("plaintext clients need no")
+    };
     assert!(warns("tls.mode = \"permissive\""));
     assert!(!warns(""));
 }

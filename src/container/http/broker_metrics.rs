@@ -14,11 +14,12 @@ use std::sync::Arc;
 
 use crate::broker::Snapshot;
 use crate::broker::metrics::snapshot::{
-    CREATION_MILLIS_BOUNDS, CreationKind, GroupCounts, GroupLag, OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX, SIZE_BOUNDS, TopicCounts,
+    CREATION_MILLIS_BOUNDS, CreationKind, GroupCounts, GroupLag, OVERFLOW_LABEL, SIZE_BOUNDS, TOPIC_GROUP_SERIES_MAX,
+    TopicCounts,
 };
 use crate::broker::transactions::COMMIT_MILLIS_BOUNDS;
 use crate::observe::catalogue::{self as series, Family};
-use crate::observe::exposition::{Buckets, Exposition, OwnerLabels, MetricsSource, to_sample};
+use crate::observe::exposition::{Buckets, Exposition, MetricsSource, OwnerLabels, to_sample};
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{language, version};
 use crate::store::timers::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS};

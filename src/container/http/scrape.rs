@@ -13,9 +13,9 @@ use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::dispatch::access::Access;
 use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
-use crate::env::{Env, ProcessInfo, TaskKind, ProcessUsage};
+use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};
 use crate::observe::catalogue as series;
-use crate::observe::exposition::{Buckets, Exposition, Format, OwnerLabels, ScrapeResponse, MetricsSource, to_sample};
+use crate::observe::exposition::{Buckets, Exposition, Format, MetricsSource, OwnerLabels, ScrapeResponse, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 use crate::proxy;
 use crate::raft::Role;
@@ -339,7 +339,12 @@ fn add_stage_metrics(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMe
     }
 }
 
-fn add_admission_metrics(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission, snapshot: Option<&Snapshot>) {
+fn add_admission_metrics(
+    out: &mut Exposition,
+    owner: &OwnerLabels,
+    admission: &Admission,
+    snapshot: Option<&Snapshot>,
+) {
     for lane in Lane::ALL {
         let (requests, bytes) = admission.in_flight(lane);
         let labels = [lane.label()];

@@ -46,7 +46,8 @@ mod tests {
         });
         blocked.recv().unwrap();
 
-        let mut heartbeat = pin!(with_periodic_callback(INTERVAL, || beats.set(beats.get() + 1), std::future::pending::<()>()));
+        let mut heartbeat =
+            pin!(with_periodic_callback(INTERVAL, || beats.set(beats.get() + 1), std::future::pending::<()>()));
         let mut heartbeat = std::future::poll_fn(|context| {
             let _runtime = workers.enter();
             heartbeat.as_mut().poll(context)

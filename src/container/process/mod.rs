@@ -130,7 +130,10 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     let container = match Container::start(config, host_env, env).await {
         Ok(container) => container,
         Err(error) => {
-            return report_start_failure(&with_write_access_hint(&error, failed_component_dir(&banner_config, &error).as_slice()));
+            return report_start_failure(&with_write_access_hint(
+                &error,
+                failed_component_dir(&banner_config, &error).as_slice(),
+            ));
         }
     };
     let mut reporter = Reporter::new(&container, env, status_file.ok(), options.announcer);

@@ -57,7 +57,10 @@ impl ShutdownDeadline {
         if elapsed_since(self.started_at) >= limit || elapsed_since(self.last_progress_at) >= STALL_TIMEOUT {
             return Action::GiveUp;
         }
-        if has_data_to_save && elapsed_since(self.started_at) >= WARN_AFTER && !std::mem::replace(&mut self.has_warned, true) {
+        if has_data_to_save
+            && elapsed_since(self.started_at) >= WARN_AFTER
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
             return Action::Warn;
         }
         Action::Wait
@@ -72,7 +75,8 @@ mod tests {
     /// up.
     fn give_up_second(progress: impl Fn(u64) -> u64, has_data_to_save: bool) -> u64 {
         let mut deadline = ShutdownDeadline::new(Duration::from_secs(100), progress(0));
-        let mut check = |second: u64| deadline.check(Duration::from_secs(100 + second), progress(second), has_data_to_save);
+        let mut check =
+            |second: u64| deadline.check(Duration::from_secs(100 + second), progress(second), has_data_to_save);
         (1..1_000).find(|second| check(*second) == Action::GiveUp).unwrap()
     }
 

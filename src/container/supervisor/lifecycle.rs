@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinError;
 
 use crate::auth::SharedAccessTable;
-use crate::broker::{Exit, Members, PeerChannels, OnlineStatus, RaftStatus, StartedBroker, MasterAddresses};
+use crate::broker::{Exit, MasterAddresses, Members, OnlineStatus, PeerChannels, RaftStatus, StartedBroker};
 use crate::config;
 use crate::dispatch;
 use crate::env::sleep_or_pending;
@@ -242,7 +242,8 @@ impl LifecycleTask {
     async fn wait_for_restart(&self, backoff: &mut RestartBackoff, reason: &str, should_give_up: bool) -> bool {
         let now = self.now();
         let Action::StartAt(start_at) = backoff.apply(now, Event::Failed) else { return false };
-        let restart_at = (!should_give_up && self.duplicate_master_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(start_at);
+        let restart_at =
+            (!should_give_up && self.duplicate_master_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(start_at);
         self.state.send_replace(State::Failed { reason: reason.into(), restart_at });
         if should_give_up {
             return false;
@@ -299,7 +300,9 @@ impl LifecycleTask {
             access: self.shared.access_context(&self.config, &users),
         };
         let mut started =
-            match start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels).await {
+            match start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels)
+                .await
+            {
                 Ok(started) => started,
                 Err(reason) => {
                     ports.close().await;
@@ -353,7 +356,12 @@ impl LifecycleTask {
     /// Binds the client ports. If the broker has access control or quotas, a guard checks each request on them. `users`
     /// is the table in which the broker publishes its ACL users. The container's Proxy is given access to these users
     /// too.
-    async fn open_ports(&self, gate: &Arc<StartupGate>, users: &SharedAccessTable, env: &Env) -> Result<BrokerPorts, String> {
+    async fn open_ports(
+        &self,
+        gate: &Arc<StartupGate>,
+        users: &SharedAccessTable,
+        env: &Env,
+    ) -> Result<BrokerPorts, String> {
         let guard = self.shared.access.create_broker_guard(&self.label, &self.config, users, env).await?;
         let proxy_registration = self.shared.access.register_broker(&self.config, users, guard.as_ref());
         let dispatch = self.shared.dispatch.with_tasks(&env.tasks).with_guard(guard);
@@ -597,7 +605,8 @@ impl LifecycleTask {
         self.reported_master.clone_from(&reported_master);
         let new_report = reported_master.filter(|_| should_apply_report);
         self.upstream.send_if_modified(|known| {
-            let current = local_masters::upstream_for_broker(&self.config, local_master.as_ref(), new_report, known.clone());
+            let current =
+                local_masters::upstream_for_broker(&self.config, local_master.as_ref(), new_report, known.clone());
             let changed = current != *known;
             *known = current;
             changed

@@ -47,7 +47,11 @@ pub(crate) struct StartupGate {
 }
 
 impl StartupGate {
-    pub(crate) fn new(identity: &BrokerIdentity, recovery_progress: &Arc<Progress>, shared: &Shared) -> Arc<StartupGate> {
+    pub(crate) fn new(
+        identity: &BrokerIdentity,
+        recovery_progress: &Arc<Progress>,
+        shared: &Shared,
+    ) -> Arc<StartupGate> {
         Arc::new(StartupGate {
             identity: identity.clone(),
             recovery_progress: Arc::clone(recovery_progress),

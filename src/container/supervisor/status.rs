@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker::{
-    self, CatchUpStatus, RaftStatus, ReplicaRole, ReplicaStatus, MasterAddresses, UpstreamStatus, follower_id,
+    self, CatchUpStatus, MasterAddresses, RaftStatus, ReplicaRole, ReplicaStatus, UpstreamStatus, follower_id,
 };
 use crate::config::Role;
 use crate::dispatch::Admission;

@@ -53,7 +53,12 @@ fn load(text: &str) -> Config {
 impl Fixture {
     /// Starts the masters. `slave_toml` holds extra TOML lines for the slave, and `masters` holds a name and extra TOML
     /// lines for each master.
-    pub(super) async fn start(dir: &Path, slave_toml: &str, masters: &[(&str, &str)], name_servers: &[String]) -> Fixture {
+    pub(super) async fn start(
+        dir: &Path,
+        slave_toml: &str,
+        masters: &[(&str, &str)],
+        name_servers: &[String],
+    ) -> Fixture {
         let slave_toml = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nenableSlaveActingMaster = true\n{slave_toml}");
         let masters: String = masters.iter().map(|(name, extra)| broker_toml(dir, name, free_port(), extra)).collect();
         let slave_toml = broker_toml(dir, "a", free_port(), &slave_toml);
@@ -123,7 +128,8 @@ impl Fixture {
 async fn local_master_of_the_same_cluster_stores_the_message_and_creates_its_topic() {
     let dir = tempfile::tempdir().unwrap();
     let other_cluster_master = ("x", "brokerClusterName = \"other\"");
-    let fixture = Fixture::start(dir.path(), "", &[other_cluster_master, ("b", "autoCreateTopicEnable = true")], &[]).await;
+    let fixture =
+        Fixture::start(dir.path(), "", &[other_cluster_master, ("b", "autoCreateTopicEnable = true")], &[]).await;
     let (other_cluster_port, same_cluster_port) = (fixture.brokers[1].ports.main, fixture.brokers[2].ports.main);
     assert_eq!(fixture.escape(message("T", &[("DELAY", "3")])).await, Ok(()));
     assert_eq!(

@@ -104,8 +104,10 @@ async fn connect(fixture: &Fixture, is_in_process: bool, from: SocketAddr) -> (C
 async fn check_state_is_released_on_close(is_in_process: bool) {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::start(dir.path(), "", &[("b", "autoCreateTopicEnable = true")], &[]).await;
-    let (client, staying_connection, notifications) = connect(&fixture, is_in_process, "10.1.2.3:4567".parse().unwrap()).await;
-    let (_client, leaving_connection, _notifications) = connect(&fixture, is_in_process, "10.1.2.3:4568".parse().unwrap()).await;
+    let (client, staying_connection, notifications) =
+        connect(&fixture, is_in_process, "10.1.2.3:4567".parse().unwrap()).await;
+    let (_client, leaving_connection, _notifications) =
+        connect(&fixture, is_in_process, "10.1.2.3:4568".parse().unwrap()).await;
     let call = async |connection: &Connection, command: Command| connection.call(command, TIMEOUT).await.unwrap();
 
     assert_eq!(call(&staying_connection, send_request("one")).await.code, response::SUCCESS);

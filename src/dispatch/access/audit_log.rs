@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::auth::audit::{AuditRecord, AuditDeduplicator};
+use crate::auth::audit::{AuditDeduplicator, AuditRecord};
 use crate::env::{Clock, Env, Output, RotatedFile, TaskKind};
 
 /// Interval at which the summary lines are written.

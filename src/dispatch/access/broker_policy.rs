@@ -104,7 +104,12 @@ pub struct BrokerPolicy {
 }
 
 impl BrokerPolicy {
-    pub(super) fn new(config: &config::Broker, table: &SharedAccessTable, security: &Arc<Security>, env: &Env) -> Arc<Self> {
+    pub(super) fn new(
+        config: &config::Broker,
+        table: &SharedAccessTable,
+        security: &Arc<Security>,
+        env: &Env,
+    ) -> Arc<Self> {
         Arc::new(BrokerPolicy {
             identity: config.identity.clone(),
             config: config.access.clone(),
@@ -201,7 +206,8 @@ impl BrokerPolicy {
             return Ok(Caller::Proxy.into());
         }
         // This is `None` if the request does not name one of the container's access keys.
-        let container_verification = signature.ok().and_then(|signature| verify_container_signature(&self.security, &signature));
+        let container_verification =
+            signature.ok().and_then(|signature| verify_container_signature(&self.security, &signature));
         match (rules, container_verification) {
             (_, Some(Ok(()))) => Ok(Caller::Container.into()),
             (Rules::AclV1(acl), _) => decide_plain(acl, command, source).map(Allowed::from),
@@ -227,8 +233,10 @@ impl BrokerPolicy {
         error: AuthenticationError,
         command: &Command,
     ) -> Result<Allowed<'a>, Box<Denial>> {
-        let needs_no_right =
-            || !self.requires_authorization(command.code) || self.required_rights(command).is_ok_and(|rights| rights.is_empty());
+        let needs_no_right = || {
+            !self.requires_authorization(command.code)
+                || self.required_rights(command).is_ok_and(|rights| rights.is_empty())
+        };
         if self.config.authentication_whitelist.has_code(command.code) && needs_no_right() {
             return Ok(Caller::Anonymous.into());
         }
@@ -259,7 +267,9 @@ impl BrokerPolicy {
                 .user(name)
                 .is_some_and(|user| user.is_enabled && user.secret == *secret && (user.is_super || !is_super)),
             (Caller::User { name, secret, .. }, _) => rules.secret(name).as_ref() == Some(secret),
-            (Caller::WhitelistedAddress { account }, Rules::AclV1(acl)) => acl.is_whitelisted(account.as_deref(), source),
+            (Caller::WhitelistedAddress { account }, Rules::AclV1(acl)) => {
+                acl.is_whitelisted(account.as_deref(), source)
+            }
             (Caller::WhitelistedAddress { .. }, _) => false,
         }
     }
@@ -296,7 +306,9 @@ fn random_secret(entropy: &dyn Entropy) -> Option<String> {
 fn decide_plain(acl: &PlainAcl, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
     let denial = match acl.check(command, source) {
         Ok(PlainAllowReason::GlobalAddress) => return Ok(Caller::WhitelistedAddress { account: None }),
-        Ok(PlainAllowReason::AccountAddress(name)) => return Ok(Caller::WhitelistedAddress { account: Some(name.into()) }),
+        Ok(PlainAllowReason::AccountAddress(name)) => {
+            return Ok(Caller::WhitelistedAddress { account: Some(name.into()) });
+        }
         Ok(PlainAllowReason::Signed { access_key, .. }) => match acl.secret(access_key) {
             Some(secret) => {
                 return Ok(Caller::User { name: access_key.into(), secret: secret.clone(), is_super: false });

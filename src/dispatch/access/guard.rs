@@ -69,7 +69,12 @@ impl Guard {
     pub fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
         let sample = |counter: &AtomicU64| to_sample(counter.load(Ordering::Relaxed));
         for cause in Cause::ALL {
-            out.add(&series::ACCESS_REFUSED, Some(owner), &[cause.label()], sample(&self.refusals_by_cause[cause as usize]));
+            out.add(
+                &series::ACCESS_REFUSED,
+                Some(owner),
+                &[cause.label()],
+                sample(&self.refusals_by_cause[cause as usize]),
+            );
         }
         let context = &self.sessions.context;
         for (reason, closed) in
@@ -108,8 +113,10 @@ impl Guard {
             return Ok(());
         }
         let session = self.sessions.get(connection);
-        let allowed = self.decide(command, connection, &session).map_err(|denial| self.refuse(*denial, command, connection))?;
-        let record = (allowed.kind == RequestKind::Admin).then(|| self.admin_audit_record(&allowed, command, connection));
+        let allowed =
+            self.decide(command, connection, &session).map_err(|denial| self.refuse(*denial, command, connection))?;
+        let record =
+            (allowed.kind == RequestKind::Admin).then(|| self.admin_audit_record(&allowed, command, connection));
         if let Some(record) = record {
             let audit = self.sessions.context.audit.clone();
             reply.filter_response(move |response| {

@@ -217,7 +217,8 @@ impl Access {
         users: &SharedAccessTable,
         guard: Option<&RegisteredGuard>,
     ) -> LocalBrokerRegistration {
-        let policy = guard.and_then(|guard| guard.guard.broker_policy()).filter(|_| config.access.is_enabled()).cloned();
+        let policy =
+            guard.and_then(|guard| guard.guard.broker_policy()).filter(|_| config.access.is_enabled()).cloned();
         let (name, address) = (config.identity.name.to_string(), config.client_endpoint());
         let changed_address = std::sync::Mutex::default();
         self.local_brokers.register(LocalBroker { name, address, changed_address, users: users.clone(), policy })

@@ -35,7 +35,9 @@ impl RequestKind {
     pub(super) fn classify(port: Port, command: &Command) -> RequestKind {
         let lane = port.policy(command.code).map(|policy| policy.lane);
         match (port, command.code) {
-            (Port::Broker, SEND_MESSAGE | SEND_MESSAGE_V2) if is_request_reply_send(command) => RequestKind::ClientRegistration,
+            (Port::Broker, SEND_MESSAGE | SEND_MESSAGE_V2) if is_request_reply_send(command) => {
+                RequestKind::ClientRegistration
+            }
             (Port::Broker, HEART_BEAT | LITE_SUBSCRIPTION_CTL) => RequestKind::ClientRegistration,
             (Port::Broker, own::WATCH_TABLES | own::SYNC_USERS) => RequestKind::Poll,
             _ if lane == Some(Lane::Fetch) => RequestKind::Poll,

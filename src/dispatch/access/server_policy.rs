@@ -21,7 +21,12 @@ pub(super) struct ServerPolicy {
 }
 
 impl ServerPolicy {
-    pub(super) fn new(port: Port, access: &PortAccess, security: &Arc<Security>, guards: &GuardRegistry) -> ServerPolicy {
+    pub(super) fn new(
+        port: Port,
+        access: &PortAccess,
+        security: &Arc<Security>,
+        guards: &GuardRegistry,
+    ) -> ServerPolicy {
         let unsigned_addresses = access.unsigned_addresses.clone();
         ServerPolicy { port, unsigned_addresses, security: Arc::clone(security), guards: guards.clone() }
     }
@@ -53,7 +58,12 @@ impl ServerPolicy {
     /// Returns whether `name` is an access key of the container or a user of one of its brokers.
     pub(super) fn knows_user(&self, name: &str) -> bool {
         self.security.accepted_credentials().any(|credentials| credentials.access_key == name)
-            || self.guards.snapshot().iter().filter_map(|guard| guard.broker_policy()).any(|broker| broker.knows_user(name))
+            || self
+                .guards
+                .snapshot()
+                .iter()
+                .filter_map(|guard| guard.broker_policy())
+                .any(|broker| broker.knows_user(name))
     }
 
     /// Accepts an enabled user of any broker in this container. The same user name may have a different secret on each
@@ -61,7 +71,8 @@ impl ServerPolicy {
     fn authenticate_user(&self, signature: &Signature<'_>) -> Result<Caller, AuthenticationError> {
         let name = signature.access_key();
         let guards = self.guards.snapshot();
-        let mut secrets: Vec<Secret> = guards.iter().filter_map(|guard| guard.broker_policy()?.rules().secret(name)).collect();
+        let mut secrets: Vec<Secret> =
+            guards.iter().filter_map(|guard| guard.broker_policy()?.rules().secret(name)).collect();
         secrets.dedup();
         if secrets.is_empty() {
             // Fails after as much time as a real check, to hide that the user does not exist.

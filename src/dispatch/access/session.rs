@@ -245,7 +245,8 @@ impl PushFilter for Session {
         if !self.revalidate(connection) {
             return false;
         }
-        let Some(broker) = self.context.broker_policy.as_ref().filter(|_| command.code == request::CHECK_TRANSACTION_STATE)
+        let Some(broker) =
+            self.context.broker_policy.as_ref().filter(|_| command.code == request::CHECK_TRANSACTION_STATE)
         else {
             return true;
         };

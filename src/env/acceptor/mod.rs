@@ -133,10 +133,9 @@ impl Acceptor {
         }
         let permit = match early_permit {
             Some(permit) => permit,
-            None => self
-                .limit
-                .admit(&self.owner, Some(stream.remote()))
-                .or_else(|refused| self.fallback_limit.as_ref().and_then(ConnectionLimit::try_acquire).ok_or(refused))?,
+            None => self.limit.admit(&self.owner, Some(stream.remote())).or_else(|refused| {
+                self.fallback_limit.as_ref().and_then(ConnectionLimit::try_acquire).ok_or(refused)
+            })?,
         };
         Ok(AcceptedConnection { stream, permit })
     }
@@ -160,7 +159,9 @@ impl Acceptor {
 impl ConnectionSource {
     async fn accept(&mut self) -> io::Result<Stream> {
         match self {
-            ConnectionSource::Listener(socket) => socket.accept().await.map(|(socket, remote)| Stream::new(socket, remote)),
+            ConnectionSource::Listener(socket) => {
+                socket.accept().await.map(|(socket, remote)| Stream::new(socket, remote))
+            }
             ConnectionSource::Handoff(connections) => match connections.recv().await {
                 Some(stream) => Ok(stream),
                 None => std::future::pending().await,

@@ -211,7 +211,10 @@ mod tests {
     fn lightly_loaded_share_runs_first() {
         for tasks in [16, 200] {
             let longest_wait = simulate(&[busy(1, tasks, 100_000), LIGHT])[1].1;
-            assert!(longest_wait <= LEAD_MAX_NANOS + 2 * CHECK_INTERVAL_NANOS, "the light share waited {longest_wait} ns behind {tasks} busy tasks");
+            assert!(
+                longest_wait <= LEAD_MAX_NANOS + 2 * CHECK_INTERVAL_NANOS,
+                "the light share waited {longest_wait} ns behind {tasks} busy tasks"
+            );
         }
     }
 

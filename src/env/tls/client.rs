@@ -39,9 +39,12 @@ impl TlsClient {
         let config = Arc::new(Mutex::new(None));
         let rebuild_config = {
             let (options, config) = (options.clone(), Arc::clone(&config));
-            move |contents: &TlsFileContents| build_config(&options, contents).map(|built| *lock_mutex(&config) = Some(built))
+            move |contents: &TlsFileContents| {
+                build_config(&options, contents).map(|built| *lock_mutex(&config) = Some(built))
+            }
         };
-        let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
+        let files =
+            TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
         Ok(TlsClient { config, files })
     }
 

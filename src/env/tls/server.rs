@@ -50,7 +50,8 @@ impl TlsServer {
                 Ok(())
             }
         };
-        let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
+        let files =
+            TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
         Ok(TlsServer { options: shared_options, config, files, handshakes: Arc::clone(handshakes) })
     }
 

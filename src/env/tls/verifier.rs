@@ -29,7 +29,11 @@ struct TrustStore {
 }
 
 impl TrustStore {
-    fn load(path: &Path, file_contents: &TlsFileContents, provider: &Arc<CryptoProvider>) -> Result<TrustStore, TlsError> {
+    fn load(
+        path: &Path,
+        file_contents: &TlsFileContents,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<TrustStore, TlsError> {
         let certificates = pem::certificates(path, file_contents.get(path))?;
         let mut roots = RootCertStore::empty();
         for certificate in &certificates {

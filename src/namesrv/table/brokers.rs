@@ -209,7 +209,11 @@ impl Table {
         };
         let new_topics =
             registration.topics.iter().filter(|(topic, config)| !is_registered(topic_name(topic, config))).count();
-        if new_topics > remaining { Err(RegistrationError::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
+        if new_topics > remaining {
+            Err(RegistrationError::TooManyQueues { limit: self.limits.queues })
+        } else {
+            Ok(())
+        }
     }
 
     /// Detects two brokers that both claim to be the group's master, and returns the address of the one that is already

@@ -158,10 +158,11 @@ impl Table {
             if group.members.is_empty() {
                 empty_groups.push(Arc::clone(name));
             } else if group.is_acting_master_enabled {
-                let should_notify = Some(lowest_departed_id) == previous_lowest_id && rules.notify_min_broker_id_changed;
-                removed
-                    .notifications
-                    .extend(should_notify.then(|| MinBrokerChanged::offline(name, group, lowest_departed_address)).flatten());
+                let should_notify =
+                    Some(lowest_departed_id) == previous_lowest_id && rules.notify_min_broker_id_changed;
+                removed.notifications.extend(
+                    should_notify.then(|| MinBrokerChanged::offline(name, group, lowest_departed_address)).flatten(),
+                );
                 if !group.has_master() {
                     masterless_groups.push(Arc::clone(name));
                 }

@@ -39,7 +39,7 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::networks::NetworkAddresses;
 use crate::remoting::ConnectionId;
 
-pub use brokers::{RegistrationError, Registration, TABLE_FULL};
+pub use brokers::{Registration, RegistrationError, TABLE_FULL};
 pub use kv::{KvConfig, KvRefused, ORDER_TOPICS};
 pub use liveness::{MinBrokerChanged, RemovedBrokers};
 pub use routes::filter_by_zone;

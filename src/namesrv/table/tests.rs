@@ -55,7 +55,7 @@ enum Step {
     Route(&'static str),
 }
 
-use Step::{Close, DeleteTopic, Elapse, Heartbeat, SetPermission, Register, RegisterTopic, Route, Unregister};
+use Step::{Close, DeleteTopic, Elapse, Heartbeat, Register, RegisterTopic, Route, SetPermission, Unregister};
 
 const CLUSTER: &str = "c";
 
@@ -320,7 +320,10 @@ fn wiped_write_permission_survives_registrations() {
     let wiped = [register("a", 0, "h1", 1), SetPermission("a", WritePermission::Wipe)];
     let permission_result = "2 topics of a";
     check([&wiped[..], &[register("a", 0, "h1", 1)]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
-    check([&wiped[..], &[register("a", 0, "h1", 1).version(0, 2)]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
+    check(
+        [&wiped[..], &[register("a", 0, "h1", 1).version(0, 2)]].concat(),
+        &[permission_result, "a 0=h1", "T a=4", "U a=4"],
+    );
     let with_third_topic = register("a", 0, "h1", 1).version(0, 2).topics(&["T", "U", "V"]);
     let reconnect_then_add = [
         Close(1),
@@ -435,7 +438,8 @@ fn the_table_is_bounded() {
     );
     // A registered broker may repeat its registration even when the table is full, but a separate topic registration is
     // ignored.
-    let steps_on_full_table = [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), RegisterTopic("T", "a")];
+    let steps_on_full_table =
+        [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), RegisterTopic("T", "a")];
     check(Limits { members: 1, queues: 2 }, &steps_on_full_table, &["T on a ignored", "a 0=h1", "T a=6", "U a=6"]);
     check(Limits::default(), &[register("", 0, "h1", 1)], &[":0 BadName { what: \"brokerName\", len: 0 }"]);
     check(Limits::default(), &[register("a", -1, "h1", 1)], &["a:-1 BadId { id: BrokerId(-1) }"]);

@@ -130,7 +130,8 @@ fn an_inconvertible_value_is_an_error_with_its_position() {
         let error = from_java::<heartbeat::HeartbeatData>(body.as_bytes()).unwrap_err();
         assert_eq!(error.to_string(), expected);
     };
-    let body_with_code_set = |codes: &str| format!(r#"{{"consumerDataSet":[{{"subscriptionDataSet":[{{"codeSet":{codes}}}]}}]}}"#);
+    let body_with_code_set =
+        |codes: &str| format!(r#"{{"consumerDataSet":[{{"subscriptionDataSet":[{{"codeSet":{codes}}}]}}]}}"#);
     check(&body_with_code_set(r#"["x"]"#), r#"JSON body: invalid type: string "x", expected i32 at line 1 column 59"#);
     check(
         &body_with_code_set(r#"["4294967296"]"#),

@@ -316,7 +316,10 @@ mod tests {
         check_corruption(overwrite(4, &(-5i32).to_be_bytes()), EntryCorruption::Size { size: -5, remaining: 1000 });
         check_corruption(overwrite(4, &1001i32.to_be_bytes()), EntryCorruption::Size { size: 1001, remaining: 1000 });
         check_corruption(overwrite(24, &4095i64.to_be_bytes()), EntryCorruption::Position(4095));
-        check_corruption(overwrite(44, &(body_size - 1).to_be_bytes()), EntryCorruption::Body { size: entry_size, body: body_size - 1 });
+        check_corruption(
+            overwrite(44, &(body_size - 1).to_be_bytes()),
+            EntryCorruption::Body { size: entry_size, body: body_size - 1 },
+        );
         for (index, term) in [(8, 3), (10, 3), (9, 2), (-1, 3)] {
             let id = [i64::to_be_bytes(index), i64::to_be_bytes(term)].concat();
             check_corruption(overwrite(8, &id), EntryCorruption::Order { last: 8, last_term: 3, found: index, term });
@@ -327,7 +330,10 @@ mod tests {
     fn the_contained_record_is_validated() {
         // The record starts at byte 48. It has its magic at byte 4, its commit log offset at 28 and its body at 88.
         check_corruption(overwrite(48 + 28, &POSITION.0.to_be_bytes()), EntryCorruption::RecordPosition(POSITION));
-        check_corruption(overwrite(48 + 4, &7i32.to_be_bytes()), EntryCorruption::Record(RecordError::BadMagic { magic: 7 }));
+        check_corruption(
+            overwrite(48 + 4, &7i32.to_be_bytes()),
+            EntryCorruption::Record(RecordError::BadMagic { magic: 7 }),
+        );
         let body_start = 48 + 88;
         let mut bytes = sample();
         bytes[body_start] ^= 1;

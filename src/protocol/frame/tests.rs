@@ -74,7 +74,10 @@ fn json_keys_are_written_in_java_order() {
 fn json_is_read_as_tolerantly_as_by_java() {
     let plain = Command { code: 34, language: language::GO, ..Command::default() };
     assert_json_header_decodes_to(r#"{"code":34,"language":"GO"}"#, &plain);
-    assert_json_header_decodes_to(r#" {"code":34,"language":9,"remark":null,"extFields":null,"new":{"a":[1,{}]}} "#, &plain);
+    assert_json_header_decodes_to(
+        r#" {"code":34,"language":9,"remark":null,"extFields":null,"new":{"a":[1,{}]}} "#,
+        &plain,
+    );
     let with_language = |language| Command { language, ..plain.clone() };
     assert_json_header_decodes_to(r#"{"code":34,"language":"COBOL"}"#, &with_language(language::OTHER));
     assert_json_header_decodes_to(r#"{"code":34,"language":1000}"#, &with_language(language::OTHER));

@@ -277,7 +277,10 @@ mod tests {
     #[test]
     fn fields_are_required_optional_or_have_a_default() {
         let full = Sample { text: "x", number: 7, flag: false, maybe: Some(-1) };
-        assert_decodes_to(&[("text", "x"), ("number", "7"), ("flag", "no"), ("maybe", "-1"), ("unknown", "")], Ok(full.clone()));
+        assert_decodes_to(
+            &[("text", "x"), ("number", "7"), ("flag", "no"), ("maybe", "-1"), ("unknown", "")],
+            Ok(full.clone()),
+        );
         assert_decodes_to(&[("t", "x"), ("number", "7"), ("flag", "FALSE"), ("maybe", "-1")], Ok(full.clone()));
         let with_defaults = Sample { flag: true, maybe: None, ..full };
         assert_decodes_to(&[("text", "x"), ("number", "+7")], Ok(with_defaults.clone()));

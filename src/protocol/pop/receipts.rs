@@ -135,5 +135,8 @@ fn parse_entries<V>(
         Some(((Source::from_flag(flag)?, QueueId(queue.parse().ok()?), offset), parse_value(rest)?))
     };
     let invalid = |entry| ReceiptError::new(field, entry, "a retry flag, a queue and numbers");
-    text.unwrap_or_default().split_terminator(';').map(|entry| parse_entry(entry).ok_or_else(|| invalid(entry))).collect()
+    text.unwrap_or_default()
+        .split_terminator(';')
+        .map(|entry| parse_entry(entry).ok_or_else(|| invalid(entry)))
+        .collect()
 }

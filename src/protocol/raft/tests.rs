@@ -27,16 +27,16 @@ fn message() -> impl Strategy<Value = Message> {
     let term = || (0..=i32::MAX).prop_map(Term);
     let membership = || membership();
     prop_oneof![
-        (term(), log_end(), membership()).prop_map(|(term, log, membership)| Message::PreVote { term, log, membership }),
+        (term(), log_end(), membership()).prop_map(|(term, log, membership)| Message::PreVote {
+            term,
+            log,
+            membership
+        }),
         (term(), term(), any::<bool>(), membership()).prop_map(|(term, requested_term, granted, membership)| {
             Message::PreVoteAnswer { term, asked: requested_term, granted, membership }
         }),
-        (term(), log_end(), membership(), any::<bool>()).prop_map(|(term, log, membership, takes_over)| Message::Vote {
-            term,
-            log,
-            membership,
-            takes_over
-        }),
+        (term(), log_end(), membership(), any::<bool>())
+            .prop_map(|(term, log, membership, takes_over)| Message::Vote { term, log, membership, takes_over }),
         (term(), any::<bool>()).prop_map(|(term, granted)| Message::VoteAnswer { term, granted }),
         (term(), any::<i64>(), 0..i64::MAX, membership()).prop_map(|(term, sent, committed, membership)| {
             Message::Heartbeat { term, sent: Moment(sent), committed: PhysicalOffset(committed), membership }

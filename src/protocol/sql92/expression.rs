@@ -106,7 +106,9 @@ impl Expression {
     /// depends on the lengths of a message's property values: `scan_counts[property]` is increased by the number of
     /// times that the property's value may be read in full.
     pub(super) fn cost(&self, scan_counts: &mut [usize]) -> usize {
-        let sum = |parts: &[Expression], scan_counts: &mut [usize]| parts.iter().map(|part| part.cost(scan_counts)).sum::<usize>();
+        let sum = |parts: &[Expression], scan_counts: &mut [usize]| {
+            parts.iter().map(|part| part.cost(scan_counts)).sum::<usize>()
+        };
         let operand_cost = match self {
             Expression::Literal(Some(Value::Text(text))) => text.len(),
             Expression::Literal(_) | Expression::PropertyAsCondition(_) => 0,
@@ -120,7 +122,9 @@ impl Expression {
             Expression::And(conditions) | Expression::Or(conditions) => sum(conditions, scan_counts),
             Expression::Equal(operands) => match &**operands {
                 // The comparison reads at most as many bytes as the literal has, however long the property is.
-                [Expression::Property(_), literal @ Expression::Literal(Some(Value::Text(_)))] => literal.cost(scan_counts),
+                [Expression::Property(_), literal @ Expression::Literal(Some(Value::Text(_)))] => {
+                    literal.cost(scan_counts)
+                }
                 operands => sum(operands, scan_counts),
             },
             Expression::Comparison(_, operands) => sum(&**operands, scan_counts),
@@ -181,7 +185,9 @@ impl Expression {
                 // If the property is absent, substring conditions are false, whereas most other conditions are unknown.
                 // With an empty pattern, a substring condition is always false, even with NOT.
                 let operand_value = if pattern.is_empty() { None } else { operand.value(properties)? };
-                Ok(Some(matches!(operand_value, Some(Value::Text(text)) if position.matches(text, pattern) != *negated)))
+                Ok(Some(
+                    matches!(operand_value, Some(Value::Text(text)) if position.matches(text, pattern) != *negated),
+                ))
             }
         }
     }

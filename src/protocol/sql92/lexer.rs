@@ -163,7 +163,8 @@ fn lex_string(rest: &str) -> Option<(Token<'_>, usize)> {
 fn lex_number(rest: &str) -> Option<(Token<'_>, usize)> {
     let count_digits_at = |from: usize| rest[from..].bytes().take_while(u8::is_ascii_digit).count();
     let integer_digits = count_digits_at(0);
-    let fraction_len = if rest[integer_digits..].starts_with('.') { 1 + count_digits_at(integer_digits + 1) } else { 0 };
+    let fraction_len =
+        if rest[integer_digits..].starts_with('.') { 1 + count_digits_at(integer_digits + 1) } else { 0 };
     if integer_digits == 0 && fraction_len < 2 {
         return None;
     }

@@ -33,7 +33,13 @@ pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     // `cost` counts how often an evaluation scans the value of each property, and returns the remaining, fixed cost.
     let mut scans = vec![0; parser.property_indexes.len()];
     let fixed_cost = condition.cost(&mut scans);
-    Ok(Filter { condition, property_indexes: parser.property_indexes, scans_per_property: scans, fixed_cost, ignored_from })
+    Ok(Filter {
+        condition,
+        property_indexes: parser.property_indexes,
+        scans_per_property: scans,
+        fixed_cost,
+        ignored_from,
+    })
 }
 
 struct Parser<'t> {

@@ -89,7 +89,8 @@ impl Access {
     /// Decides on a request whose destination is not known yet. It is allowed if the user table of at least one broker
     /// allows it. A Proxy without `authenticationEnabled` checks only its own ACL 1.0 files, if it has any.
     pub(super) fn decide_by_any_broker(&self, client: &ClientRequester) -> Result<(), Denial> {
-        let decide_with_users = |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.required_rights);
+        let decide_with_users =
+            |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.required_rights);
         if !self.settings.authenticates {
             return self.proxy_acl_v1_users().as_ref().map_or(Ok(()), decide_with_users);
         }
@@ -101,7 +102,9 @@ impl Access {
                 (Err(new_denial), None | Some(Denial::Unauthenticated(AuthenticationError::UnknownUser))) => {
                     denial = Some(new_denial);
                 }
-                (Err(new_denial @ Denial::Unauthorized { .. }), Some(Denial::Unauthenticated(_))) => denial = Some(new_denial),
+                (Err(new_denial @ Denial::Unauthorized { .. }), Some(Denial::Unauthenticated(_))) => {
+                    denial = Some(new_denial)
+                }
                 _ => {}
             }
         }
@@ -138,7 +141,8 @@ impl Access {
             Err(error) => return Identity { source, name: None, secret: Err(error), has_container_credentials: false },
         };
         let name = signature.access_key();
-        let container_credentials = self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
+        let container_credentials =
+            self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
         let secret = match container_credentials {
             Some(credentials) => find_secret(&signature, std::iter::once(credentials.secret_key.clone())),
             None => {

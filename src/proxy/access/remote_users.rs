@@ -141,7 +141,10 @@ impl UserNames {
         // The limits apply to known names too. Otherwise the response would reveal which names exist.
         let count_from_source = self.candidates.iter().filter(|candidate| candidate.source == source).count();
         if count_from_source >= CANDIDATES_PER_ADDRESS_MAX {
-            return Err(Error::FixedLimitReached(CANDIDATES_PER_ADDRESS_MAX, "lookups of unknown users from one address"));
+            return Err(Error::FixedLimitReached(
+                CANDIDATES_PER_ADDRESS_MAX,
+                "lookups of unknown users from one address",
+            ));
         }
         if self.candidates.len() >= CANDIDATES_MAX {
             return Err(Error::FixedLimitReached(CANDIDATES_MAX, "lookups of unknown users"));

@@ -27,9 +27,10 @@ impl Access {
     async fn wait_for_denial(&self, client: &ClientRequester, master: Option<&Master>) -> Error {
         let mut changes = self.changes.subscribe();
         loop {
-            match master
-                .map_or_else(|| self.decide_by_any_broker(client), |master| self.decide_with_broker_users(client, master))
-            {
+            match master.map_or_else(
+                || self.decide_by_any_broker(client),
+                |master| self.decide_with_broker_users(client, master),
+            ) {
                 // Keep waiting if the broker's user table is unavailable, as during its restart. This is safe, because
                 // the request is checked again before any message is delivered.
                 Ok(()) | Err(Denial::UsersUnavailable) => {}

@@ -55,7 +55,8 @@ struct SocketState {
 
 impl BufferedSocket {
     pub(super) fn new(stream: Stream) -> BufferedSocket {
-        let (header_rewriter, pending_metadata, unread, unwritten, is_corked, has_unfinished_write) = Default::default();
+        let (header_rewriter, pending_metadata, unread, unwritten, is_corked, has_unfinished_write) =
+            Default::default();
         BufferedSocket(Arc::new(Mutex::new(SocketState {
             stream,
             header_rewriter,

@@ -269,7 +269,8 @@ impl Responses {
     pub fn open(&mut self) -> Result<&mut SendStream<Bytes>, GrpcFailure> {
         match &mut self.stream {
             Some(stream) => Ok(stream),
-            unopened_stream => Ok(unopened_stream.insert(self.responder.send_response(response_headers(HeaderMap::with_capacity(1)), false)?)),
+            unopened_stream => Ok(unopened_stream
+                .insert(self.responder.send_response(response_headers(HeaderMap::with_capacity(1)), false)?)),
         }
     }
 

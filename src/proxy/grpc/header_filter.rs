@@ -30,11 +30,13 @@ enum FieldAction<'b> {
 /// Filters the frame at the start of `bytes` in place, if it is a complete HEADERS frame without padding. Stores the
 /// extracted headers in `pending`, and returns the frame's length before and after filtering.
 pub(super) fn filter_frame(bytes: &mut [u8], pending: &mut PendingMetadata) -> Option<(usize, usize)> {
-    let &[length_high, length_middle, length_low, kind, flags, stream @ ..] = bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
+    let &[length_high, length_middle, length_low, kind, flags, stream @ ..] =
+        bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
     if kind != HEADERS || flags & PADDED != 0 {
         return None;
     }
-    let frame = bytes.get_mut(..FRAME_HEADER_BYTES + u32::from_be_bytes([0, length_high, length_middle, length_low]) as usize)?;
+    let frame = bytes
+        .get_mut(..FRAME_HEADER_BYTES + u32::from_be_bytes([0, length_high, length_middle, length_low]) as usize)?;
     let block_start = FRAME_HEADER_BYTES + if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES.into() };
     // The highest bit of the stream id is reserved.
     let mut metadata = pending.begin(u32::from_be_bytes(stream) & u32::MAX >> 1);

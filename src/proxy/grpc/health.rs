@@ -44,6 +44,10 @@ async fn status(shared: &Shared, service: &str) -> ServingStatus {
         return ServingStatus::ServiceUnknown;
     }
     let is_serving = !shared.env.tasks.is_cancelled()
-        && shared.routes.fetch_masters_preferring(&shared.options.cluster).await.is_ok_and(|masters| !masters.is_empty());
+        && shared
+            .routes
+            .fetch_masters_preferring(&shared.options.cluster)
+            .await
+            .is_ok_and(|masters| !masters.is_empty());
     if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing }
 }

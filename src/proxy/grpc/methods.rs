@@ -97,7 +97,8 @@ pub(super) fn serve(
     let method_entry = method_entry.ok_or_else(|| GrpcFailure::Unimplemented(format!("{path} is not served")));
     let mut call = Call::new(peer, metadata, request, response_sender);
     async move {
-        let panic_to_failure = |_| Err(GrpcFailure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
+        let panic_to_failure =
+            |_| Err(GrpcFailure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
         let (method, outcome) = match method_entry {
             Ok((_, method, handler)) => {
                 (*method, AssertUnwindSafe(handler(&mut call)).catch_unwind().await.unwrap_or_else(panic_to_failure))
@@ -131,9 +132,12 @@ async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, G
         let messages = || length_delimited_fields(&request, MESSAGES_FIELD);
         let bodies =
             messages().filter_map(|message| length_delimited_fields(message, BODY_FIELD).next()).map(<[u8]>::len);
-        if messages().nth(MESSAGES_PER_REQUEST_MAX).is_some() || request.len() - bodies.sum::<usize>() > REQUEST_BYTES_MAX {
-            let reason =
-                format!("a send has at most {MESSAGES_PER_REQUEST_MAX} messages, and {REQUEST_BYTES_MAX} bytes besides their bodies");
+        if messages().nth(MESSAGES_PER_REQUEST_MAX).is_some()
+            || request.len() - bodies.sum::<usize>() > REQUEST_BYTES_MAX
+        {
+            let reason = format!(
+                "a send has at most {MESSAGES_PER_REQUEST_MAX} messages, and {REQUEST_BYTES_MAX} bytes besides their bodies"
+            );
             return Err(GrpcFailure::ResourceExhausted(reason));
         }
     }

@@ -35,7 +35,9 @@ pub(super) async fn serve(call: &mut Call) -> Result<Code, GrpcFailure> {
         };
         let response = ServerReflectionResponse {
             valid_host: request.host.clone(),
-            message_response: Some(request.message_request.as_ref().and_then(response_for).unwrap_or_else(not_found_response)),
+            message_response: Some(
+                request.message_request.as_ref().and_then(response_for).unwrap_or_else(not_found_response),
+            ),
             original_request: Some(request),
         };
         call.responses.send(&response).await?;

@@ -80,7 +80,11 @@ impl<'a> ValidatedMessage<'a> {
 pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Result<(), Error> {
     let name_bytes_max = options.lite_topic_bytes;
     require!(!name.trim().is_empty(), IllegalLiteTopic, "lite topic {BLANK_ERROR}; it is {name:?}");
-    require!(name.len() <= name_bytes_max, IllegalLiteTopic, "lite topic exceed the max size {name_bytes_max}; see maxLiteTopicSize");
+    require!(
+        name.len() <= name_bytes_max,
+        IllegalLiteTopic,
+        "lite topic exceed the max size {name_bytes_max}; see maxLiteTopicSize"
+    );
     require!(
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)),
         IllegalLiteTopic,

@@ -113,7 +113,8 @@ mod tests {
         assert_eq!(updated_at(&with_a_absent, &ONLY_BROKER_B, 5_099), with_a_absent);
         let without_a = updated_at(&with_a_absent, &ONLY_BROKER_B, 5_100);
         assert!(
-            key_assignments(&without_a).iter().all(|(broker, _)| *broker == "b") && without_a.version > with_a_absent.version
+            key_assignments(&without_a).iter().all(|(broker, _)| *broker == "b")
+                && without_a.version > with_a_absent.version
         );
     }
 
@@ -125,14 +126,17 @@ mod tests {
             20,
         );
         assert_eq!(
-            updated_at(&updated_at(&after_a_returned, &ONLY_BROKER_B, 100), &ONLY_BROKER_B, 199).absent_brokers().count(),
+            updated_at(&updated_at(&after_a_returned, &ONLY_BROKER_B, 100), &ONLY_BROKER_B, 199)
+                .absent_brokers()
+                .count(),
             1
         );
     }
 
     #[test]
     fn a_clock_that_is_set_back_does_not_prolong_the_timeout() {
-        let with_a_absent = updated_at(&updated_at(&QueueLayout::default(), &BOTH_BROKERS, 9_000), &ONLY_BROKER_B, 9_000);
+        let with_a_absent =
+            updated_at(&updated_at(&QueueLayout::default(), &BOTH_BROKERS, 9_000), &ONLY_BROKER_B, 9_000);
         let without_a = updated_at(&updated_at(&with_a_absent, &ONLY_BROKER_B, 0), &ONLY_BROKER_B, 100);
         assert!(without_a.absent_brokers().next().is_none() && without_a.version > with_a_absent.version);
     }

@@ -138,7 +138,12 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
 /// happens if a topic was deleted and recreated on other brokers, while `stored`, the NameServers' layout, still lists
 /// the old ones. They must be removed from the layout before it is used. If [`watch_absent_brokers`] removed them
 /// later, keys that already have messages would hash to other queues and lose their ordering.
-async fn newly_absent_brokers_without_topic(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
+async fn newly_absent_brokers_without_topic(
+    shared: &Shared,
+    topic: &str,
+    route: &Route,
+    stored: &QueueLayout,
+) -> Vec<String> {
     let cached = shared.queue_layouts.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
     let cached = cached.unwrap_or_default();
@@ -174,7 +179,12 @@ async fn cached_layout(
 }
 
 /// Applies the route to the newest known layout, and stores the result at the NameServers if it differs from theirs.
-async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, brokers_to_remove: &[String]) -> Arc<QueueLayout> {
+async fn update_layout(
+    shared: &Arc<Shared>,
+    topic: &str,
+    route: &Route,
+    brokers_to_remove: &[String],
+) -> Arc<QueueLayout> {
     let QueueLayouts { layouts, watched } = &shared.queue_layouts;
     let absence_timeout_millis = millis(shared.options.broker_absence);
     let stored = match layouts.peek(topic) {
@@ -188,7 +198,8 @@ async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, brokers
     }
     let (cached, now) = (layouts.peek(topic).unwrap_or_default(), shared.wall_now());
     let newest = stored.as_ref().filter(|stored| stored.version >= cached.version).unwrap_or(&cached);
-    let mut layout = newest.without(&brokers_to_remove, now).updated(writable_brokers(route), now, absence_timeout_millis);
+    let mut layout =
+        newest.without(&brokers_to_remove, now).updated(writable_brokers(route), now, absence_timeout_millis);
     match &stored {
         // The NameServers' layout is unknown. Do not raise the version, or this layout could later be taken for the
         // newer one and overwrite theirs.
@@ -197,8 +208,10 @@ async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, brokers
         Some(stored) if *stored == layout || stored.brokers.is_empty() && layout.brokers.len() <= 1 => {}
         Some(_) => {
             let has_changed = layout != *cached;
-            shared
-                .spawn(TaskKind::Proxy, store_layout(Arc::clone(shared), topic.to_owned(), layout.clone(), has_changed));
+            shared.spawn(
+                TaskKind::Proxy,
+                store_layout(Arc::clone(shared), topic.to_owned(), layout.clone(), has_changed),
+            );
         }
     }
     log_changes(topic, &cached, &layout);
@@ -233,8 +246,11 @@ fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
 /// `None` if no NameServer responds.
 async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     let header = KvRequest { namespace: QUEUE_LAYOUT_NAMESPACE, key: topic };
-    let response =
-        shared.routes.sign_and_send_to_any_namesrv(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
+    let response = shared
+        .routes
+        .sign_and_send_to_any_namesrv(command(request::GET_KV_CONFIG, |ext| header.encode(ext)))
+        .await
+        .ok()?;
     if response.code == response::QUERY_NOT_FOUND {
         return Some(QueueLayout::default());
     }

@@ -50,8 +50,9 @@ pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
     use request::*;
     let field = |name| command.ext.get(name).filter(|value| !value.is_empty()).map(str::to_owned);
     // Takes the names of two header fields: the one with the broker name, and the one with the topic to fall back on.
-    let from_header_fields =
-        |broker_field, topic_field| field(broker_field).map(Destination::Broker).or_else(|| field(topic_field).map(Destination::OnlyBrokerOf));
+    let from_header_fields = |broker_field, topic_field| {
+        field(broker_field).map(Destination::Broker).or_else(|| field(topic_field).map(Destination::OnlyBrokerOf))
+    };
     let body = || {
         json::from_request::<RoutingFields>(&command.body.to_bytes())
             .map_err(|error| Box::new(error_response(response::SYSTEM_ERROR, error)))

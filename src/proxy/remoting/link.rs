@@ -71,7 +71,12 @@ struct BrokerConnection {
 impl Link {
     pub(super) fn new(relay: &Arc<Relay>, broker_name: &str) -> Link {
         let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
-        Link { relay: Arc::clone(relay), broker_name: broker_name.to_owned(), broker_connection: None, call_permits: calls }
+        Link {
+            relay: Arc::clone(relay),
+            broker_name: broker_name.to_owned(),
+            broker_connection: None,
+            call_permits: calls,
+        }
     }
 
     /// Forwards requests until the client has disconnected and its last requests have completed. The task also ends
@@ -118,7 +123,11 @@ impl Link {
             None => {
                 let service: Arc<dyn Service> =
                     Arc::new(BrokerToClient { relay: Arc::clone(&self.relay), master: master.clone() });
-                let connected = self.relay.broker_client.connect_for(&address, self.relay.client_connection.remote(), &service).await;
+                let connected = self
+                    .relay
+                    .broker_client
+                    .connect_for(&address, self.relay.client_connection.remote(), &service)
+                    .await;
                 let connection = connected.map_err(|error| failure_response(&self.relay, &error))?;
                 BrokerConnection { address, connection, heartbeat: Weak::new() }
             }
@@ -177,7 +186,9 @@ impl Link {
                     };
                     outcome.unwrap_or_else(|error| access::refusal(shared, &error))
                 }
-                None => connection.call(signing.apply(command), RESPONSE_TIMEOUT).await.unwrap_or_else(to_failure_response),
+                None => {
+                    connection.call(signing.apply(command), RESPONSE_TIMEOUT).await.unwrap_or_else(to_failure_response)
+                }
             };
             charges.charge(&response);
             reply.respond(response);

@@ -146,7 +146,8 @@ impl Relay {
         };
         if command.code == request::HEART_BEAT {
             let last_heartbeat = self.heartbeat();
-            let heartbeat = Heartbeat::decode(shared, command, frame_bytes, &requester, last_heartbeat.as_deref()).await?;
+            let heartbeat =
+                Heartbeat::decode(shared, command, frame_bytes, &requester, last_heartbeat.as_deref()).await?;
             if !last_heartbeat.is_some_and(|last| heartbeat.is_duplicate_of(&last)) {
                 let mut state = self.state();
                 state.heartbeat = Some(Arc::new(heartbeat));
@@ -223,7 +224,10 @@ impl Relay {
             state.links.insert(broker.to_owned(), link);
         }
         let Some(link) = state.links.get(broker) else {
-            return respond_busy(forward_request, format!("this client uses {LINKS_MAX} brokers already, which is the limit"));
+            return respond_busy(
+                forward_request,
+                format!("this client uses {LINKS_MAX} brokers already, which is the limit"),
+            );
         };
         if let Err(full) = link.try_send(Box::new(forward_request)) {
             respond_busy(

@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use super::{MESSAGES_PER_REQUEST_MAX, checked_invisible_millis, overall_status, required_group, required_topic, with_code_prefix};
+use super::{
+    MESSAGES_PER_REQUEST_MAX, checked_invisible_millis, overall_status, required_group, required_topic,
+    with_code_prefix,
+};
 use crate::proxy::api::{self, Code};
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
@@ -19,7 +22,11 @@ pub(in crate::proxy) async fn acknowledge(
 ) -> Result<api::AckMessageResponse, Error> {
     let (shared, topic, group) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
     require!(!request.entries.is_empty(), BadRequest, "ack message result is empty; the request has no entry");
-    require!(request.entries.len() <= MESSAGES_PER_REQUEST_MAX, BadRequest, "an ack has at most {MESSAGES_PER_REQUEST_MAX} entries");
+    require!(
+        request.entries.len() <= MESSAGES_PER_REQUEST_MAX,
+        BadRequest,
+        "an ack has at most {MESSAGES_PER_REQUEST_MAX} entries"
+    );
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in &request.entries {
         let ack = async {

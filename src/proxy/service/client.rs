@@ -117,7 +117,9 @@ async fn on_client_command(
     session.set_profile(loop {
         match settings::complete_settings(shared, &caller.requester, settings).await {
             // The codes from `TooManyRequests` upwards mean overload or a server error, which may be temporary.
-            Err(error) if error.code() >= Code::TooManyRequests && may_retry() => tokio::time::sleep(SETTINGS_RETRY_INTERVAL).await,
+            Err(error) if error.code() >= Code::TooManyRequests && may_retry() => {
+                tokio::time::sleep(SETTINGS_RETRY_INTERVAL).await
+            }
             outcome => break outcome.map_err(settings_error)?,
         }
     });

@@ -27,7 +27,8 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     caller: &Caller,
     request: &api::SyncLiteSubscriptionRequest,
 ) -> Result<api::SyncLiteSubscriptionResponse, Error> {
-    let (shared, topic, group_name) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
+    let (shared, topic, group_name) =
+        (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
     let unknown_action_error =
         |error| Error::refused(Code::BadRequest, error).with_prefix("unknown LiteSubscriptionAction: UNRECOGNIZED");
     let action = match Action::try_from(request.action).map_err(unknown_action_error)? {
@@ -65,7 +66,8 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
     let ClientProfile { group: Some(group), is_lite: true, mut topics } = session.profile() else { return };
     let Some(parent) = topics.pop() else { return };
     let client = session.broker_client_id();
-    let requester = caller.requester.with_required_rights([group_consume_right(&group), topic_consume_right(&parent.topic)]);
+    let requester =
+        caller.requester.with_required_rights([group_consume_right(&group), topic_consume_right(&parent.topic)]);
     let change = LiteSubscription {
         action: LiteAction::CompleteRemove,
         client_id: client.to_owned(),

@@ -32,7 +32,8 @@ pub(super) fn decode_pop<'a>(
         let derived_handle = || receipts.handle(record.topic, record.queue_id, record.queue_offset);
         let handle =
             stored_handle.filter(|handle| handle.pop_time == header.pop_time).or_else(derived_handle).or(stored_handle);
-        let handle = handle.ok_or_else(|| Error::malformed_broker_data("startOffsetInfo lacks the queue of a message"))?;
+        let handle =
+            handle.ok_or_else(|| Error::malformed_broker_data("startOffsetInfo lacks the queue of a message"))?;
         record.reconsume_times = record.reconsume_times.max(receipts.order_count(&handle));
         Ok((record, handle))
     });
@@ -55,8 +56,9 @@ pub(super) fn decode_lite_pop<'a>(
     let popped = records(body, BodyCrc::Trust).map(|record| {
         let record = record.map_err(Error::malformed_broker_data)?;
         let offset = record.property(key::INNER_MULTI_QUEUE_OFFSET).and_then(|offset| offset.parse().ok());
-        let offset =
-            QueueOffset(offset.ok_or_else(|| Error::malformed_broker_data("a message has no offset in its lite topic"))?);
+        let offset = QueueOffset(
+            offset.ok_or_else(|| Error::malformed_broker_data("a message has no offset in its lite topic"))?,
+        );
         let reconsume_times = counts.next().and_then(|entry| entry.rsplit(' ').next()?.parse().ok()).unwrap_or(0);
         Ok((RecordView { queue_offset: offset, reconsume_times, ..record }, Handle { offset, ..handle_template }))
     });

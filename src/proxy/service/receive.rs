@@ -16,7 +16,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
 use super::{
-    checked_invisible_millis, filter, lite, pop_response, no_queue_error_with_java_prefix, required_group, required_topic,
+    checked_invisible_millis, filter, lite, no_queue_error_with_java_prefix, pop_response, required_group,
+    required_topic,
 };
 use crate::config::Proxy as Options;
 use crate::protocol::body::heartbeat::SubscriptionData;
@@ -160,8 +161,10 @@ impl<'a> ReceivePoll<'a> {
                 .map_or(master, |broker_queues| &broker_queues.master);
             poll_time /= broker_count as u32;
         }
-        let others =
-            route.readable_brokers().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
+        let others = route
+            .readable_brokers()
+            .map(|broker_queues| &broker_queues.master)
+            .filter(|other| other.name != master.name);
         let others = if is_lite || request.auto_renew { Vec::new() } else { others.cloned().collect() };
         // A push consumer specifies no invisible time, and gets the `consumeTimeoutMinute` of its group.
         let invisible_time = requested_invisible_millis.unwrap_or(group.consume_timeout_millis());
@@ -499,7 +502,11 @@ fn acquire_permits(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
             .long_poll_permits
             .try_acquire()
             .map_err(|_| Error::ConfiguredLimitReached("half of grpcMaxConcurrentCallsPerConnection"))?,
-        caller.shared().long_poll_permits.try_acquire().map_err(|_| Error::ConfiguredLimitReached("limits.long_polls"))?,
+        caller
+            .shared()
+            .long_poll_permits
+            .try_acquire()
+            .map_err(|_| Error::ConfiguredLimitReached("limits.long_polls"))?,
     ])
 }
 

@@ -109,7 +109,8 @@ fn telemetry_rights(command: &api::TelemetryCommand) -> Vec<Right<'_>> {
             publishing.topics.iter().map(|topic| Right::publish(&topic.name)).collect()
         }
         Some(PubSub::Subscription(subscription)) => {
-            let topics = subscription.subscriptions.iter().map(|entry| topic_consume_right(name_or_empty(&entry.topic)));
+            let topics =
+                subscription.subscriptions.iter().map(|entry| topic_consume_right(name_or_empty(&entry.topic)));
             topics.chain([group_consume_right(name_or_empty(&subscription.group))]).collect()
         }
         None => Vec::new(),

@@ -114,7 +114,11 @@ fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<En
         .unwrap_or_default();
     let is_within_limits = endpoints.addresses.len() <= ADDRESSES_MAX
         && endpoints.addresses.iter().all(|address| address.host.len() <= NAME_BYTES_MAX);
-    require!(is_within_limits, IllegalAccessPoint, "an access point has at most {ADDRESSES_MAX} hosts of {NAME_BYTES_MAX} bytes");
+    require!(
+        is_within_limits,
+        IllegalAccessPoint,
+        "an access point has at most {ADDRESSES_MAX} hosts of {NAME_BYTES_MAX} bytes"
+    );
     let keeps_requested_ports = shared.options.repeats_port;
     if !keeps_requested_ports {
         endpoints.addresses.iter_mut().for_each(|address| address.port = shared.grpc_address.port().into());

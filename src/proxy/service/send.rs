@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{overall_status, no_queue_error_with_java_prefix, required_topic, with_code_prefix};
+use super::{no_queue_error_with_java_prefix, overall_status, required_topic, with_code_prefix};
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::request;
 use crate::protocol::command::{Command, Serialization};
@@ -153,7 +153,8 @@ async fn send_to_broker(
         let (_, physical_offset) = message_id::decode(response_header.msg_id)
             .ok_or_else(|| Error::malformed_broker_data("msgId does not contain a commit log offset"))?;
         entry.transaction_id =
-            TransactionId { broker: &master.name, queue_offset: response_header.queue_offset, physical_offset }.to_string();
+            TransactionId { broker: &master.name, queue_offset: response_header.queue_offset, physical_offset }
+                .to_string();
     }
     Ok(entry)
 }

@@ -40,7 +40,9 @@ pub(super) async fn complete_settings(
     let is_lite = matches!(settings.client_type(), ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer);
     let (profile, policy) = match &mut settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => complete_producer_settings(shared, publishing)?,
-        Some(PubSub::Subscription(subscription)) => complete_consumer_settings(shared, requester, subscription, is_lite).await?,
+        Some(PubSub::Subscription(subscription)) => {
+            complete_consumer_settings(shared, requester, subscription, is_lite).await?
+        }
         None => {
             let reason = "there is no publishing or subscription data in settings; a client must send one of them";
             return Err(Error::refused(Code::UnrecognizedClientType, reason));
@@ -52,7 +54,10 @@ pub(super) async fn complete_settings(
     Ok(profile)
 }
 
-fn complete_producer_settings(shared: &Shared, publishing: &mut Publishing) -> Result<(ClientProfile, RetryPolicy), Error> {
+fn complete_producer_settings(
+    shared: &Shared,
+    publishing: &mut Publishing,
+) -> Result<(ClientProfile, RetryPolicy), Error> {
     let options = &shared.options;
     publishing.max_body_size = i32::try_from(options.body_bytes).unwrap_or(i32::MAX);
     publishing.validate_message_type = options.checks_message_type;

@@ -129,7 +129,9 @@ impl Leases {
         if self.0.is_empty() {
             self.0.shrink_to_fit();
         }
-        self.begin_visibility_changes(&|lease| lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2)
+        self.begin_visibility_changes(&|lease| {
+            lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2
+        })
     }
 
     /// Marks the leases selected by `is_chosen` as having a change of invisible time in progress, and returns copies of
@@ -151,7 +153,12 @@ impl Leases {
 
     /// Completes a visibility change and stores `receipt`. `expires_at` is the new expiry, or `None` if the change
     /// failed.
-    pub(super) fn finish_visibility_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
+    pub(super) fn finish_visibility_change(
+        &mut self,
+        lease: &Lease,
+        receipt: &Receipt<'_>,
+        expires_at: Option<Duration>,
+    ) {
         if let Some(current) =
             self.0.get_mut(&lease_key(receipt)).filter(|current| current.started_at == lease.started_at)
         {

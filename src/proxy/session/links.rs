@@ -115,7 +115,12 @@ impl Session {
 
     /// Adds a topic seen in a call to the client's profile. This is needed because the client may have sent its
     /// settings only to a previous Proxy.
-    pub(in crate::proxy) fn add_topic_to_profile(&self, group: Option<&str>, is_lite: bool, subscription: &SubscriptionData) {
+    pub(in crate::proxy) fn add_topic_to_profile(
+        &self,
+        group: Option<&str>,
+        is_lite: bool,
+        subscription: &SubscriptionData,
+    ) {
         let mut state = self.state();
         let has_capacity = state.profile.topics.len() < TOPICS_MAX && state.filter_bytes < FILTER_BYTES_MAX;
         let profile = &mut state.profile;
@@ -163,12 +168,12 @@ impl Session {
         let (mut masters, mut master_names, mut has_failed) = (Vec::<Master>::new(), BTreeSet::new(), false);
         // If no topic is known, find the brokers through the route of the group's retry topic. Every broker with which
         // a consumer of the group has registered has that topic.
-        let fallback_topic = profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
+        let fallback_topic =
+            profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
         for topic in profile.topics.iter().map(|subscription| &subscription.topic).chain(&fallback_topic) {
             match heartbeat_targets(&shared, topic, profile.group.is_some()).await {
-                Ok(topic_masters) => {
-                    masters.extend(topic_masters.into_iter().filter(|master| master_names.insert(Arc::clone(&master.name))))
-                }
+                Ok(topic_masters) => masters
+                    .extend(topic_masters.into_iter().filter(|master| master_names.insert(Arc::clone(&master.name)))),
                 Err(_) => has_failed = true,
             }
             tokio::task::consume_budget().await;

@@ -90,7 +90,8 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
 /// broker gives a definite response, the consumer counts as possibly alive.
 async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
-    let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.broker_client_id))).await;
+    let results =
+        join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.broker_client_id))).await;
     let may_be_alive = results.contains(&Some(true)) || !results.contains(&Some(false));
     if let Some(liveness) = &mut session.state().liveness_check {
         liveness.on_check_result(may_be_alive, shared.monotonic_now());
@@ -151,7 +152,12 @@ pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
         // With `Duration::MAX`, a cached group configuration of any age is accepted.
         let Ok(group) = metadata::group(shared, &Requester::Proxy, &group, None, Duration::MAX).await else { continue };
         let change = VisibilityChange::renewal(group.consume_timeout_millis().max(millis(shared.options.lease_time)));
-        spawn_visibility_changes(shared, &session, session.state().leases.begin_visibility_changes(&Lease::is_renewable), change);
+        spawn_visibility_changes(
+            shared,
+            &session,
+            session.state().leases.begin_visibility_changes(&Lease::is_renewable),
+            change,
+        );
     }
 }
 
@@ -163,18 +169,33 @@ pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>
     }
     table.remove(&session.key);
     drop(table);
-    state.telemetry_outboxes.drain(..).filter_map(|outbox| outbox.upgrade()).for_each(|outbox| outbox.notify.notify_one());
+    state
+        .telemetry_outboxes
+        .drain(..)
+        .filter_map(|outbox| outbox.upgrade())
+        .for_each(|outbox| outbox.notify.notify_one());
     state.broker_links.clear();
     spawn_visibility_changes(shared, session, state.leases.begin_visibility_changes(&|_| true), change);
 }
 
-fn spawn_visibility_changes(shared: &Arc<Shared>, session: &Arc<Session>, leases_by_broker: Vec<Vec<Lease>>, change: VisibilityChange) {
+fn spawn_visibility_changes(
+    shared: &Arc<Shared>,
+    session: &Arc<Session>,
+    leases_by_broker: Vec<Vec<Lease>>,
+    change: VisibilityChange,
+) {
     for leases in leases_by_broker {
-        shared.spawn(TaskKind::Proxy, apply_visibility_changes(Arc::clone(shared), Arc::clone(session), leases, change));
+        shared
+            .spawn(TaskKind::Proxy, apply_visibility_changes(Arc::clone(shared), Arc::clone(session), leases, change));
     }
 }
 
-async fn apply_visibility_changes(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<Lease>, change: VisibilityChange) {
+async fn apply_visibility_changes(
+    shared: Arc<Shared>,
+    session: Arc<Session>,
+    leases: Vec<Lease>,
+    change: VisibilityChange,
+) {
     for batch in leases.chunks(CONCURRENT_VISIBILITY_CHANGES_MAX) {
         let mut tasks = Vec::new();
         for lease in batch {

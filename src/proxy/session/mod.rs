@@ -127,7 +127,14 @@ impl Sessions {
         let key: Arc<str> = key.into();
         // A Java broker keys subscriptions to lite topics by client id alone, so different users must not share an id.
         let broker_client_id = qualified_client_id(requester.user().map(|(user, _)| user), id);
-        let session = Arc::new(Session { key, broker_client_id, user: requester.with_required_rights([]), remote, language, state });
+        let session = Arc::new(Session {
+            key,
+            broker_client_id,
+            user: requester.with_required_rights([]),
+            remote,
+            language,
+            state,
+        });
         table.insert(Arc::clone(&session.key), Arc::clone(&session));
         Ok(session)
     }

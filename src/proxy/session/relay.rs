@@ -133,7 +133,9 @@ impl TelemetryRelay {
                 }))
             }
             request::GET_CONSUMER_RUNNING_INFO => {
-                match ConsumerRunningInfoRequest::decode(&command.ext).map_err(Error::malformed_broker_data)?.jstack_enable
+                match ConsumerRunningInfoRequest::decode(&command.ext)
+                    .map_err(Error::malformed_broker_data)?
+                    .jstack_enable
                 {
                     true => RelayAction::Query(ClientCommand::PrintThreadStackTraceCommand(
                         api::PrintThreadStackTraceCommand { nonce },

@@ -63,7 +63,11 @@ pub async fn handshake(
         return Err(FrameError::Greeting.into());
     };
     let (confirmed, returned_confirm_offset) = Default::default();
-    Ok((Welcome { end, epochs, reign: leader_info }, FrameSource { reader, confirmed, returned_confirm_offset }, reports))
+    Ok((
+        Welcome { end, epochs, reign: leader_info },
+        FrameSource { reader, confirmed, returned_confirm_offset },
+        reports,
+    ))
 }
 
 struct Reader {
@@ -162,8 +166,8 @@ impl FrameSink {
 /// The added epochs give such a slave a match.
 fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
     let first_number = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
-    let empty_epochs =
-        (first_number.saturating_sub(EMPTY_EPOCHS_MAX).max(1)..first_number).map(|number| Epoch { number, start: PhysicalOffset(0) });
+    let empty_epochs = (first_number.saturating_sub(EMPTY_EPOCHS_MAX).max(1)..first_number)
+        .map(|number| Epoch { number, start: PhysicalOffset(0) });
     empty_epochs.chain(epochs.list().iter().copied()).collect()
 }
 
@@ -180,7 +184,10 @@ impl FrameSource {
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
         if self.returned_confirm_offset < self.confirmed {
             self.returned_confirm_offset = self.confirmed;
-            return Ok(Frame { header: TransferHeader::for_confirm_offset(self.returned_confirm_offset), body: bytes::Bytes::new() });
+            return Ok(Frame {
+                header: TransferHeader::for_confirm_offset(self.returned_confirm_offset),
+                body: bytes::Bytes::new(),
+            });
         }
         let MasterFrame::Transfer { at, epoch, confirmed, bytes } = self.reader.next(MasterFrame::decode).await? else {
             // `Greeting` is the error for any frame of an unexpected kind, even after the handshake.

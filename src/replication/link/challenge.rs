@@ -29,7 +29,11 @@ pub const CHALLENGE_START_BYTE: u8 = 0xA7;
 const PREAMBLE: [u8; 8] = [CHALLENGE_START_BYTE, b'M', b'Q', b'A', b'U', b'T', b'H', 1];
 
 /// Runs the dialer's side.
-pub(super) async fn run_as_dialer(stream: &mut Stream, credentials: &Credentials, entropy: &dyn Entropy) -> io::Result<()> {
+pub(super) async fn run_as_dialer(
+    stream: &mut Stream,
+    credentials: &Credentials,
+    entropy: &dyn Entropy,
+) -> io::Result<()> {
     const UNSUPPORTED: &str = "the peer does not authenticate: give it the credentials of [security], or, if it is a \
                                Java broker or an older release, add it to unsigned_addresses";
     const REJECTED: &str = "the peer has other credentials in [security]";
@@ -48,7 +52,11 @@ pub(super) async fn run_as_dialer(stream: &mut Stream, credentials: &Credentials
 
 /// Runs the acceptor's side. The dialer may use any of the `accepted` credentials, and the acceptor then proves that it
 /// has the same ones.
-pub(super) async fn run_as_acceptor(stream: &mut Stream, accepted: &[Credentials], entropy: &dyn Entropy) -> io::Result<()> {
+pub(super) async fn run_as_acceptor(
+    stream: &mut Stream,
+    accepted: &[Credentials],
+    entropy: &dyn Entropy,
+) -> io::Result<()> {
     if receive(stream).await? != PREAMBLE {
         return Err(denied("the peer uses an unknown kind of authentication"));
     }

@@ -220,7 +220,8 @@ impl LinkSecurity {
     }
 
     fn needs_credentials(&self, kind: LinkKind, peer: IpAddr) -> bool {
-        let is_protected = |access: &PortAccess| access.requires_credentials && !access.unsigned_addresses.contains(peer);
+        let is_protected =
+            |access: &PortAccess| access.requires_credentials && !access.unsigned_addresses.contains(peer);
         let Security { ha, raft, .. } = &self.0.security;
         match kind {
             LinkKind::Replication => is_protected(ha),

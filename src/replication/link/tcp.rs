@@ -14,8 +14,8 @@ use super::{Frame, LinkError};
 use crate::env::mailbox::Receiver;
 use crate::env::{ReadHalf, Stream, WriteHalf};
 use crate::protocol::ha::{
-    Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, Hello, Report, TransferHeader, WELCOME_BYTES,
-    LEADER_INFO_BYTES, Welcome,
+    Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, Hello, LEADER_INFO_BYTES, Report, TransferHeader,
+    WELCOME_BYTES, Welcome,
 };
 
 /// Buffer space for offset reports, so that a leader can read many at once.

@@ -25,7 +25,7 @@ use crate::store::consume_queue::queue::Queue;
 use crate::store::dispatch::dispatcher::DispatchHashes;
 use crate::store::error::{AppendError, Error};
 use crate::store::files::layout;
-use crate::store::message::{Append, Appended, AppendItem, NewMessage};
+use crate::store::message::{Append, AppendItem, Appended, NewMessage};
 use crate::store::replica::append::ReplicatedChunk;
 use crate::store::retention::admission::AppendLimits;
 use crate::store::retention::disk_limits::Priority;
@@ -301,7 +301,13 @@ impl Writer {
 
     /// Assigns queue offsets to the messages and encodes them into the buffer. With `assigns_lmq_offsets`, each message
     /// also gets an offset in every light message queue that its properties list.
-    fn encode(&mut self, append: &Append, assigns_lmq_offsets: bool, now: Millis, pending: &mut PendingWrite) -> Appended {
+    fn encode(
+        &mut self,
+        append: &Append,
+        assigns_lmq_offsets: bool,
+        now: Millis,
+        pending: &mut PendingWrite,
+    ) -> Appended {
         let mut positions = SmallVec::with_capacity(append.messages.len());
         let mut first_queue_offset = QueueOffset(0);
         for message in &append.messages {
@@ -330,7 +336,12 @@ impl Writer {
             }
             positions.push(position);
         }
-        Appended { queue_offset: first_queue_offset, physical_offsets: positions, end: self.position(), store_time: now }
+        Appended {
+            queue_offset: first_queue_offset,
+            physical_offsets: positions,
+            end: self.position(),
+            store_time: now,
+        }
     }
 
     /// Encodes messages whose CRCs and dispatch values were computed beforehand (`prepared.rs`). `template` holds the
@@ -349,7 +360,11 @@ impl Writer {
             let (position, offset) = (self.position(), first + index);
             self.encode_record((&record, message.crc), offset, store_time, pending);
             pending.assignments.push(QueueAssignment { position, queue, offset });
-            pending.prehashed_records.push(self.prehashed_last_record(position, store_time, message.dispatch_hashes.clone()));
+            pending.prehashed_records.push(self.prehashed_last_record(
+                position,
+                store_time,
+                message.dispatch_hashes.clone(),
+            ));
             positions.push(position);
         }
         Appended { queue_offset: first, physical_offsets: positions, end: self.position(), store_time }
@@ -401,7 +416,11 @@ impl Writer {
                 outcome.chunks.push(Chunk { start, bytes, assignments, prehashed_records });
             }
             Err(error) => {
-                pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign_offset(assignment.offset));
+                pending
+                    .assignments
+                    .drain(..)
+                    .rev()
+                    .for_each(|assignment| assignment.queue.unassign_offset(assignment.offset));
                 let unwritten =
                     outcome.results[pending.first_result_index..].iter_mut().filter(|result| result.is_ok());
                 // `Stopping` is a placeholder, which `append` replaces with the real error.

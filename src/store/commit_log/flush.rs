@@ -170,7 +170,8 @@ impl FlushState {
         assert!(self.committed() <= end, "committed data must not be truncated");
         (self.written, self.flushed) = (end, self.flushed.min(end));
         self.confirmed_at_flush_type_change = self.confirmed_at_flush_type_change.min(end);
-        (self.zero_sector_end, self.saved_durable_offset) = (self.zero_sector_end.min(end), self.saved_durable_offset.min(end));
+        (self.zero_sector_end, self.saved_durable_offset) =
+            (self.zero_sector_end.min(end), self.saved_durable_offset.min(end));
         if let Some(commit_state) = &mut self.commit_state {
             commit_state.visible = commit_state.visible.min(end);
         }

@@ -42,7 +42,8 @@ impl Prefault {
         let (step_started_at, step_start_offset) = std::mem::replace(&mut self.step_start, (now, end));
         let range = self.prefaulted_until.max(end)..file_end.min(end + PREFAULT_BYTES);
         // The first call (`step_start_offset` is 0) only records the initial end of the log.
-        let is_fast = step_start_offset.0 > 0 && step_start_offset < end && now.since(step_started_at) <= FAST_STEP_MILLIS_MAX;
+        let is_fast =
+            step_start_offset.0 > 0 && step_start_offset < end && now.since(step_started_at) <= FAST_STEP_MILLIS_MAX;
         self.is_running = is_fast && !range.is_empty();
         self.prefaulted_until = if is_fast { range.end } else { end };
         self.is_running.then_some(range)
@@ -70,7 +71,15 @@ mod tests {
         };
         assert_eq!([next_range(0, 100), next_range(1_000, 104), next_range(1_005, 106)], [None, None, None]);
         assert_eq!([next_range(1_010, 108), next_range(1_020, 112)], [Some(108..120), Some(120..124)]);
-        assert_eq!([next_range(1_030, 118), next_range(1_040, 122)], [Some(124..128), None], "a range stops at the end of the file");
-        assert_eq!([next_range(1_090, 50), next_range(1_100, 54)], [None, Some(54..66)], "prefaulting resumes after a truncation");
+        assert_eq!(
+            [next_range(1_030, 118), next_range(1_040, 122)],
+            [Some(124..128), None],
+            "a range stops at the end of the file"
+        );
+        assert_eq!(
+            [next_range(1_090, 50), next_range(1_100, 54)],
+            [None, Some(54..66)],
+            "prefaulting resumes after a truncation"
+        );
     }
 }

@@ -52,8 +52,13 @@ impl PreparedMessages {
     #[must_use]
     pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PreparedMessages> {
         let dispatch_hashes = DispatchHashes::new(topic, properties)?;
-        let message =
-            PreparedMessage { flag, body: 0..body.len(), properties: 0..0, crc: record::body_crc(&body), dispatch_hashes };
+        let message = PreparedMessage {
+            flag,
+            body: 0..body.len(),
+            properties: 0..0,
+            crc: record::body_crc(&body),
+            dispatch_hashes,
+        };
         Some(PreparedMessages {
             bytes: body,
             properties: Some(SmallVec::from_slice(properties)),

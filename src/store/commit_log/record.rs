@@ -187,7 +187,9 @@ mod tests {
             bytes[at..at + 10].copy_from_slice(&reversed);
             bytes
         };
-        for (record, is_valid) in [(with_crc(0), true), (with_crc(1), false), (record_with_properties(b"__CRC32#\x011\x02"), false)] {
+        for (record, is_valid) in
+            [(with_crc(0), true), (with_crc(1), false), (record_with_properties(b"__CRC32#\x011\x02"), false)]
+        {
             assert!(matches!(parse_at(&record, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
             assert_eq!(has_property_crc(&record), is_valid);
         }

@@ -231,7 +231,10 @@ impl Store {
 
     /// Takes the pending save of the reported ends, if there is one, and returns it as work for the I/O pool.
     pub(in crate::store) fn take_save_queue_ends_work(&mut self) -> Option<Work> {
-        self.maintenance.unsaved_queue_ends_position.take().map(|reported_log_end| Work::SaveQueueEnds { reported_log_end })
+        self.maintenance
+            .unsaved_queue_ends_position
+            .take()
+            .map(|reported_log_end| Work::SaveQueueEnds { reported_log_end })
     }
 
     /// Handles the result of saving the reported ends. After a failure, `reported_ends_position` is not updated, so the

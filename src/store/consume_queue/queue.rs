@@ -45,7 +45,8 @@ pub struct ConsumeQueueEntry {
 
 impl ConsumeQueueEntry {
     /// Filler for offsets without a message, such as those before the first entry of a queue that does not start at 0.
-    pub(super) const BLANK: ConsumeQueueEntry = ConsumeQueueEntry { physical_offset: PhysicalOffset(0), size: i32::MAX, tags_code: 0 };
+    pub(super) const BLANK: ConsumeQueueEntry =
+        ConsumeQueueEntry { physical_offset: PhysicalOffset(0), size: i32::MAX, tags_code: 0 };
 
     /// Returns whether this is a filler entry without a message.
     pub(crate) fn is_blank(&self) -> bool {

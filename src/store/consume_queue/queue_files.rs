@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::lmq::LMQ_QUEUE_ID;
-use super::queue::{LoadedQueue, Queue, UNIT_BYTES, ConsumeQueueEntry};
+use super::queue::{ConsumeQueueEntry, LoadedQueue, Queue, UNIT_BYTES};
 use super::search::{BLANK_SCAN_ENTRIES, Search, exponential_partition_point};
 use super::table::{QueueTable, TopicQueues};
 use crate::env::{DirEntry, Disk, File, OpenMode};
@@ -93,7 +93,11 @@ impl<'a> UnitPageReader<'a> {
 
     /// Finds the point in `offsets` at which `is_before` changes from true to false. Blanks at that point belong to
     /// neither side, so the result is their range. Usually there are none, and it is the empty range at that point.
-    fn boundary(&mut self, offsets: Range<i64>, is_before: impl Fn(ConsumeQueueEntry) -> bool) -> Result<Range<i64>, Error> {
+    fn boundary(
+        &mut self,
+        offsets: Range<i64>,
+        is_before: impl Fn(ConsumeQueueEntry) -> bool,
+    ) -> Result<Range<i64>, Error> {
         Search::Exponential.boundary(offsets, |at| self.read_unit(at).map(Some), |unit| Ok(is_before(unit)))
     }
 
@@ -104,11 +108,13 @@ impl<'a> UnitPageReader<'a> {
         let mut end = 0;
         for (index, &file_start) in file_starts.iter().enumerate().rev() {
             let file_end = file_start + self.queues.units_per_file;
-            let blanks = self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical_offset < log_end)?;
+            let blanks =
+                self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical_offset < log_end)?;
             // If a newer file was visited, it had no valid message, but it may begin with blanks, and `end` then points
             // after them. Those blanks belong to the queue only if this file is valid up to its last entry and the
             // newer file directly follows it.
-            let continues_in_next_file = end > file_end && blanks.end == file_end && file_starts.get(index + 1) == Some(&file_end);
+            let continues_in_next_file =
+                end > file_end && blanks.end == file_end && file_starts.get(index + 1) == Some(&file_end);
             if !continues_in_next_file {
                 end = if blanks.end > file_start { blanks.end } else { 0 };
             }

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::queue::{Queue, ConsumeQueueEntry};
+use super::queue::{ConsumeQueueEntry, Queue};
 use super::table::QueueTable;
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
@@ -140,7 +140,11 @@ impl<'a> EntryReader<'a> {
 
 /// Binary search: returns the first value in `low..high` for which `is_before` is false. The predicate must be true for
 /// all smaller values and false for all larger ones.
-fn partition_point<E>(mut low: i64, mut high: i64, mut is_before: impl FnMut(i64) -> Result<bool, E>) -> Result<i64, E> {
+fn partition_point<E>(
+    mut low: i64,
+    mut high: i64,
+    mut is_before: impl FnMut(i64) -> Result<bool, E>,
+) -> Result<i64, E> {
     while low < high {
         let middle = low + (high - low) / 2;
         if is_before(middle)? {
@@ -223,7 +227,8 @@ mod tests {
     fn the_boundary_is_found_in_every_arrangement_of_blanks() {
         for blank_mask in 0..1_i64 << 10 {
             let is_message = |offset: &i64| (blank_mask >> *offset) & 1 == 0;
-            let read = |at: i64| Ok::<_, ()>(Some(if is_message(&at) { message(at) } else { ConsumeQueueEntry::BLANK }));
+            let read =
+                |at: i64| Ok::<_, ()>(Some(if is_message(&at) { message(at) } else { ConsumeQueueEntry::BLANK }));
             for position in 0..=10_i64 {
                 let start = (0..position).rfind(is_message).map_or(0, |offset| offset + 1);
                 let end = (position..10).find(is_message).unwrap_or(10);

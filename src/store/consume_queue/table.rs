@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use hashbrown::HashMap;
 
 use super::end_offsets::QueueEndsFile;
-use super::queue::{OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, ConsumeQueueEntry, WriteLists};
-use super::search::{Search, EntryReader};
+use super::queue::{ConsumeQueueEntry, OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, WriteLists};
+use super::search::{EntryReader, Search};
 use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};

@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::{Buf, BytesMut};
 
-use super::queue::{UNIT_BYTES, ConsumeQueueEntry};
+use super::queue::{ConsumeQueueEntry, UNIT_BYTES};
 
 /// Size of one slab. Only the pages that are touched use physical memory.
 const SLAB_BYTES: usize = 256 << 10;

@@ -18,7 +18,7 @@ use crate::protocol::topic_name;
 use crate::store::commit_log::append::{PrehashedRecord, QueueAssignment};
 use crate::store::consume_queue::lite_deletions;
 use crate::store::consume_queue::lmq;
-use crate::store::consume_queue::queue::{OffsetSource, PushOutcome, Queue, ConsumeQueueEntry};
+use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue};
 use crate::store::consume_queue::tombstones;
 use crate::store::files::layout;
 use crate::store::index::Key;
@@ -105,8 +105,8 @@ pub(crate) fn get_or_create_lmqs(
     is_deleted: impl Fn(&str) -> bool,
 ) -> SmallVec<[(Arc<Queue>, QueueOffset); 4]> {
     let listed = lmq::names_and_offsets(record.topic, record.properties).into_iter();
-    let live =
-        listed.filter(|(name, _)| has_queue_offset(record) && !is_deleted(name) && !is_deleted(lite::parent_or_self(name)));
+    let live = listed
+        .filter(|(name, _)| has_queue_offset(record) && !is_deleted(name) && !is_deleted(lite::parent_or_self(name)));
     live.map(|(name, offset)| (lmq::get_or_create(shared, name), offset)).collect()
 }
 

@@ -214,7 +214,9 @@ impl Reput {
             let position = self.dispatched;
             match record::parse_at(&bytes, position, BodyCrc::Trust) {
                 // The buffered chunks may extend beyond the confirmed offset.
-                RecordParseResult::Record(record) if !ends_at_or_before(position, record.bytes.len(), confirmed) => break,
+                RecordParseResult::Record(record) if !ends_at_or_before(position, record.bytes.len(), confirmed) => {
+                    break;
+                }
                 RecordParseResult::Record(record) => {
                     if !self.is_topic_deleted(record.topic) {
                         let queue = self.take_known_queue(position);
@@ -245,7 +247,11 @@ impl Reput {
                 }
                 // On a replica, the confirmed offset comes from the master and may lie inside a record. Wait until the
                 // whole record is confirmed.
-                RecordParseResult::Incomplete { needed } if ends_at_or_before(position, needed, shared.log.written()) => break,
+                RecordParseResult::Incomplete { needed }
+                    if ends_at_or_before(position, needed, shared.log.written()) =>
+                {
+                    break;
+                }
                 RecordParseResult::Incomplete { .. } => {
                     let reason = "the record extends beyond the end of the log".to_owned();
                     return Err(ReputError::Corrupt { position, reason });
@@ -311,7 +317,9 @@ impl Reput {
                 return None;
             }
             match usize::try_from(offset_in_chunk) {
-                Ok(offset_in_chunk) if offset_in_chunk < first.bytes.len() => return Some(first.bytes.slice(offset_in_chunk..)),
+                Ok(offset_in_chunk) if offset_in_chunk < first.bytes.len() => {
+                    return Some(first.bytes.slice(offset_in_chunk..));
+                }
                 _ => self.drop_first_chunk(),
             }
         }

@@ -201,7 +201,8 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Resu
         let marker = read_marker(disk, &store_dir.marker_root).filter(|marker| !may_open(Some(marker), opener))?;
         Some((store_dir, marker))
     };
-    let foreign_dirs: Vec<(StoreDir, OwnerMarker)> = store_dirs(disk, store).into_iter().filter_map(read_foreign_marker).collect();
+    let foreign_dirs: Vec<(StoreDir, OwnerMarker)> =
+        store_dirs(disk, store).into_iter().filter_map(read_foreign_marker).collect();
     let marker_paths = foreign_dirs.iter().map(|(store_dir, _)| store_dir.marker_root.join(DIR_NAME)).collect();
     match foreign_dirs.into_iter().next() {
         None => Ok(()),
@@ -216,11 +217,17 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Resu
 ///
 /// # Errors
 /// [`Error::ForeignStore`], or an I/O error if a marker cannot be written.
-pub(crate) fn check_and_record_owner(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, new_copy_id: u64) -> Result<(), Error> {
+pub(crate) fn check_and_record_owner(
+    disk: &dyn Disk,
+    store: &StoreOptions,
+    opener: &StoreOwner,
+    new_copy_id: u64,
+) -> Result<(), Error> {
     check(disk, store, opener)?;
     let path = store.lock();
     let lock_inode = disk.inode(&path).map_err(Error::io("inspect", &path))?;
-    for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.should_write_marker)
+    for StoreDir { marker_root, .. } in
+        store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.should_write_marker)
     {
         let existing = read_marker(disk, &marker_root);
         let marker = new_marker(existing.as_ref(), opener, lock_inode, new_copy_id);

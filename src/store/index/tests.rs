@@ -95,7 +95,8 @@ fn keys_are_found_after_partially_failed_writes() {
         expected.insert(0, physical_offset);
         index.push(hashes.map(|hash| Key { hash, physical_offset, store_time: Millis(physical_offset.0) }).into_iter());
         if let Some(IndexFile { name, mut header }) = index.files().last().copied() {
-            let file = FailingFile { inner: index.open(name, false).unwrap(), writes_left: AtomicUsize::new(round - 1) };
+            let file =
+                FailingFile { inner: index.open(name, false).unwrap(), writes_left: AtomicUsize::new(round - 1) };
             if index.write_keys(&file, &mut header, 0..index.pending_count()).is_ok() {
                 break;
             }

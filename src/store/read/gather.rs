@@ -48,7 +48,12 @@ impl<'a> RecordGatherer<'a> {
     /// Appends the `len` bytes at `start`. `units` holds the consume queue entry for `start`, followed by the entries
     /// that will be read next. These entries only help to decide whether to cache a block: the more of their records it
     /// holds, the more reads it saves. Returns `false` and adds nothing if any part of the range is outside the log.
-    pub(crate) fn try_append_range(&mut self, start: PhysicalOffset, len: usize, units: &[ConsumeQueueEntry]) -> Result<bool, ReadError> {
+    pub(crate) fn try_append_range(
+        &mut self,
+        start: PhysicalOffset,
+        len: usize,
+        units: &[ConsumeQueueEntry],
+    ) -> Result<bool, ReadError> {
         if !self.log.contains(start, len) {
             return Ok(false);
         }
@@ -141,7 +146,10 @@ mod tests {
     }
 
     fn units(locations: &[(i64, i32)]) -> Vec<ConsumeQueueEntry> {
-        locations.iter().map(|(at, size)| ConsumeQueueEntry { physical_offset: PhysicalOffset(*at), size: *size, tags_code: 0 }).collect()
+        locations
+            .iter()
+            .map(|(at, size)| ConsumeQueueEntry { physical_offset: PhysicalOffset(*at), size: *size, tags_code: 0 })
+            .collect()
     }
 
     /// Gathers the records one by one, checks their bytes and returns which of them were found. Each location is a
@@ -214,7 +222,10 @@ mod tests {
         // The file ends early, as after a failure of the device.
         let file = std::fs::File::options().write(true).open(log.path_of(0)).unwrap();
         file.set_len(10_000).unwrap();
-        assert_eq!(gather(&log, &block_cache, &[(0, 50), (1_000, 50), (2_000, 50), (3_000, 50), (9_950, 50)]), [true; 5]);
+        assert_eq!(
+            gather(&log, &block_cache, &[(0, 50), (1_000, 50), (2_000, 50), (3_000, 50), (9_950, 50)]),
+            [true; 5]
+        );
         let mut gatherer = RecordGatherer::new(&log, &block_cache, ReadMode::Blocking, 0);
         assert!(gatherer.try_append_range(PhysicalOffset(9_990), 50, &[]).is_err());
         assert!(gatherer.bytes.is_empty());

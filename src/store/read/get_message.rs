@@ -10,7 +10,7 @@ use super::view::View;
 use crate::config::Transfer;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::store::commit_log::segments::ReadMode;
-use crate::store::consume_queue::queue::{QueueRange, ConsumeQueueEntry};
+use crate::store::consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 use crate::store::error::ReadError;
 use crate::store::recovery::corruption;
 
@@ -185,7 +185,12 @@ impl View {
     }
 
     /// Reads the selected records, using one read for records that are adjacent in the log.
-    fn load_records(&self, selection: Selection, range: QueueRange, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+    fn load_records(
+        &self,
+        selection: Selection,
+        range: QueueRange,
+        read_mode: ReadMode,
+    ) -> Result<ReadBatch, ReadError> {
         let mut read = ReadResult::empty(GetStatus::NoMatchedMessage, selection.next, range);
         read.is_cold = selection.is_cold;
         let log = &self.shared.log;
@@ -198,7 +203,13 @@ impl View {
             let start = adjacent_units.first().map_or(PhysicalOffset(0), |unit| unit.physical_offset);
             let buffer_start = gatherer.bytes.len();
             if gatherer.try_append_range(start, len, remaining_units)? {
-                self.retain_valid_records(&mut gatherer.bytes, buffer_start, adjacent_units, read.is_cold, &mut lengths);
+                self.retain_valid_records(
+                    &mut gatherer.bytes,
+                    buffer_start,
+                    adjacent_units,
+                    read.is_cold,
+                    &mut lengths,
+                );
             } else if lengths.is_empty() {
                 // Retention deleted the records in the meantime.
                 read.status = GetStatus::MessageWasRemoving;

@@ -5,7 +5,7 @@ use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::ConsumeQueueEntry;
-use crate::store::consume_queue::search::{Search, EntryReader};
+use crate::store::consume_queue::search::{EntryReader, Search};
 use crate::store::error::ReadError;
 
 impl View {
@@ -39,7 +39,8 @@ impl View {
         let mut reader = EntryReader::new(&self.shared.queues, &queue);
         // `gap` is the range of offsets between the last message for which `is_before` holds and the next message. It
         // is empty unless blank entries (placeholders without a message) lie between the two.
-        let gap = Search::Binary.boundary(range.min.0..range.max.0, |offset| reader.read(offset, read_mode), is_before)?;
+        let gap =
+            Search::Binary.boundary(range.min.0..range.max.0, |offset| reader.read(offset, read_mode), is_before)?;
         let found = match boundary {
             Boundary::Lower => gap.end,
             Boundary::Upper => (gap.start - 1).max(range.min.0),

@@ -15,7 +15,7 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::commit_log::segments::ReadMode;
-use crate::store::consume_queue::queue::{QueueRange, ConsumeQueueEntry};
+use crate::store::consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 use crate::store::dispatch::dispatcher;
 use crate::store::error::{Error, ReadError};
 use crate::store::recovery::corruption;
@@ -267,7 +267,11 @@ impl View {
     }
 
     /// Returns the store time of the record that a queue entry points to.
-    pub(super) fn unit_store_time(&self, unit: &ConsumeQueueEntry, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
+    pub(super) fn unit_store_time(
+        &self,
+        unit: &ConsumeQueueEntry,
+        read_mode: ReadMode,
+    ) -> Result<Option<Millis>, ReadError> {
         let len = usize::try_from(unit.size).unwrap_or(0).min(BYTES_THROUGH_STORE_TIME);
         let Some(bytes) = self.shared.log.read(unit.physical_offset, len, read_mode)? else { return Ok(None) };
         Ok(store_time_of(&bytes))

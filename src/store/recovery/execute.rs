@@ -246,7 +246,8 @@ impl Recovery<'_> {
         self.tail_units = 0;
         if self.shared.index.is_enabled() {
             let position = self.disk_state.checkpoint.queues_flushed_up_to;
-            let durable_end = if self.disk_state.is_within_log_files(position) { position.max(plan.start) } else { plan.start };
+            let durable_end =
+                if self.disk_state.is_within_log_files(position) { position.max(plan.start) } else { plan.start };
             self.unsynced_index_files =
                 load_index(&self.shared.index, self.disk, self.disk_state.crashed, durable_end)?;
         }
@@ -479,7 +480,9 @@ impl Recovery<'_> {
                 Err(ReadError::Failed(error)) => return Err(error),
             };
             let file_offset = (position.0 - base).unsigned_abs();
-            log.open_segment(base)?.write_all_at(file_offset, &bytes).map_err(Error::io("write", &log.path_of(base)))?;
+            log.open_segment(base)?
+                .write_all_at(file_offset, &bytes)
+                .map_err(Error::io("write", &log.path_of(base)))?;
             position = position + i64::try_from(bytes.len()).unwrap_or(0);
         }
         Ok(())

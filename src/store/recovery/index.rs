@@ -108,7 +108,8 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
         file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
             let item = Item::from_bytes(bytes);
-            let is_ordered_and_durable = item.physical_offset >= last_physical_offset && item.physical_offset < durable_end.0;
+            let is_ordered_and_durable =
+                item.physical_offset >= last_physical_offset && item.physical_offset < durable_end.0;
             if !is_ordered_and_durable || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
                 break 'items;
             }

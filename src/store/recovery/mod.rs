@@ -147,7 +147,9 @@ impl Store {
         let disk_state = scan::scan(options, disk)?;
         // The `abort` file exists while the broker runs, so that the next start can detect a crash.
         let write_abort = || {
-            reserve::retry_with_reserve(disk.as_ref(), &store_options.reserve(), || write_abort_file(options, disk.as_ref()))
+            reserve::retry_with_reserve(disk.as_ref(), &store_options.reserve(), || {
+                write_abort_file(options, disk.as_ref())
+            })
         };
         if !disk_state.crashed {
             write_abort()?;

@@ -99,7 +99,11 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
 /// power loss, and either `expected_offset_sum` would reveal missing entries or a replay from offset 0 restores them.
 pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> LmqFileSearch {
     let is_omission_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
-    if is_omission_harmless && !disk_state.power_lost { LmqFileSearch::AssumeSingleFile } else { LmqFileSearch::ListAll }
+    if is_omission_harmless && !disk_state.power_lost {
+        LmqFileSearch::AssumeSingleFile
+    } else {
+        LmqFileSearch::ListAll
+    }
 }
 
 /// Returns a plan that replays the whole log.

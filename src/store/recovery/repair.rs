@@ -258,8 +258,8 @@ impl Recovery<'_> {
     fn checkpoint_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let checkpoint = &self.disk_state.checkpoint;
         let checkpoint_position = checkpoint.queues_flushed_up_to;
-        let is_later_in_same_file =
-            checkpoint_position - position >= RECORD_SIZE_MIN as i64 && checkpoint_position <= self.shared.log.file_end(position);
+        let is_later_in_same_file = checkpoint_position - position >= RECORD_SIZE_MIN as i64
+            && checkpoint_position <= self.shared.log.file_end(position);
         (checkpoint.extension.is_some() && is_later_in_same_file).then_some(checkpoint_position)
     }
 

@@ -82,7 +82,9 @@ fn list_segment_starts(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, E
         if let Some(last) = segment_starts.last()
             && last + options.segment_bytes() != segment_start
         {
-            return Err(Error::MissingFile { path: dir.join(layout::file_name_for_offset(last + options.segment_bytes())) });
+            return Err(Error::MissingFile {
+                path: dir.join(layout::file_name_for_offset(last + options.segment_bytes())),
+            });
         }
         segment_starts.push(segment_start);
     }

@@ -494,11 +494,16 @@ mod tests {
         let mut corrupt_record = valid_record.clone();
         corrupt_record[100] ^= 1;
         let crc_error =
-            RecordError::BadCrc { stored: record_crc(&valid_record), computed: record_crc(&corrupt_record) }.to_string();
+            RecordError::BadCrc { stored: record_crc(&valid_record), computed: record_crc(&corrupt_record) }
+                .to_string();
         check_corruption(&corrupt_record, START.0, &crc_error);
         check_corruption(&record(SEGMENT_BYTES, SEGMENT_BYTES), START.0, "it goes beyond the end of its file");
         let file_filling_record = record(SEGMENT_BYTES, SEGMENT_BYTES - record(0, 0).len() - 4);
-        check_corruption(&[&file_filling_record[..], &[0; 8]].concat(), START.0 + file_filling_record.len() as i64, "its file ends without a blank");
+        check_corruption(
+            &[&file_filling_record[..], &[0; 8]].concat(),
+            START.0 + file_filling_record.len() as i64,
+            "its file ends without a blank",
+        );
     }
 
     /// Returns the CRC of a record's body of 100 bytes, which starts at byte 88.

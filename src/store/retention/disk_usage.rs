@@ -9,7 +9,7 @@ use super::reserve;
 use crate::env::{Disk, Inodes, OpenMode};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
-use crate::store::consume_queue::search::{Search, EntryReader};
+use crate::store::consume_queue::search::{EntryReader, Search};
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 

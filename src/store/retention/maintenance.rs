@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering;
 
 use super::admission::{LOG_DISK_DESCRIPTION, usage_limit_reason};
 use super::disk_limits::{LogDisk, PendingWorkPolicy};
-use super::disk_usage::{OldestPendingMessages, DiskCheckInput, DiskReport};
+use super::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages};
 use super::pins::{DiskPressure, RetentionPins};
 use super::policy;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
@@ -267,7 +267,8 @@ impl Store {
         // retried only after the normal interval.
         self.admission.byte_limits.disk_check_offset = PhysicalOffset(i64::MAX);
         self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
-        let (queues_with_files, oldest_pending) = (self.maintenance.queues_with_files, self.maintenance.oldest_pending.clone());
+        let (queues_with_files, oldest_pending) =
+            (self.maintenance.queues_with_files, self.maintenance.oldest_pending.clone());
         DiskCheckInput { started_at: now.steady, written: self.written(), queues_with_files, oldest_pending }
     }
 
@@ -416,10 +417,14 @@ impl Store {
         // 2. The planned position with its sum, if that position is durable and no topic was removed since.
         // 3. The flushed position without a sum.
         let flushed = self.flush.flushed();
-        let is_valid =
-            |target: &CheckpointTarget| target.position <= flushed && target.removal_count == self.shared.queues.removal_count();
-        let target =
-            if self.reput.dispatched() <= flushed { Some(self.target_at_dispatched_position()) } else { planned.filter(is_valid) };
+        let is_valid = |target: &CheckpointTarget| {
+            target.position <= flushed && target.removal_count == self.shared.queues.removal_count()
+        };
+        let target = if self.reput.dispatched() <= flushed {
+            Some(self.target_at_dispatched_position())
+        } else {
+            planned.filter(is_valid)
+        };
         let position = target.map_or(flushed, |target| target.position);
         // If the store does not track a committed position, for example because it has left a DLedger group, the
         // checkpoint keeps the old one. The log still holds the data that was committed.
@@ -445,8 +450,8 @@ impl Store {
             return Some(Moment(0));
         }
         let interval = millis(self.shared.settings().retention.clean_interval);
-        let is_urgent =
-            self.shared.pending_deletion_end().is_some() || self.written() >= self.admission.byte_limits.send_limit_offset;
+        let is_urgent = self.shared.pending_deletion_end().is_some()
+            || self.written() >= self.admission.byte_limits.send_limit_offset;
         let interval = if is_urgent { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         Some(self.maintenance.last_disk_check.map_or(Moment(0), |last| last.plus(interval)))
     }
@@ -522,8 +527,9 @@ impl Store {
         }));
         self.update_queue_limits(report.inodes, report.input.queues_with_files);
         // The log may have grown during the check.
-        let full_disk =
-            decision.full_disk.or((self.written() >= self.admission.byte_limits.send_limit_offset).then_some(LOG_DISK_DESCRIPTION));
+        let full_disk = decision
+            .full_disk
+            .or((self.written() >= self.admission.byte_limits.send_limit_offset).then_some(LOG_DISK_DESCRIPTION));
         self.maintenance.is_out_of_space &= full_disk.is_some();
         self.set_disk_full(full_disk.map(|disk| usage_limit_reason(&self.shared, disk)), events);
         if !is_copying {
@@ -586,8 +592,8 @@ impl Store {
         let interval = millis(self.shared.settings().retention.clean_interval);
         // Pause only briefly when there is no space to deliver pending messages, because then only the next copy pass
         // can free space.
-        let pause_millis =
-            COPY_PAUSE_CHECKS * if disk.has_only_headroom_left() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
+        let pause_millis = COPY_PAUSE_CHECKS
+            * if disk.has_only_headroom_left() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         let pinned_file_end = first_pinned_file_end.filter(|_| disk.is_leader);
         let (end, file_bytes) = (self.written(), self.shared.log.segment_bytes());
         self.maintenance.pins.advance_copy_pass(pinned_file_end, end, file_bytes, (now, pause_millis))

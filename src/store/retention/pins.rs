@@ -132,7 +132,12 @@ impl RetentionPins {
 
     /// Tracks how long the record at `oldest_pinned` has prevented deletion on a full disk. Returns `true` once that
     /// has lasted `STALL_MILLIS_MAX`, so that its file must be deleted.
-    fn track_stall_and_check_timeout(&mut self, oldest_pinned: PhysicalOffset, pressure: DiskPressure, now: Moment) -> bool {
+    fn track_stall_and_check_timeout(
+        &mut self,
+        oldest_pinned: PhysicalOffset,
+        pressure: DiskPressure,
+        now: Moment,
+    ) -> bool {
         if pressure != DiskPressure::Full {
             self.stall = None;
             return false;

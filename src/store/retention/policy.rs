@@ -254,8 +254,14 @@ mod tests {
         let now = Millis(1_700_000_000_000);
         let hour = local_hour(now).unwrap();
         let options = options(vec![if is_delete_hour { hour } else { (hour + 1) % 24 }]);
-        let decision =
-            decide(&options, &segments(now.0), 500, disk_with_used_bytes(used_percent * 100), (now, &ClockJumps::default()), is_manual);
+        let decision = decide(
+            &options,
+            &segments(now.0),
+            500,
+            disk_with_used_bytes(used_percent * 100),
+            (now, &ClockJumps::default()),
+            is_manual,
+        );
         let found = (&*decision.to_delete, decision.full_disk.is_some());
         assert_eq!(found, (expected, false), "in the deleteWhen hour: {is_delete_hour}, disk usage: {used_percent} %");
     }
@@ -281,7 +287,14 @@ mod tests {
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentInfo { modified: now, ..s }).collect();
         // Takes the used bytes. Returns the files to delete, and whether the disk counts as full.
         let decide = |bytes| {
-            let decision = decide(&options(vec![]), &fresh, 500, disk_with_used_bytes(bytes), (now, &ClockJumps::default()), false);
+            let decision = decide(
+                &options(vec![]),
+                &fresh,
+                500,
+                disk_with_used_bytes(bytes),
+                (now, &ClockJumps::default()),
+                false,
+            );
             (decision.to_delete, decision.full_disk.is_some())
         };
         assert_eq!(decide(8_500), (vec![], false));
@@ -368,8 +381,15 @@ mod tests {
         let old: Vec<_> =
             segments(now.0).into_iter().map(|s| SegmentInfo { modified: Millis(0), ..s }).skip(4).collect();
         let decide = |segments: &[SegmentInfo], first_retained_base| {
-            decide(&options(vec![]), segments, first_retained_base, disk_with_used_bytes(9_900), (now, &ClockJumps::default()), false)
-                .to_delete
+            decide(
+                &options(vec![]),
+                segments,
+                first_retained_base,
+                disk_with_used_bytes(9_900),
+                (now, &ClockJumps::default()),
+                false,
+            )
+            .to_delete
         };
         assert_eq!(decide(&old, 500), [400]);
         // The first file of an empty log has length 0 while it is being created. Deleting it would make every send

@@ -171,8 +171,13 @@ impl TimerCheckpointFile {
 
     pub(super) fn save(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         let (mut bytes, external_progress) = (self.java.encode(), self.external_progress.encode());
-        let fields =
-            [self.commit_log_end.0, self.oldest_pending.0, self.timer_log_format[0], self.timer_log_format[1], external_progress.len() as i64];
+        let fields = [
+            self.commit_log_end.0,
+            self.oldest_pending.0,
+            self.timer_log_format[0],
+            self.timer_log_format[1],
+            external_progress.len() as i64,
+        ];
         bytes.extend(fields.into_iter().flat_map(i64::to_be_bytes).chain(external_progress));
         bytes.put_u32(crc32fast::hash(&bytes));
         bytes.put_u32(self.snapshot_checksum);

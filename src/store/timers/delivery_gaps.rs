@@ -89,10 +89,17 @@ mod tests {
     #[test]
     fn round_trips_and_decodes_zeros_of_an_older_file_as_none() {
         let [not_replicated, left_to_master, rolled] = [1, 3, 5].map(|time| Millis(time)..Millis(time + 1));
-        let mut inexact_ranges =
-            InexactProgressRanges { not_replicated, left_to_master, rolled, processed_as_acting_master: TimerProgress::default() };
+        let mut inexact_ranges = InexactProgressRanges {
+            not_replicated,
+            left_to_master,
+            rolled,
+            processed_as_acting_master: TimerProgress::default(),
+        };
         inexact_ranges.processed_as_acting_master.mark_done_below(Tick::ALL, QueueOffset(7));
-        assert_eq!(InexactProgressRanges::decode(&[inexact_ranges.encode(), vec![0; 100]].concat()), Some(inexact_ranges));
+        assert_eq!(
+            InexactProgressRanges::decode(&[inexact_ranges.encode(), vec![0; 100]].concat()),
+            Some(inexact_ranges)
+        );
         assert_eq!(InexactProgressRanges::decode(&[0; 100]), None);
     }
 }

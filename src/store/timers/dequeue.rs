@@ -141,7 +141,9 @@ impl TickScan {
             let key = key.strip_prefix(topic).and_then(|rest| rest.strip_prefix('+')).unwrap_or(key);
             self.recalled_keys.insert(format!("{topic}+{key}"));
         } else if let Some(key) = properties.unique_key {
-            self.newest_rolled_offsets.entry((format!("{topic}+{key}"), record.born_timestamp)).or_insert(record.queue_offset);
+            self.newest_rolled_offsets
+                .entry((format!("{topic}+{key}"), record.born_timestamp))
+                .or_insert(record.queue_offset);
         }
     }
 
@@ -156,7 +158,10 @@ impl TickScan {
             return false;
         };
         self.recalled_keys.contains(&key)
-            || self.newest_rolled_offsets.get(&(key, record.born_timestamp)).is_some_and(|newest| *newest != record.queue_offset)
+            || self
+                .newest_rolled_offsets
+                .get(&(key, record.born_timestamp))
+                .is_some_and(|newest| *newest != record.queue_offset)
     }
 }
 
@@ -164,7 +169,11 @@ impl Wheel {
     /// Returns the next batch of timers that are due at `now` or that retention needs copied forward. The remaining
     /// capacity of the batch goes to the smallest due burst. Bursts whose unit counts have the same order of magnitude
     /// count as equally small, and the oldest of them is chosen.
-    pub(super) fn next_due_batch(&mut self, now: Millis, delivery_mode: DeliveryMode) -> Result<Option<DueBatch>, Error> {
+    pub(super) fn next_due_batch(
+        &mut self,
+        now: Millis,
+        delivery_mode: DeliveryMode,
+    ) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
         let is_appending = delivery_mode == DeliveryMode::Append;
         let available_bytes = if is_appending {

@@ -114,14 +114,19 @@ impl TimerProgress {
     /// Encodes the body of a progress record: the tick and queue offset of each step, 64 bits each.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        self.steps.iter().flat_map(|(start_tick, done_below)| [start_tick.0, done_below.0]).flat_map(i64::to_be_bytes).collect()
+        self.steps
+            .iter()
+            .flat_map(|(start_tick, done_below)| [start_tick.0, done_below.0])
+            .flat_map(i64::to_be_bytes)
+            .collect()
     }
 
     /// Decodes the body of a progress record. Returns `None` if it is malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<TimerProgress> {
-        let step =
-            |[start_tick, done_below]: &[[u8; 8]; 2]| (Tick(i64::from_be_bytes(*start_tick)), QueueOffset(i64::from_be_bytes(*done_below)));
+        let step = |[start_tick, done_below]: &[[u8; 8]; 2]| {
+            (Tick(i64::from_be_bytes(*start_tick)), QueueOffset(i64::from_be_bytes(*done_below)))
+        };
         let steps: Vec<_> = bytes.as_chunks().0.as_chunks().0.iter().map(step).collect();
         let is_valid = bytes.len() == steps.len() * 16 && steps.is_sorted_by(|one, next| one.0 < next.0);
         is_valid.then_some(TimerProgress { steps })

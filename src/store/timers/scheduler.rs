@@ -93,7 +93,12 @@ impl TimerStep {
     fn try_run(&mut self, disk: &dyn Disk) -> Result<(WheelStatus, Option<DueBatch>), Error> {
         let wheel = match &mut self.wheel {
             Some(wheel) => wheel,
-            empty_slot => empty_slot.insert(Box::new(Wheel::open(self.view.clone(), disk, self.options.clone(), self.is_corrupt)?)),
+            empty_slot => empty_slot.insert(Box::new(Wheel::open(
+                self.view.clone(),
+                disk,
+                self.options.clone(),
+                self.is_corrupt,
+            )?)),
         };
         if let Some(external_progress) = self.external_progress.take() {
             wheel.apply_external_progress(external_progress);
@@ -186,9 +191,12 @@ impl Store {
             return None;
         };
         // Timers in a log file that retention wants to delete must be copied to the end of the log.
-        let has_timers_in_expiring_file =
-            status.oldest_pending_record_offset.zip(self.shared.pending_deletion_end()).is_some_and(|(oldest, before)| oldest < before);
-        let has_to_append = delivery == Some(DeliveryMode::Append) && (has_timers_in_expiring_file || status.has_unlogged_progress);
+        let has_timers_in_expiring_file = status
+            .oldest_pending_record_offset
+            .zip(self.shared.pending_deletion_end())
+            .is_some_and(|(oldest, before)| oldest < before);
+        let has_to_append =
+            delivery == Some(DeliveryMode::Append) && (has_timers_in_expiring_file || status.has_unlogged_progress);
         let deadlines = [
             status.next_maintenance,
             self.timers.has_new_records.then(|| self.timers.step_started_at.plus(INDEXING_DELAY_MILLIS)),

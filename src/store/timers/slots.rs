@@ -57,8 +57,8 @@ impl Slot {
 /// Returns the first tick at or after `from` with pending timers.
 pub(super) fn next_pending(slots: &Slots, from: Tick, progress: &TimerProgress) -> Option<(Tick, Slot)> {
     let later_slots = slots.range(from.slot_time()..);
-    let mut ticks =
-        later_slots.flat_map(|(time, slot)| [false, true].map(|is_second_half| (Tick::new(*time, is_second_half), *slot)));
+    let mut ticks = later_slots
+        .flat_map(|(time, slot)| [false, true].map(|is_second_half| (Tick::new(*time, is_second_half), *slot)));
     ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, progress))
 }
 

@@ -35,7 +35,8 @@ impl SnapshotHeader {
     /// Writes the snapshot and returns its checksum.
     pub(super) fn save(&self, slots: &Slots, shared: &Shared, disk: &dyn Disk) -> io::Result<u32> {
         let SnapshotHeader { units, newest_message, waiting_counts } = self;
-        let mut header = vec![units.start.0, units.end.0, newest_message.0.0, newest_message.1.0, waiting_counts.len() as i64];
+        let mut header =
+            vec![units.start.0, units.end.0, newest_message.0.0, newest_message.1.0, waiting_counts.len() as i64];
         header.extend(waiting_counts.iter().flat_map(|(topic_hash, count)| [i64::from(*topic_hash), *count]));
         // Every field has 8 bytes, and a slot has 6 fields.
         let (path, len) = (path(shared), 8 * (header.len() + 6 * slots.len()));

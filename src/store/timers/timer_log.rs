@@ -54,8 +54,14 @@ impl TimerLog {
         required_range: Range<TimerLogOffset>,
     ) -> Result<TimerLog, Error> {
         let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join(DIR_NAME));
-        let mut log =
-            TimerLog { files, dir, file_bytes, saved: required_range, unsaved: Vec::new(), read_cache: Default::default() };
+        let mut log = TimerLog {
+            files,
+            dir,
+            file_bytes,
+            saved: required_range,
+            unsaved: Vec::new(),
+            read_cache: Default::default(),
+        };
         let end = log.saved.end;
         let mut bases = Vec::new();
         for entry in disk.list(&log.dir).map_err(Error::io("list", &log.dir))?.iter().rev() {

@@ -93,7 +93,9 @@ impl TimerUnit {
         let flags = [self.tick.is_second_half(), self.is_recall, self.is_beyond_span, self.is_rolled];
         out.put_uint(UNIT_BYTES as u64, 4);
         out.put_i64(self.previous.map_or(-1, |position| position.0));
-        out.put_i32(MAGIC_DEFAULT + MAGIC_ROLL * i32::from(self.is_beyond_span) + MAGIC_DELETE * i32::from(self.is_recall));
+        out.put_i32(
+            MAGIC_DEFAULT + MAGIC_ROLL * i32::from(self.is_beyond_span) + MAGIC_DELETE * i32::from(self.is_recall),
+        );
         out.put_i64(slot.0 - i64::from(delay));
         out.put_i32(delay);
         out.put_i64(self.physical_offset.0);
@@ -111,10 +113,13 @@ impl TimerUnit {
         }
         let (previous, _magic, store_time, delay) =
             (fields.get_i64(), fields.get_i32(), Millis(fields.get_i64()), fields.get_i32());
-        let (physical_offset, size, topic_hash) = (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
+        let (physical_offset, size, topic_hash) =
+            (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
         let offset_and_flags = fields.get_uint(6).cast_signed();
-        let [is_second_half, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| offset_and_flags & flag != 0);
-        let (previous, queue_offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(offset_and_flags >> 4));
+        let [is_second_half, is_recall, is_beyond_span, is_rolled] =
+            [8, 4, 2, 1].map(|flag| offset_and_flags & flag != 0);
+        let (previous, queue_offset) =
+            ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(offset_and_flags >> 4));
         let tick = Tick::new(store_time.plus(delay.into()), is_second_half);
         Some(TimerUnit {
             previous,

@@ -33,7 +33,7 @@ use crate::protocol::timer;
 use crate::protocol::topic_name::{TIMER_PROGRESS, WHEEL_TIMER};
 use crate::store::error::{Error, ReadError};
 use crate::store::job::sync_log;
-use crate::store::{QueueScan, QueueRange, ReadMode, ScanEntry, ScanLimit, View};
+use crate::store::{QueueRange, QueueScan, ReadMode, ScanEntry, ScanLimit, View};
 
 /// Limit for one read of the timer topic. One step makes at most `SCANS_PER_STEP` such reads.
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 512 << 10 };
@@ -166,7 +166,8 @@ impl Wheel {
 
     /// Restores the state from the snapshot, unless the snapshot refers to units that were deleted from the timer log.
     fn restore_from_snapshot(&mut self, disk: &dyn Disk) {
-        if let Some((snapshot, slots)) = SnapshotHeader::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
+        if let Some((snapshot, slots)) =
+            SnapshotHeader::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
             && snapshot.units.start >= self.timer_log.start()
         {
             (self.oldest_pending, self.loaded_until) = (snapshot.units.start, snapshot.units.end);
@@ -336,7 +337,8 @@ impl Wheel {
         // leader accepted in time thus takes effect, however long its flush or replication takes.
         let visible_end = self.timer_queue_range().max;
         let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
-        let (target_offset, sampled_at) = self.index_target.map_or((assigned_end, now), |(offset, time)| (offset.min(assigned_end), time));
+        let (target_offset, sampled_at) =
+            self.index_target.map_or((assigned_end, now), |(offset, time)| (offset.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
             if self.first_unindexed_offset >= target_offset.min(visible_end) || !self.timer_log.has_buffer_capacity() {
                 break;
@@ -417,7 +419,9 @@ impl Wheel {
                 self.oldest_pending_unit = Some(unit);
                 break;
             }
-            if let Some(slot) = self.slots.get_mut(&unit.tick.slot_time()).filter(|slot| slot.first <= self.oldest_pending) {
+            if let Some(slot) =
+                self.slots.get_mut(&unit.tick.slot_time()).filter(|slot| slot.first <= self.oldest_pending)
+            {
                 slot.unit_count -= 1;
                 self.metrics.on_dequeued(&unit);
             }
@@ -469,7 +473,8 @@ impl Wheel {
     /// Returns a time before which all due timers have been delivered. See [`View::timers_delivered_until`].
     pub(super) fn delivered_until(&self) -> Millis {
         let Some(indexed_until) = self.indexed_until else { return Millis(0) };
-        let first_pending_slot = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot_time());
+        let first_pending_slot =
+            slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot_time());
         // Timers that a slave has left to its master count as done here, but have not been delivered.
         let left_to_master = Some(&self.checkpoint.inexact_ranges.left_to_master)
             .filter(|left_to_master| !left_to_master.is_empty())
@@ -494,7 +499,9 @@ impl Wheel {
     }
 
     fn next_save(&self) -> Option<Moment> {
-        let Some(saved_at) = self.saved_at.filter(|_| self.timer_log.has_buffer_capacity()) else { return Some(Moment(0)) };
+        let Some(saved_at) = self.saved_at.filter(|_| self.timer_log.has_buffer_capacity()) else {
+            return Some(Moment(0));
+        };
         let is_idle = self.slots.is_empty() && self.metrics.enqueue_rate + self.metrics.dequeue_rate == 0;
         match self.is_dirty {
             true => Some(saved_at.plus(millis(self.options.flush_interval))),

@@ -89,7 +89,8 @@ impl Cluster {
             self.map_concurrently(topics, async |topic| Ok(self.fetch_route(topic).await?.is_some())).await?;
         let select_by_has_route =
             |wanted| move |(topic, has_route): (&Arc<str>, &bool)| (*has_route == wanted).then(|| Arc::clone(topic));
-        let existing_topics: Vec<Arc<str>> = topics.iter().zip(&has_route).filter_map(select_by_has_route(true)).collect();
+        let existing_topics: Vec<Arc<str>> =
+            topics.iter().zip(&has_route).filter_map(select_by_has_route(true)).collect();
         let new_topics: Vec<Arc<str>> = topics.iter().zip(&has_route).filter_map(select_by_has_route(false)).collect();
         let mut queues = self
             .map_concurrently(&existing_topics, async |topic| self.fetch_queues(common, topic, access, None).await)
@@ -181,7 +182,8 @@ impl Cluster {
             self.fetch_brokers(Some(name)).await?;
         }
         if matching.is_empty() && !others.is_empty() {
-            let others: Vec<String> = group_by_broker(&others).iter().map(|targets| targets[0].broker.to_string()).collect();
+            let others: Vec<String> =
+                group_by_broker(&others).iter().map(|targets| targets[0].broker.to_string()).collect();
             let others = others.join(", ");
             return Err(Error::Arguments(format!(
                 "--broker {name} has no queue of topic {topic}; brokers that have one: {others}"
@@ -495,7 +497,10 @@ mod tests {
             ..TopicRouteData::default()
         };
         assert_eq!(
-            (targets_from_route(&"T".into(), &route, QueueAccess::Write).len(), targets_from_route(&"T".into(), &route, QueueAccess::Read).len()),
+            (
+                targets_from_route(&"T".into(), &route, QueueAccess::Write).len(),
+                targets_from_route(&"T".into(), &route, QueueAccess::Read).len()
+            ),
             (0, 1)
         );
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Error;
 use super::arguments::{ConsumeArguments, StartPosition};
-use super::cluster::{self, QueueAccess, Cluster, ClientRole, TargetQueue};
+use super::cluster::{self, ClientRole, Cluster, QueueAccess, TargetQueue};
 use super::completion::Completion;
 use super::interval::Recorders;
 use super::message::SENT_TIME_PROPERTY;
@@ -65,8 +65,11 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
     let (common, connections) = (&arguments.common, arguments.common.connections as usize);
     let cluster = Cluster::new(common, env);
     let targets = cluster.find_or_create_targets(common, &[common.topic.as_str().into()], QueueAccess::Read).await?;
-    let role =
-        ClientRole::Consumer { run_id: env.entropy.next_u64(), group: arguments.group.clone(), topic: common.topic.clone() };
+    let role = ClientRole::Consumer {
+        run_id: env.entropy.next_u64(),
+        group: arguments.group.clone(),
+        topic: common.topic.clone(),
+    };
     let brokers = cluster::group_by_broker(&targets);
     let recorders = Arc::new(Recorders::new(brokers.len(), connections));
     let completion = Arc::new(Completion::new(targets.len()));

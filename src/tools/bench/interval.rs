@@ -360,7 +360,10 @@ mod tests {
         let mut run = interval(std::iter::repeat_n(1_000, 1_000), &[]);
         let before = run.percentiles();
         (0..8).for_each(|age| run.record_in_flight(Duration::from_micros(100 * age)));
-        assert_eq!(run.finalize(CLOSED_LOOP, None), InFlightAtEnd { requests: 8, oldest_us: 700, suggests_stall: false });
+        assert_eq!(
+            run.finalize(CLOSED_LOOP, None),
+            InFlightAtEnd { requests: 8, oldest_us: 700, suggests_stall: false }
+        );
         assert_eq!(run.percentiles(), before);
     }
 

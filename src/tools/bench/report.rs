@@ -316,7 +316,8 @@ mod tests {
         }
         total.record_error("code 2 SYSTEM_BUSY");
         total.sent_late += 1;
-        let usage = |millis, resident_bytes| ProcessUsage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
+        let usage =
+            |millis, resident_bytes| ProcessUsage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
         let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), exited_pids: vec![77] };
         let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, suggests_stall: true };
         let result = Totals::new(&total, in_flight, Duration::from_secs(2));

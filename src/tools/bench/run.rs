@@ -160,7 +160,8 @@ fn build_report(
     targets: &[TargetQueue],
     measurement: Measurement,
 ) -> Report {
-    let in_flight = measurement.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
+    let in_flight =
+        measurement.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
     let broker_names = cluster::group_by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
     let broker_totals = |(name, (interval, in_flight)): (String, &(IntervalStats, InFlightAtEnd))| BrokerTotals {
         name,
@@ -182,7 +183,10 @@ fn build_report(
             .server
             .as_ref()
             .map(|(before, after)| ServerUsage::new(before, after, measurement.total.messages)),
-        generator: measurement.generator.as_ref().map(|(before, after)| GeneratorUsage::new(before, after, &measurement)),
+        generator: measurement
+            .generator
+            .as_ref()
+            .map(|(before, after)| GeneratorUsage::new(before, after, &measurement)),
         seconds: measurement.per_second_samples,
     }
 }

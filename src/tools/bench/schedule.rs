@@ -122,7 +122,13 @@ pub(super) struct Slots {
 
 impl Slots {
     pub(super) fn new(count: u32, requests_max: Option<u64>) -> Slots {
-        Slots { requests_max, active_count: count, free_count: count, scheduled: VecDeque::new(), due_requests: VecDeque::new() }
+        Slots {
+            requests_max,
+            active_count: count,
+            free_count: count,
+            scheduled: VecDeque::new(),
+            due_requests: VecDeque::new(),
+        }
     }
 
     /// Gives each free slot a request from `schedule`, and marks the requests whose time has come as due. Returns how

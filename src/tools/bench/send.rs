@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Error;
 use super::arguments::{Mode, SendArguments};
-use super::cluster::{self, QueueAccess, Cluster, ClientRole, TargetQueue};
+use super::cluster::{self, ClientRole, Cluster, QueueAccess, TargetQueue};
 use super::completion::Completion;
 use super::interval::{IntervalStats, Recorders};
 use super::message::{RequestBuilder, SendTimes};
@@ -102,7 +102,8 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let stored_message_counter =
         if oneway { Some(StoredMessageCounter::take_baseline(&cluster, &brokers).await?) } else { None };
     let builder = RequestBuilder::new("bench-producer", arguments.request_shape(), run_id);
-    let new_schedule = |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, broker_count) };
+    let new_schedule =
+        |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, broker_count) };
     let context = Arc::new(SendContext {
         env: env.clone(),
         worker_tasks: cluster.worker_tasks.clone(),

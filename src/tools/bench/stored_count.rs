@@ -49,7 +49,9 @@ impl StoredMessageCounter {
     pub(super) async fn count_unstored_as_failed(&self, cluster: &Cluster, sent: &mut [IntervalStats]) {
         for ((targets, initial_sum), sent) in self.queues_by_broker.iter().zip(&self.initial_sums).zip(sent) {
             match wait_until_settled(cluster, targets, initial_sum + sent.messages).await {
-                Ok(final_sum) => sent.limit_to_stored(final_sum.saturating_sub(*initial_sum), "not stored by the broker"),
+                Ok(final_sum) => {
+                    sent.limit_to_stored(final_sum.saturating_sub(*initial_sum), "not stored by the broker")
+                }
                 Err(_) => sent.limit_to_stored(0, "the broker does not say whether it was stored"),
             }
         }

@@ -153,7 +153,9 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
     let description = format::count(resent, "dead letter");
     match id {
         Some(id) if resent == 0 => return Err(Error::Failed(format!("no dead letter with the id {id} was resent"))),
-        _ if *dry_run => out.note(format_args!("This would resend {description} to group {group}. Nothing was changed.")),
+        _ if *dry_run => {
+            out.note(format_args!("This would resend {description} to group {group}. Nothing was changed."))
+        }
         _ if out.is_json() => {}
         _ => out.line(format!("Resent {description} to group {group}."))?,
     }

@@ -196,7 +196,16 @@ fn print_group(group: &Group, out: &mut Output) -> Result<(), Error> {
     for queue in &group.queues {
         let (oldest_age, client_id) = (format_age(queue.lag_millis), format::value_or_dash(queue.client_id.as_ref()));
         let (offset, max_offset) = (&queue.consumer_offset, &queue.max_offset);
-        queues.row(&[&queue.topic, &queue.broker, &queue.queue, offset, max_offset, &queue.lag, &oldest_age, &client_id]);
+        queues.row(&[
+            &queue.topic,
+            &queue.broker,
+            &queue.queue,
+            offset,
+            max_offset,
+            &queue.lag,
+            &oldest_age,
+            &client_id,
+        ]);
     }
     out.section(&queues)
 }

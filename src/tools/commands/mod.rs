@@ -32,7 +32,7 @@ use clap::{Args, Subcommand};
 
 pub use self::escape::escape;
 pub(super) use self::output::Output;
-use super::connection::{ConnectionSettings, ConnectionOptions, InvalidConnectionSettings};
+use super::connection::{ConnectionOptions, ConnectionSettings, InvalidConnectionSettings};
 use crate::admin::{self, AdminClient};
 use crate::config::HostEnv;
 

@@ -74,7 +74,10 @@ pub(super) async fn pipe_closed() -> Error {
 
 impl Output {
     /// Runs `command` with the process's output. A closed pipe ends the command without an error.
-    pub fn run_command(is_json: bool, command: impl FnOnce(&mut Output) -> Result<(), Error>) -> Result<Outcome, Error> {
+    pub fn run_command(
+        is_json: bool,
+        command: impl FnOnce(&mut Output) -> Result<(), Error>,
+    ) -> Result<Outcome, Error> {
         let stdout = BufWriter::with_capacity(64 << 10, io::stdout().lock());
         let mut out = Output { stdout, is_json, outcome: Outcome::Complete, progress: Progress::hidden() };
         let result = command(&mut out);

@@ -144,8 +144,8 @@ pub(super) async fn print_topic(
     let mut reader = admin.read(topic, options).await?;
     // Show no progress bar if stdout is a pipe. The program that reads it may write to the same terminal, which would
     // garble the bar.
-    let scan_progress =
-        Some(reader.progress()).filter(|_| !is_following && (writes_to_file || out.is_terminal()) && io::stderr().is_terminal());
+    let scan_progress = Some(reader.progress())
+        .filter(|_| !is_following && (writes_to_file || out.is_terminal()) && io::stderr().is_terminal());
     let mut stdout_closed = pin!(pipe_closed());
     let mut printed_count = 0;
     while selection.count != Some(printed_count) {
@@ -184,7 +184,9 @@ pub(super) async fn print_topic(
         }
     }
     match selection.id {
-        Some(id) if printed_count == 0 => Err(Error::Failed(format!("no message with the id {id} was found in {topic}"))),
+        Some(id) if printed_count == 0 => {
+            Err(Error::Failed(format!("no message with the id {id} was found in {topic}")))
+        }
         _ => Ok(()),
     }
 }

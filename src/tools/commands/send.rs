@@ -92,7 +92,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let message = NewMessage { body: Bytes::new(), tag, keys, properties, message_group, delay, compression };
     let producer = admin.producer(&topic).await?;
     let creates_topic = producer.creates_topic();
-    let mut sender = Sender { producer, message, sends_per_body: count, sent_count: 0, unconfirmed_count: 0, last_receipt: None };
+    let mut sender =
+        Sender { producer, message, sends_per_body: count, sent_count: 0, unconfirmed_count: 0, last_receipt: None };
     let is_interactive = body.is_none() && io::stdin().is_terminal();
     if is_interactive {
         out.note("Each line is sent as one message. Ctrl-D ends the input.");
@@ -109,7 +110,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
     if sender.unconfirmed_count > 0 {
         let messages = format::count(sender.unconfirmed_count, "message");
-        out.warn_incomplete(format_args!("{messages} reached the broker without being flushed or replicated as it requires"));
+        out.warn_incomplete(format_args!(
+            "{messages} reached the broker without being flushed or replicated as it requires"
+        ));
     }
     match (result, &sender.last_receipt) {
         (Err(error), Some(_)) => {

@@ -90,7 +90,8 @@ pub(super) fn broker_table(health: &Health) -> Table {
             true => "master",
             false => "slave",
         };
-        let [in_rate, out_rate] = [state.put_rate, state.get_rate].map(|rate| format::value_or_dash(rate.map(format::rate)));
+        let [in_rate, out_rate] =
+            [state.put_rate, state.get_rate].map(|rate| format::value_or_dash(rate.map(format::rate)));
         let disk = format::value_or_dash(state.disk_used_ratio.map(|ratio| format!("{:.0}%", 100.0 * ratio)));
         let behind = format::value_or_dash(state.replication_lag_bytes.map(|bytes| BinaryBytes(bytes.unsigned_abs())));
         table.row(&[

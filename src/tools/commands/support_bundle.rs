@@ -117,7 +117,8 @@ fn redact<'a>(key: &str, value: &'a str) -> &'a str {
     }
     let is_secret = key.ends_with("key") || SECRET_WORDS.iter().any(|word| key.contains(word));
     // A URL can carry credentials before an `@` or in its query.
-    let is_non_secret_text = NON_SECRET_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) && !value.contains(['@', '?']);
+    let is_non_secret_text =
+        NON_SECRET_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) && !value.contains(['@', '?']);
     if !is_secret && (is_non_secret_text || value.parse::<f64>().is_ok()) { value } else { HIDDEN }
 }
 

@@ -182,9 +182,10 @@ mod tests {
     #[test]
     fn a_record_moves_to_the_next_file_unless_a_blank_marker_fits_after_it() {
         let empty_record_bytes = record(0, &Message { body: b"", ..Message::default() }).len();
-        for (body_bytes, starts_next_file) in
-            [(SEGMENT_BYTES as usize - 8 - empty_record_bytes, false), (SEGMENT_BYTES as usize - 7 - empty_record_bytes, true)]
-        {
+        for (body_bytes, starts_next_file) in [
+            (SEGMENT_BYTES as usize - 8 - empty_record_bytes, false),
+            (SEGMENT_BYTES as usize - 7 - empty_record_bytes, true),
+        ] {
             let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT_BYTES);
             // Place the record at the start of the second file, so that a whole file is free for it and the blank.
             relocator.end = PhysicalOffset(SEGMENT_BYTES);
@@ -192,8 +193,10 @@ mod tests {
             let (relocation, _) =
                 relocate(&mut relocator, &record(9999, &Message { body: &body, ..Message::default() }));
             let at = if starts_next_file { 2 * SEGMENT_BYTES } else { SEGMENT_BYTES };
-            let expected =
-                Relocation { blank_marker_at: starts_next_file.then_some(PhysicalOffset(SEGMENT_BYTES)), at: PhysicalOffset(at) };
+            let expected = Relocation {
+                blank_marker_at: starts_next_file.then_some(PhysicalOffset(SEGMENT_BYTES)),
+                at: PhysicalOffset(at),
+            };
             assert_eq!(relocation, expected);
         }
     }

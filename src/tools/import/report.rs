@@ -147,7 +147,10 @@ fn notes(import: &ImportSummary<'_>) -> Vec<String> {
     }
     let reason = end.corruption.as_ref().map(|corruption| format!(": {corruption}")).unwrap_or_default();
     if import.truncated {
-        notes.push(format!("everything from position {} on was discarded because of --cut-damaged{reason}", end.position));
+        notes.push(format!(
+            "everything from position {} on was discarded because of --cut-damaged{reason}",
+            end.position
+        ));
     } else if end.corruption.is_some() {
         notes.push(format!("the data at position {} is not a complete entry and was skipped{reason}", end.position));
     }

@@ -37,7 +37,9 @@ pub(super) fn scan_entries(
             }
             ParsedEntry::Blank => reader.next_file(),
             ParsedEntry::Unwritten => return Ok(ScanEnd { position, last_entry, corruption: None }),
-            ParsedEntry::Corrupt(corruption) => return Ok(ScanEnd { position, last_entry, corruption: Some(corruption) }),
+            ParsedEntry::Corrupt(corruption) => {
+                return Ok(ScanEnd { position, last_entry, corruption: Some(corruption) });
+            }
             ParsedEntry::Incomplete { needed } => {
                 if !reader.fill(needed)? {
                     return Ok(ScanEnd { position, last_entry, corruption: Some(EntryCorruption::NoBlank) });

@@ -223,7 +223,8 @@ fn imports_several_files_with_blanks_and_internal_entries() {
 fn imports_a_log_whose_oldest_files_were_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = MemberDir::new(directory.path(), "a").starting_at(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
+    let member =
+        MemberDir::new(directory.path(), "a").starting_at(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
     member.checkpoint(92, 92, GRACEFUL_SHUTDOWN).write_files().import(&to).unwrap();
     assert_store_contains(&to, 3 * FILE_BYTES, &[(17, 2000), (18, 2000), (19, 2000)]);
 }
@@ -352,14 +353,17 @@ fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
 fn the_member_with_the_newest_log_is_imported() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let behind = MemberDir::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, GRACEFUL_SHUTDOWN).write_files();
-    let newest = MemberDir::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
+    let behind =
+        MemberDir::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, GRACEFUL_SHUTDOWN).write_files();
+    let newest =
+        MemberDir::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
     let summary = import(&[&behind, &newest], &to, FAIL_IF_DAMAGED).unwrap();
     assert!(summary.contains("1 entries are newer"), "{summary}");
     assert_store_contains(&to, 0, &[(0, 1), (1, 2), (2, 3)]);
     // Of two members whose logs end at the same entry, the import prefers the presumed leader: the one that has more
     // votes in the members' `currterm` files.
-    let leader = MemberDir::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
+    let leader =
+        MemberDir::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
     fs::write(leader.root.join("dledger-n0/currterm"), "currTerm=2\nvoteLeader=n0\n").unwrap();
     import(&[&newest, &leader], &directory.path().join("to2"), FAIL_IF_DAMAGED).unwrap();
     assert_store_contains(&directory.path().join("to2"), 0, &[(0, 1), (1, 2), (2, 4)]);

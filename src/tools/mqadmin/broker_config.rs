@@ -30,7 +30,9 @@ pub(super) struct UpdateArguments {
 
 pub(super) async fn get(arguments: GetArguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let brokers = arguments.brokers.masters_and_slaves(admin).await?;
-    for (broker, config) in brokers::request_each(&brokers, out, async |broker| admin.broker_config(broker).await).await? {
+    for (broker, config) in
+        brokers::request_each(&brokers, out, async |broker| admin.broker_config(broker).await).await?
+    {
         let title =
             if arguments.brokers.address.is_some() { broker.address.clone() } else { role_title(broker, &brokers) };
         out.line(format!("============{title}============"))?;

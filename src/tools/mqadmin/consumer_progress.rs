@@ -173,7 +173,8 @@ async fn print_all_groups(admin: &AdminClient, out: &mut Output) -> Result<(), E
         Ok(on_broker)
     };
     let mut groups: BTreeMap<&str, Progress> = BTreeMap::new();
-    for (name, progress) in brokers::request_each(&brokers, out, fetch_all).await?.into_iter().flat_map(|(_, all)| all) {
+    for (name, progress) in brokers::request_each(&brokers, out, fetch_all).await?.into_iter().flat_map(|(_, all)| all)
+    {
         groups.entry(name).or_default().add(progress);
     }
     out.line(group_row("#Group", [&"#Count", &"#Version", &"#Type", &"#Model", &"#TPS", &"#Diff Total"]))?;

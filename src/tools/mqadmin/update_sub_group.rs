@@ -75,7 +75,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         ..SubscriptionGroupConfig::default()
     };
     let masters = arguments.brokers.masters(admin, out).await?;
-    let updated = brokers::request_each(&masters, out, async |broker| admin.put_group_config(broker, &config).await).await?;
+    let updated =
+        brokers::request_each(&masters, out, async |broker| admin.put_group_config(broker, &config).await).await?;
     for (broker, ()) in updated {
         out.line(format!("create subscription group to {} success.", broker.address))?;
     }

@@ -59,13 +59,16 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     };
     let (masters, changes) = (arguments.brokers.masters(admin, out).await?, attributes.to_text());
     let updated_brokers =
-        brokers::request_each(&masters, out, async |broker| admin.put_topic_config(broker, &config, &changes).await).await?;
+        brokers::request_each(&masters, out, async |broker| admin.put_topic_config(broker, &config, &changes).await)
+            .await?;
     let updated_brokers: Vec<&Broker> = updated_brokers.into_iter().map(|(broker, ())| broker).collect();
     // Nothing is printed until all changes are made, because printing to a closed pipe would end the command halfway.
     let mut lines: Vec<_> =
         updated_brokers.iter().map(|broker| format!("create topic to {} success.", broker.address)).collect();
     match &arguments.brokers.address {
-        Some(address) if config.order => lines.insert(0, put_queue_order_for_broker(address, &config, admin, out).await?),
+        Some(address) if config.order => {
+            lines.insert(0, put_queue_order_for_broker(address, &config, admin, out).await?)
+        }
         None if config.order => lines.push(put_queue_order_for_cluster(&arguments.brokers, &config, admin, out).await?),
         _ => {}
     }
@@ -109,7 +112,9 @@ async fn put_queue_order_for_broker(
     };
     let entry = format!("{}:{}", group.primary.name, config.write_queue_nums);
     let stored_order = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
-    out.warn_and_take_value(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &with_entry(&stored_order, &entry)).await?);
+    out.warn_and_take_value(
+        admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &with_entry(&stored_order, &entry)).await?,
+    );
     Ok(format!("set broker orderConf. isOrder=true, orderConf=[{entry}]"))
 }
 

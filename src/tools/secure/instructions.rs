@@ -1,8 +1,8 @@
 //! The text that `mqcontainer secure` prints. It is valid TOML: the settings to add, with the instructions as comments.
 
 use super::{
-    ADMIN_FILE, ADMIN_USER, CA_CERTIFICATE_FILE, CA_KEY_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER, HTTP_PASSWORD_FILE, HTTP_USER,
-    SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE, TOOLS_FILE,
+    ADMIN_FILE, ADMIN_USER, CA_CERTIFICATE_FILE, CA_KEY_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER,
+    HTTP_PASSWORD_FILE, HTTP_USER, SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE, TOOLS_FILE,
 };
 
 /// Returns the text for the secrets and certificates that were generated in `dir`. The path must contain no control

@@ -75,7 +75,9 @@ pub enum Error {
     },
     /// The CA certificate and key in the directory were not created together by this command, so it cannot issue a
     /// certificate with them.
-    #[error("{CA_CERTIFICATE_FILE} and {CA_KEY_FILE} were not created together by this command: issue the certificate yourself")]
+    #[error(
+        "{CA_CERTIFICATE_FILE} and {CA_KEY_FILE} were not created together by this command: issue the certificate yourself"
+    )]
     ForeignAuthority,
     /// A value of `--host` is neither a host name nor an IP address.
     #[error("--host {0:?}: expected a host name or an IP address, without a port")]
@@ -135,7 +137,9 @@ fn new_credentials(dir: &Path) -> Result<Vec<NewFile>, Error> {
     let is_missing = |name: &str| !SystemDisk.exists(&dir.join(name));
     let mut files = Vec::new();
     let container_secret = match (is_missing(CONTAINER_SECRET_FILE), is_missing(TOOLS_FILE)) {
-        (true, false) => return Err(Error::Incomplete { present: dir.join(TOOLS_FILE), missing: CONTAINER_SECRET_FILE }),
+        (true, false) => {
+            return Err(Error::Incomplete { present: dir.join(TOOLS_FILE), missing: CONTAINER_SECRET_FILE });
+        }
         (true, true) => {
             let secret = random_secret()?;
             files.push((CONTAINER_SECRET_FILE, format!("{secret}\n")));

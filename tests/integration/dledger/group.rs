@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mqcontainer::broker::{self, LocalLinks, PeerChannels, RaftStatus, StartedBroker, MasterAddresses};
+use mqcontainer::broker::{self, LocalLinks, MasterAddresses, PeerChannels, RaftStatus, StartedBroker};
 use mqcontainer::config::{Broker, Config, Role};
 use mqcontainer::container;
 use mqcontainer::dispatch::{Dispatch, OpenPort};

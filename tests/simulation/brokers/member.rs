@@ -11,7 +11,7 @@ use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::core::Client;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
-use mqcontainer::broker::{CatchUpStatus, Members, MasterAddresses};
+use mqcontainer::broker::{CatchUpStatus, MasterAddresses, Members};
 use mqcontainer::config::{Broker, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::command::Command;
@@ -315,8 +315,14 @@ impl RunningBroker {
         let session = SessionId(link.0);
         let link_event = if is_first {
             let replica = FollowerIdentity::Broker(counted_as);
-            let session_info =
-                Session { replica, remote: None, opened_at: now.steady, start_offset: end, acknowledged: end, term: None };
+            let session_info = Session {
+                replica,
+                remote: None,
+                opened_at: now.steady,
+                start_offset: end,
+                acknowledged: end,
+                term: None,
+            };
             LinkEvent::FollowerSessionOpened { session, info: session_info, traffic: Arc::new(Traffic::default()) }
         } else {
             LinkEvent::FollowerAcked { session, end }

@@ -112,7 +112,9 @@ impl UserService {
         match (&session.role, session.sync_state) {
             (SyncRole::Stopped, _) => Some(Destination::Stopped),
             (SyncRole::Master { .. }, _) => session.has_collected_users.then_some(Destination::Local(session.id)),
-            (SyncRole::Slave { master_address, .. }, UserSyncState::Synced) => master_address.clone().map(Destination::Master),
+            (SyncRole::Slave { master_address, .. }, UserSyncState::Synced) => {
+                master_address.clone().map(Destination::Master)
+            }
             (SyncRole::Slave { .. }, UserSyncState::Unsupported) => Some(Destination::Local(session.id)),
             (SyncRole::Slave { .. }, UserSyncState::Down) if !self.config.uses_elections() => {
                 Some(Destination::Local(session.id))

@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use super::UserService;
 use super::slave::UserSyncState;
 use crate::auth::ACCESS_KEY_FIELD;
-use crate::broker::access::replicas::{ReplicaGroupView, HaMode, Replicas};
+use crate::broker::access::replicas::{HaMode, ReplicaGroupView, Replicas};
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::runtime::handle::Control;
-use crate::broker::{Members, RaftStatus, ReplicaRole, ReplicaStatus, MasterAddresses, follower_id};
+use crate::broker::{MasterAddresses, Members, RaftStatus, ReplicaRole, ReplicaStatus, follower_id};
 use crate::config::Role;
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::own;
@@ -163,7 +163,10 @@ impl UserService {
             // The master (id 0) is down, so the live slave with the smallest id is the acting master.
             master_address = Some(acting_master.clone());
         }
-        SyncRole::Slave { id, master_address: master_address.filter(|address| *address != self.config.client_endpoint()) }
+        SyncRole::Slave {
+            id,
+            master_address: master_address.filter(|address| *address != self.config.client_endpoint()),
+        }
     }
 
     /// Returns the term in which this broker is the master. A Raft leader's status is published before it can accept a

@@ -67,7 +67,9 @@ enum Failure {
 impl UserService {
     /// Replicates users from the master at the address `upstream` until the future is dropped.
     pub(super) async fn replicate(&self, id: BrokerId, upstream: Option<&str>) {
-        let Some(credentials) = &self.context.credentials else { return self.publish_sync_state(UserSyncState::Unsupported, upstream) };
+        let Some(credentials) = &self.context.credentials else {
+            return self.publish_sync_state(UserSyncState::Unsupported, upstream);
+        };
         let Some(master) = upstream else { return self.publish_sync_state(UserSyncState::Down, upstream) };
         let (mut master_state, mut last_failure) = (None, None);
         loop {
@@ -136,7 +138,13 @@ impl UserService {
         Ok(Some(MasterState { session: header.session, revision: header.revision, digest: header.digest.to_owned() }))
     }
 
-    fn sync_request(&self, id: BrokerId, nonce: i64, saved_ledger: &Snapshot, master_state: Option<&MasterState>) -> Command {
+    fn sync_request(
+        &self,
+        id: BrokerId,
+        nonce: i64,
+        saved_ledger: &Snapshot,
+        master_state: Option<&MasterState>,
+    ) -> Command {
         let mut command = Command { code: own::SYNC_USERS, ..Command::default() };
         SyncUsersRequest {
             cluster_name: &self.config.identity.cluster,

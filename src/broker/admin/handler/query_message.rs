@@ -132,7 +132,8 @@ impl Query {
         match self {
             Query::Message { physical_offset, scope } => Ok(match view.record_at(*physical_offset, read_mode)? {
                 Some(record) if scope.contains_record(&record) => Command { body: record.into(), ..ok() },
-                _ => Error::Failed { reason: format!("can not find message by the offset, {physical_offset}") }.to_response(),
+                _ => Error::Failed { reason: format!("can not find message by the offset, {physical_offset}") }
+                    .to_response(),
             }),
             Query::Key(query) => query_by_key(view, query, read_mode),
             Query::OffsetByTime { topic, queue, time, boundary } => {

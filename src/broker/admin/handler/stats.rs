@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
-use crate::broker::clients::registry::{Member, ClientsByConnection};
+use crate::broker::clients::registry::{ClientsByConnection, Member};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
@@ -29,7 +29,7 @@ use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::store::{ReadError, ReadMode, View};
 
-use super::consume_progress::{GroupTopics, ConsumeStatsReader, ReportedTopic};
+use super::consume_progress::{ConsumeStatsReader, GroupTopics, ReportedTopic};
 use super::consume_queue::ConsumeQueueQuery;
 use super::query_message::Query;
 use crate::broker::engine::request::ok_json;

@@ -114,7 +114,13 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
 }
 
 /// Creates a consumer group's retry topic if it does not exist.
-fn create_retry_topic(metadata: &mut Metadata, context: &BrokerContext, group: &str, queue_count: i32, heartbeat: &GroupHeartbeat) {
+fn create_retry_topic(
+    metadata: &mut Metadata,
+    context: &BrokerContext,
+    group: &str,
+    queue_count: i32,
+    heartbeat: &GroupHeartbeat,
+) {
     let retry_topic = topic_name::retry_topic(group);
     if metadata.topics.get(&retry_topic).is_some() {
         return;

@@ -24,7 +24,12 @@ use crate::protocol::command::{Command, FLAG_ONEWAY};
 use crate::protocol::headers::client::{ConsumerGroupRequest, UnregisterClientRequest};
 
 /// Handles UNREGISTER_CLIENT: removes the client from the named producer and consumer groups.
-fn unregister_client(clients: &mut Clients, context: &BrokerContext, client: &Client, command: &Command) -> Result<Command, Error> {
+fn unregister_client(
+    clients: &mut Clients,
+    context: &BrokerContext,
+    client: &Client,
+    command: &Command,
+) -> Result<Command, Error> {
     let header = UnregisterClientRequest::decode(&command.ext)?;
     if let Some(group) = header.producer_group {
         clients.producers.unregister(group, client.connection);

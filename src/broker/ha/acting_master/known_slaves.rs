@@ -115,7 +115,10 @@ mod tests {
             assert_eq!(SlavesFile::from_file(file.as_bytes()), slaves);
         };
         check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: None }, "*\n1\n12\n");
-        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: Some(BrokerId(12)) }, "*\n*12\n1\n12\n");
+        check(
+            SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: Some(BrokerId(12)) },
+            "*\n*12\n1\n12\n",
+        );
         assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
     }
 

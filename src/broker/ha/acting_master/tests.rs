@@ -52,7 +52,9 @@ fn report_members(broker: &mut TestBroker, ids: &[i64]) {
 fn take_actions(broker: &mut TestBroker) -> Vec<String> {
     let describe = |action: Action| match action {
         Action::SetOnlineStatus(OnlineStatus::Online) => Some("online".to_owned()),
-        Action::SetOnlineStatus(OnlineStatus::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::PublishRegistration => None,
+        Action::SetOnlineStatus(OnlineStatus::PreOnline { .. })
+        | Action::SaveEpochs { .. }
+        | Action::PublishRegistration => None,
         Action::CallPeer { address, command, .. } => Some(format!("{} to {address}", command.code)),
         Action::SetUpstream(upstream) => Some(format!("follow {:?} {:?}", upstream.address, upstream.ha_address)),
         Action::Escape { message, write_queue_count, .. } => {
@@ -101,7 +103,11 @@ fn connect_slave(broker: &mut TestBroker, slave: i64) {
         term: None,
     };
     let session = SessionId(slave.unsigned_abs());
-    broker.handle_event(Event::Replication(LinkEvent::FollowerSessionOpened { session, info, traffic: Arc::default() }));
+    broker.handle_event(Event::Replication(LinkEvent::FollowerSessionOpened {
+        session,
+        info,
+        traffic: Arc::default(),
+    }));
 }
 
 /// Completes an escape with the given result. `then`, taken from the `Action::Escape`, says what the broker does next.
@@ -162,7 +168,8 @@ fn the_slave_with_the_smallest_id_becomes_acting_master() {
     check("", &[], true);
     check("", &[1, 2], false);
     check("", &[0, 2], false);
-    let mut slave_without_acting_mode = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
+    let mut slave_without_acting_mode =
+        TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
     report_members(&mut slave_without_acting_mode, &[2, 3]);
     assert!(!slave_without_acting_mode.machine.core.ha.group.is_acting());
 }
@@ -326,7 +333,12 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
     replicate_delayed(&mut broker, "a");
     broker.handle_event(Event::MasterStatus(UpstreamStatus::EndsAt(broker.machine.core.context.view.log_range().1)));
     assert!(
-        broker.machine.core.ha.catch_up_status(&broker.machine.core.context).is_some_and(|status| status.is_catching_up())
+        broker
+            .machine
+            .core
+            .ha
+            .catch_up_status(&broker.machine.core.context)
+            .is_some_and(|status| status.is_catching_up())
     );
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);
@@ -371,7 +383,8 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     let follows_slave = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
     let mut broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &follows_slave);
     let rejects_followers_and_truncation = |broker: &TestBroker| {
-        !broker.machine.core.ha.accepts_followers(&broker.machine.core.context) && !may_truncate(&broker.machine.core.context)
+        !broker.machine.core.ha.accepts_followers(&broker.machine.core.context)
+            && !may_truncate(&broker.machine.core.context)
     };
     assert!(rejects_followers_and_truncation(&broker));
     let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
@@ -519,7 +532,10 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     // Both slaves make two handshakes first, which is still tolerated.
     let tolerated_handshakes = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
     check(
-        &[&tolerated_handshakes[..], &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)]]
-            .concat(),
+        &[
+            &tolerated_handshakes[..],
+            &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)],
+        ]
+        .concat(),
     );
 }

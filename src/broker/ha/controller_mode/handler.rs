@@ -48,7 +48,9 @@ impl Core {
     }
 
     fn apply_replica_effect(&mut self, effect: Effect, actions: &mut Vec<Action>) {
-        let (Some(replica), Some(controller_config)) = (self.ha.controller_replica(), &self.context.config.controller_mode) else {
+        let (Some(replica), Some(controller_config)) =
+            (self.ha.controller_replica(), &self.context.config.controller_mode)
+        else {
             return;
         };
         let (now, id) = (self.context.time.wall, replica.id().unwrap_or_default());
@@ -111,7 +113,9 @@ impl Core {
             log_ends,
             durable_offset: self.context.durable_offset(),
             // `last_written_epoch` is the epoch of the last byte in the log. `newest_epoch` may have no bytes yet.
-            last_written_epoch: Term(log.epoch_log.epochs().newest_before(log_ends.written).map_or(0, |epoch| epoch.number)),
+            last_written_epoch: Term(
+                log.epoch_log.epochs().newest_before(log_ends.written).map_or(0, |epoch| epoch.number),
+            ),
             newest_epoch: self.ha.newest_epoch(),
             epochs_saved: log.epoch_log.is_saved(),
             has_disk_space: view.has_disk_space(),

@@ -124,7 +124,11 @@ mod tests {
         };
         // The last argument is `allows_unclean_election`. The master relies on 90% of the lease, that is, 1800 ms.
         lease.record_grant((Moment(0), 2_000), false);
-        assert!(is_valid_at(&lease, 1_799, &[2, 3]) && !is_valid_at(&lease, 1_800, &[2, 3]) && is_valid_at(&lease, 9_000, &[]));
+        assert!(
+            is_valid_at(&lease, 1_799, &[2, 3])
+                && !is_valid_at(&lease, 1_800, &[2, 3])
+                && is_valid_at(&lease, 9_000, &[])
+        );
         lease.record_promise(BrokerId(2), Moment(1_500));
         assert!(!is_valid_at(&lease, 1_800, &[2, 3]));
         lease.record_promise(BrokerId(3), Moment(1_700));

@@ -412,7 +412,11 @@ impl ControllerSession {
                 ));
                 self.registration = RegistrationStep::SaveTempIdentity(temp_identity);
             }
-            (code::CONTROLLER_APPLY_BROKER_ID, response::SUCCESS, RegistrationStep::ApplyForId(Identity { id, .. })) => {
+            (
+                code::CONTROLLER_APPLY_BROKER_ID,
+                response::SUCCESS,
+                RegistrationStep::ApplyForId(Identity { id, .. }),
+            ) => {
                 let content = Identity { id, check_code: None }.to_file_content(&self.broker_identity);
                 effects.push(Effect::Save(ReplicaFile::Identity, Some(content)));
                 self.registration = RegistrationStep::SaveId(id);

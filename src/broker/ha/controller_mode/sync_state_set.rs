@@ -87,7 +87,13 @@ pub(super) struct SyncStateTracker {
 
 impl SyncStateTracker {
     pub fn new(own_id: BrokerId, max_lag_millis: i64, min_in_sync: usize) -> SyncStateTracker {
-        SyncStateTracker { own_id, max_lag_millis, min_in_sync, sync_state_set_epoch: -1, ..SyncStateTracker::default() }
+        SyncStateTracker {
+            own_id,
+            max_lag_millis,
+            min_in_sync,
+            sync_state_set_epoch: -1,
+            ..SyncStateTracker::default()
+        }
     }
 
     /// Opens the master epoch, after which slaves may connect. `start` is the current end of the log. An earlier master
@@ -167,7 +173,8 @@ impl SyncStateTracker {
         }
         self.last_update = (ends.written, now);
         let non_members = self.slaves.keys().filter(|id| !self.agreed.contains(id) && **id != self.own_id);
-        self.desired = self.agreed.iter().chain(non_members).copied().filter(|id| self.should_be_member(now, *id)).collect();
+        self.desired =
+            self.agreed.iter().chain(non_members).copied().filter(|id| self.should_be_member(now, *id)).collect();
         self.desired.sort_unstable();
 
         // While the set has fewer than `min_in_sync` members, including the master, nothing that was written in this
@@ -206,7 +213,8 @@ impl SyncStateTracker {
             return None;
         }
         let other_electable_slaves = self.electable_slaves().filter(|id| !self.desired.contains(id));
-        self.unresolved_proposals = Some((other_electable_slaves.chain(self.desired.iter().copied()).collect(), shrinks));
+        self.unresolved_proposals =
+            Some((other_electable_slaves.chain(self.desired.iter().copied()).collect(), shrinks));
         self.proposal_in_flight = Some(self.desired.clone());
         let sync_state_set = self.desired.iter().chain([&self.own_id]).map(|id| id.0).collect();
         Some(SyncStateSet { sync_state_set, sync_state_set_epoch: self.sync_state_set_epoch })
@@ -216,7 +224,9 @@ impl SyncStateTracker {
         let proposal_in_flight = self.proposal_in_flight.take();
         match outcome {
             ProposalOutcome::Agreed(set) => return self.apply_controller_set(&set),
-            ProposalOutcome::Unchanged if proposal_in_flight.as_ref() == Some(&self.agreed) => self.unresolved_proposals = None,
+            ProposalOutcome::Unchanged if proposal_in_flight.as_ref() == Some(&self.agreed) => {
+                self.unresolved_proposals = None
+            }
             ProposalOutcome::Refused => self.next_expansion_at = now.plus(REJECTION_BACKOFF_MILLIS),
             ProposalOutcome::Unchanged | ProposalOutcome::Unknown => {}
         }
@@ -230,8 +240,13 @@ impl SyncStateTracker {
     /// Returns when `update` must next be called, given that the log now ends at `written`.
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
         let (written_at_last_update, last_update_at) = self.last_update;
-        let needs_check = !self.is_settled() || self.agreed.iter().any(|id| self.acked_offset(*id) < written_at_last_update);
-        if written > written_at_last_update { Some(last_update_at) } else { needs_check.then(|| last_update_at.plus(CHECK_INTERVAL_MILLIS)) }
+        let needs_check =
+            !self.is_settled() || self.agreed.iter().any(|id| self.acked_offset(*id) < written_at_last_update);
+        if written > written_at_last_update {
+            Some(last_update_at)
+        } else {
+            needs_check.then(|| last_update_at.plus(CHECK_INTERVAL_MILLIS))
+        }
     }
 }
 

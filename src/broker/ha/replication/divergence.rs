@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::broker::ha::member_group::Members;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
-use crate::replication::progress::{Progress, FollowerIdentity};
+use crate::replication::progress::{FollowerIdentity, Progress};
 
 /// A slave that has not started to replicate after this many handshakes counts as diverged.
 const HANDSHAKES_MAX: u32 = 3;
@@ -46,7 +46,9 @@ struct Handshakes {
 pub(crate) fn replica_matches_member(replica: FollowerIdentity, member: BrokerId, address: &str) -> bool {
     match replica {
         FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id) => id == member,
-        FollowerIdentity::Host(host) => address.rsplit_once(':').is_some_and(|(member_host, _)| member_host == host.to_string()),
+        FollowerIdentity::Host(host) => {
+            address.rsplit_once(':').is_some_and(|(member_host, _)| member_host == host.to_string())
+        }
     }
 }
 
@@ -73,7 +75,9 @@ impl DivergenceDetector {
     }
 
     fn stop_awaiting(&mut self, is_match: impl Fn(BrokerId, &str) -> bool) {
-        if let Some(awaited_members) = self.awaited_members.as_mut().filter(|awaited_members| !awaited_members.is_empty()) {
+        if let Some(awaited_members) =
+            self.awaited_members.as_mut().filter(|awaited_members| !awaited_members.is_empty())
+        {
             awaited_members.retain(|slave, address| !is_match(*slave, address));
             if awaited_members.is_empty() {
                 self.awaited_members = None;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::replication::leader_task::Traffic;
-use crate::replication::progress::{Progress, FollowerIdentity, Session, SessionId};
+use crate::replication::progress::{FollowerIdentity, Progress, Session, SessionId};
 use crate::replication::rate::Rate;
 
 /// The state of the replication links to the other members of a broker's group.
@@ -51,7 +51,8 @@ impl ReplicationLinks {
     pub(crate) fn on_opened(&mut self, replica: FollowerIdentity) {
         if self.disconnected.remove(&replica).is_none()
             && let FollowerIdentity::Host(_) = replica
-            && let Some(previous_host) = self.disconnected.keys().copied().find(|known| matches!(known, FollowerIdentity::Host(_)))
+            && let Some(previous_host) =
+                self.disconnected.keys().copied().find(|known| matches!(known, FollowerIdentity::Host(_)))
         {
             self.disconnected.remove(&previous_host);
         }

@@ -13,10 +13,10 @@
 //!   that the master lacks.
 
 pub(crate) mod catch_up;
-pub(crate) mod master_offset_poller;
 pub(crate) mod divergence;
 pub mod handler;
 pub mod links;
+pub(crate) mod master_offset_poller;
 pub(crate) mod queue_ends;
 #[cfg(test)]
 mod tests;

@@ -299,7 +299,13 @@ mod tests {
         let mut broker = slave();
         assert_eq!(take_request(&mut broker), None, "no query until a log starts at a nonzero offset");
         let now = broker.now.steady;
-        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.context, now, LOG_START, None, false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(
+            &broker.machine.core.context,
+            now,
+            LOG_START,
+            None,
+            false,
+        );
         assert_eq!(take_request(&mut broker).map(|command| command.code), Some(own::QUEUE_ENDS));
         assert_eq!(take_request(&mut broker), None, "only one query is in flight");
         complete_query(&mut broker, Err("refused"));
@@ -315,7 +321,12 @@ mod tests {
                 )
         );
         broker.advance_millis(WAIT_TIMEOUT_MILLIS);
-        assert!(broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(&broker.machine.core.context, LOG_START, None, false));
+        assert!(broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(
+            &broker.machine.core.context,
+            LOG_START,
+            None,
+            false
+        ));
 
         // After a restart, the slave has the log and keeps querying.
         let mut restarted = slave();
@@ -324,7 +335,13 @@ mod tests {
 
         // Queue ends that were reported before the master's log reached `LOG_START` are too old.
         let ends_position = |offset: i64| Some(PhysicalOffset(offset));
-        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.context, now, LOG_START, ends_position(500), false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(
+            &broker.machine.core.context,
+            now,
+            LOG_START,
+            ends_position(500),
+            false,
+        );
         assert_eq!(
             [499, 500].map(|end| broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(
                 &broker.machine.core.context,
@@ -364,7 +381,13 @@ mod tests {
     fn a_java_master_is_queried_for_each_queue() {
         let mut broker = slave();
         let now = broker.now.steady;
-        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.context, now, LOG_START, None, false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(
+            &broker.machine.core.context,
+            now,
+            LOG_START,
+            None,
+            false,
+        );
         take_request(&mut broker);
         complete_query(&mut broker, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
         let exchange = |broker: &mut TestBroker, code: i32, fields: &[(&str, &str)], body: &str| {

@@ -60,7 +60,10 @@ fn a_send_waits_for_the_configured_number_of_replicas() {
     open_link(&mut broker, 2, 2);
     let (waiting_send, no_wait_send) = (send(&mut broker, ""), send(&mut broker, "WAIT\u{1}false\u{2}"));
     let log_end = current_log_end(&broker);
-    assert_eq!((take_response_code(&mut broker, waiting_send), take_response_code(&mut broker, no_wait_send)), (None, Some(0)));
+    assert_eq!(
+        (take_response_code(&mut broker, waiting_send), take_response_code(&mut broker, no_wait_send)),
+        (None, Some(0))
+    );
     report_offset(&mut broker, 1, log_end);
     assert_eq!(take_response_code(&mut broker, waiting_send), None);
     // A second link of the same follower does not count as a third replica.
@@ -80,10 +83,17 @@ fn a_slave_timeout_leaves_the_message_stored_and_visible() {
     broker.advance_millis(999);
     assert_eq!(take_response_code(&mut broker, first_send), None);
     broker.advance_millis(1);
-    assert_eq!((take_response_code(&mut broker, first_send), take_response_code(&mut broker, second_send)), (Some(12), None));
+    assert_eq!(
+        (take_response_code(&mut broker, first_send), take_response_code(&mut broker, second_send)),
+        (Some(12), None)
+    );
     assert_eq!(broker.machine.core.context.view.queue_range("t", crate::protocol::ids::QueueId(0)).max.0, 2);
     open_link(&mut broker, 1, 1);
-    assert_eq!(take_response_code(&mut broker, second_send), Some(0), "a send that timed out does not block later sends");
+    assert_eq!(
+        take_response_code(&mut broker, second_send),
+        Some(0),
+        "a send that timed out does not block later sends"
+    );
 }
 
 #[test]
@@ -154,7 +164,8 @@ fn the_lag_of_a_disconnected_follower_keeps_growing() {
 fn a_java_slave_on_a_new_host_replaces_the_disconnected_one() {
     let mut links = ReplicationLinks::default();
     let host = |number: u8| FollowerIdentity::Host([10, 0, 0, number].into());
-    links.disconnected = [(host(1), PhysicalOffset(7)), (FollowerIdentity::Broker(BrokerId(1)), PhysicalOffset(8))].into();
+    links.disconnected =
+        [(host(1), PhysicalOffset(7)), (FollowerIdentity::Broker(BrokerId(1)), PhysicalOffset(8))].into();
     links.on_opened(host(2));
     assert_eq!(links.disconnected.keys().copied().collect::<Vec<_>>(), [FollowerIdentity::Broker(BrokerId(1))]);
 }

@@ -271,7 +271,11 @@ fn updated_contacts_at_failure<T, E>(
     log: &watch::Receiver<LogState>,
     contacts_at_failure: u64,
 ) -> u64 {
-    if response.is_ok() { contacts_at_failure } else { log.borrow().leader_contact_count.unwrap_or(contacts_at_failure) }
+    if response.is_ok() {
+        contacts_at_failure
+    } else {
+        log.borrow().leader_contact_count.unwrap_or(contacts_at_failure)
+    }
 }
 
 /// Waits for the response to the request in flight. Never completes if there is none.

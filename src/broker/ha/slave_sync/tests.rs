@@ -109,7 +109,10 @@ fn the_master_starts_a_page_after_the_last_name_that_the_slave_received() {
         }
         Ok(master.respond(request))
     });
-    assert_eq!(table_sizes(&fetched)[..2], [(Table::Topics, SYSTEM_TOPIC_COUNT + 2_500), (Table::Groups, SYSTEM_GROUP_COUNT)]);
+    assert_eq!(
+        table_sizes(&fetched)[..2],
+        [(Table::Topics, SYSTEM_TOPIC_COUNT + 2_500), (Table::Groups, SYSTEM_GROUP_COUNT)]
+    );
 }
 
 #[test]
@@ -144,7 +147,10 @@ fn unpaged_responses_are_accepted_and_failures_back_off() {
         _ => Err("no answer".to_owned()),
     };
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
-    assert_eq!(table_sizes(&fetch_due(&mut plan, 0, master_without_paging)), [(Table::Topics, 2), (Table::ConsumerOffsets, 1)]);
+    assert_eq!(
+        table_sizes(&fetch_due(&mut plan, 0, master_without_paging)),
+        [(Table::Topics, 2), (Table::ConsumerOffsets, 1)]
+    );
     // Two fetches have failed: the group table was empty, and the request for the delay offsets got no response. The
     // plan retries them after a second, and then after a longer delay.
     let mut request_codes_at = |now: u64| {
@@ -229,7 +235,8 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     let offset = |slave: &TestBroker, topic: &str, group: &str| {
         slave.machine.core.consumer_state.offsets.get(topic, group, QueueId(1))
     };
-    let slave_offsets = [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
+    let slave_offsets =
+        [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
     assert_eq!(slave_offsets, [Some(QueueOffset(5)), None, Some(QueueOffset(7))]);
 
     // A master that starts afresh, with an older table version, deletes nothing on the slave.
@@ -274,7 +281,12 @@ fn responses_have_the_format_that_a_java_slave_parses() {
     let topic = r#""T0000":{"attributes":{},"order":false,"perm":6,"readQueueNums":16,"topicFilterType":"SINGLE_TAG","topicName":"T0000","topicSysFlag":0,"writeQueueNums":16}"#;
     let mapping_version = r#""mappingDataVersion":{"counter":0,"stateVersion":0,"timestamp":0}"#;
     let mapping_details = r#""topicQueueMappingDetailMap":{}"#;
-    check(21, &page("topicSeq", "maxTopicNum"), Some("14"), &[topic, mapping_version, mapping_details].map(str::to_owned));
+    check(
+        21,
+        &page("topicSeq", "maxTopicNum"),
+        Some("14"),
+        &[topic, mapping_version, mapping_details].map(str::to_owned),
+    );
     let group = r#""SELF_TEST_C_GROUP":{"#;
     check(201, &page("groupSeq", "maxGroupNum"), Some("9"), &[group, r#""forbiddenTable":{}"#].map(str::to_owned));
     let offsets = r#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":0},"offsetTable":{"T0000@g":{"1":5}}"#;
@@ -318,9 +330,13 @@ fn a_slave_that_watches_fetches_what_has_changed() {
     // A slave that stops being acting master fetches the offsets again at once.
     plan.on_stopped_acting(Duration::from_secs(5));
     let refetched = fetch_due(&mut plan, 5, |request| Ok(master.respond(request)));
-    assert!(matches!(refetched[..], [FetchedTable::ConsumerOffsets(_), FetchedTable::DelayOffsets(_)]), "{refetched:?}");
+    assert!(
+        matches!(refetched[..], [FetchedTable::ConsumerOffsets(_), FetchedTable::DelayOffsets(_)]),
+        "{refetched:?}"
+    );
     // A Java master does not support the watch request, so the slave falls back to polling.
-    let not_supported = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
+    let not_supported =
+        Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     plan.on_watch_response(Duration::from_secs(5), Some(not_supported));
     assert_eq!(plan.next_table_due(), Duration::from_secs(6));
     assert!(
@@ -341,7 +357,11 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
         )
     };
     let creation_without_slave = master.0.send(create("A"));
-    assert_eq!(master.0.take_response(creation_without_slave).map(|response| response.code), Some(0), "no slave is connected");
+    assert_eq!(
+        master.0.take_response(creation_without_slave).map(|response| response.code),
+        Some(0),
+        "no slave is connected"
+    );
 
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));
@@ -367,7 +387,8 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
 
     let unconfirmed_creation = master.0.send(create("C"));
     master.0.advance_millis(3_000);
-    let late_response = response_parts(&master.0.take_response(unconfirmed_creation).expect("a response after slaveTimeout"));
+    let late_response =
+        response_parts(&master.0.take_response(unconfirmed_creation).expect("a response after slaveTimeout"));
     assert_eq!(late_response.0, 0, "the topic is created even without the slave's confirmation: {late_response:?}");
     assert!(master.0.machine.core.metadata.topics.get("C").is_some());
 }

@@ -93,7 +93,8 @@ impl TableWatch {
             self.due = now + if is_unsupported { UNSUPPORTED_RETRY_DELAY } else { FAILURE_RETRY_DELAY };
             return Vec::new();
         };
-        let previous_revisions = if reported.life == self.incarnation && self.is_active { Some(self.reported) } else { None };
+        let previous_revisions =
+            if reported.life == self.incarnation && self.is_active { Some(self.reported) } else { None };
         (self.is_active, self.incarnation, self.due) = (true, reported.life, now);
         self.reported = TableRevisions {
             topics: reported.topics,
@@ -113,7 +114,8 @@ impl TableWatch {
             self.fetched = TableRevisions { topics: -1, groups: -1, ..TableRevisions::default() };
             return Table::ALL.into();
         };
-        let changed = by_table(self.reported).into_iter().zip(by_table(previous_revisions)).filter(|(new, old)| new != old);
+        let changed =
+            by_table(self.reported).into_iter().zip(by_table(previous_revisions)).filter(|(new, old)| new != old);
         changed.map(|((table, _), _)| table).collect()
     }
 

@@ -86,11 +86,14 @@ pub(in crate::broker) fn handle_request(
         request::POP_LITE_MESSAGE => {
             let header = PopLiteRequest::decode(&command.ext)?;
             let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
-            let (consumer, poll) = validated_poll(context, request_id, connection, &PopLiteRequest { invisible_time, ..header })?;
+            let (consumer, poll) =
+                validated_poll(context, request_id, connection, &PopLiteRequest { invisible_time, ..header })?;
             lite.register_poll(context, consumer, poll);
             Ok(Outcome::Deferred)
         }
-        request::ACK_MESSAGE => lite.acknowledge(context, request_id, &AckRequest::decode(&command.ext)?).map(respond_or_defer),
+        request::ACK_MESSAGE => {
+            lite.acknowledge(context, request_id, &AckRequest::decode(&command.ext)?).map(respond_or_defer)
+        }
         request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.change_invisible_time(context, command)?.into()),
         // LITE_SUBSCRIPTION_CTL.
         _ => {
@@ -172,7 +175,8 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     // The offset table is sorted by topic and then by group, so this topic's entries follow the key with an empty group
     // name.
     let start_key = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
-    let pairs = core.consumer_state.offsets.iter_after(Some(&start_key)).take_while(|(pair, ..)| pair.topic == arrival.topic);
+    let pairs =
+        core.consumer_state.offsets.iter_after(Some(&start_key)).take_while(|(pair, ..)| pair.topic == arrival.topic);
     let stale_pairs = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
     for pair in stale_pairs.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
         core.consumer_state.offsets.commit(
@@ -198,10 +202,14 @@ pub(in crate::broker) fn on_read_result(
         ReadOutcome::Popped(popped) => lite.on_pop_result(context, popped),
         // An ack is inherited if its receipt handle was issued before a restart or failover.
         ReadOutcome::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(context, ack, is_same_message),
-        ReadOutcome::Response(request_id, response) => context.effects.push(LiteEffect::Reply { to: request_id, response: *response }),
+        ReadOutcome::Response(request_id, response) => {
+            context.effects.push(LiteEffect::Reply { to: request_id, response: *response })
+        }
         ReadOutcome::Subscription(request) if lite.is_serving => lite.apply_subscription_request(context, request),
         ReadOutcome::Subscription(SubscriptionRequest { request_id, .. }) => {
-            context.effects.push(LiteEffect::Reply { to: request_id, response: not_serving_error(context.broker).to_response() });
+            context
+                .effects
+                .push(LiteEffect::Reply { to: request_id, response: not_serving_error(context.broker).to_response() });
         }
         ReadOutcome::Reset(search, result) => {
             let request_id = search.request_id;
@@ -210,9 +218,9 @@ pub(in crate::broker) fn on_read_result(
                 Ok(_) => Err(not_serving_error(context.broker)),
                 Err(reason) => Err(Error::Read { reason }),
             };
-            context
-                .effects
-                .extend(reset_result.err().map(|error| LiteEffect::Reply { to: request_id, response: error.to_response() }));
+            context.effects.extend(
+                reset_result.err().map(|error| LiteEffect::Reply { to: request_id, response: error.to_response() }),
+            );
         }
         // Ignore the result if the broker has started or stopped serving consumers since the read began.
         ReadOutcome::ExpiredQueues(generation, _)

@@ -23,7 +23,11 @@ fn offset_reset_applies_to_all_lite_topics() {
         assert_eq!(consume(broker, "one"), "a0 a1 b0 b1");
         assert_eq!((reset_offsets(broker, time_between_sends, &[]), pop(broker, "one", &[])), (0, "a1 b1".to_owned()));
         send(broker, "c");
-        assert_eq!(reset_offsets(broker, -1, &[]), 0, "a reset to the end (mqadmin skipAccumulatedMessage) must succeed");
+        assert_eq!(
+            reset_offsets(broker, -1, &[]),
+            0,
+            "a reset to the end (mqadmin skipAccumulatedMessage) must succeed"
+        );
         broker.advance_millis(5_000);
         send(broker, "a");
         assert_eq!(consume(broker, "one"), "a2");

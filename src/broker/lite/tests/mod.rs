@@ -179,7 +179,8 @@ fn restart(broker: &mut TestBroker, offsets: Vec<u8>) {
         consumer_offsets: Some(offsets),
         ..LoadedMetadata::default()
     };
-    broker.machine.core = Core::new(core.context.config.clone(), core.context.view.clone(), &loaded, broker.now, 8).unwrap();
+    broker.machine.core =
+        Core::new(core.context.config.clone(), core.context.view.clone(), &loaded, broker.now, 8).unwrap();
 }
 
 fn restart_cleanly(broker: &mut TestBroker) {
@@ -212,7 +213,11 @@ fn a_client_gets_its_own_lite_topics_in_order() {
     send(broker, "ac");
     // `a9` does not exist. The poll keeps waiting, because `a2` is not delivered while `a0` is unacknowledged.
     assert_eq!(
-        (ack_or_change_time(broker, "a1", &[]), ack_or_change_time(broker, "a9", &[]), broker.take_response(waiting_poll)),
+        (
+            ack_or_change_time(broker, "a1", &[]),
+            ack_or_change_time(broker, "a9", &[]),
+            broker.take_response(waiting_poll)
+        ),
         (0, 208, None)
     );
     ack_or_change_time(broker, "a0", &[]);
@@ -283,7 +288,8 @@ fn exceeded_limits_and_invalid_names_are_rejected() {
     assert_eq!(send(broker, "abca/"), [0, 0, 2017, 0, 29]);
     assert_eq!(["ab", "c", "a", "$"].map(|names| subscribe(broker, "one", "PARTIAL_ADD", names, "")), [0, 2018, 0, 29]);
     broker.create_group("unbound");
-    let invalid_fields = [("maxMsgNum", "33"), ("consumerGroup", "unbound"), ("consumerGroup", "none"), ("topic", "TBW102")];
+    let invalid_fields =
+        [("maxMsgNum", "33"), ("consumerGroup", "unbound"), ("consumerGroup", "none"), ("topic", "TBW102")];
     assert_eq!(invalid_fields.map(|field| pop(broker, "one", &[field])), ["29", "29", "26", "29"]);
     broker.advance_millis(181_000);
     assert_eq!(

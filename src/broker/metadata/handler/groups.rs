@@ -37,12 +37,20 @@ use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::requests::body::decode_body;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
-pub(crate) fn update_group(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn update_group(
+    metadata: &mut Metadata,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<GatedResponse, Error> {
     put_groups(metadata, context, vec![decode_body(command)?])
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST: applies all groups of the list, or none if one is invalid.
-pub(crate) fn update_groups(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn update_groups(
+    metadata: &mut Metadata,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<GatedResponse, Error> {
     let list: SubscriptionGroupList = decode_body(command)?;
     put_groups(metadata, context, list.group_config_list)
 }
@@ -127,7 +135,11 @@ pub(crate) fn all_groups(metadata: &Metadata, command: &Command) -> Result<Compu
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG. As in Java, the query creates an unknown group if automatic creation is allowed.
 /// Java's Proxy relies on this, because it queries a group before it forwards the group's first heartbeat.
-pub(crate) fn group_config(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
+pub(crate) fn group_config(
+    metadata: &mut Metadata,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Command, Error> {
     let group = GroupRequest::decode(&command.ext)?.group;
     if GroupLookup::decode(&command.ext)?.existing_only {
         return Ok(ok_json(&*metadata.group_or_lmq_group(context, group)?.1));
@@ -175,9 +187,13 @@ pub(crate) fn clone_group_offset(
         Some(topic) => vec![topic.into()],
         // Skip retry topics: the target group normally does not read the source group's retry topic. If the two do
         // share one, copying its offset would make the target skip its own retries.
-        None => {
-            core.consumer_state.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
-        }
+        None => core
+            .consumer_state
+            .offsets
+            .topics_of(source)
+            .filter(|topic| !topic_name::is_retry(topic))
+            .cloned()
+            .collect(),
     };
     for topic in topics {
         let source_topic_group = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
@@ -216,7 +232,11 @@ pub(crate) fn is_subscribed_or_offline(clients: &Clients, group: &str, topic: &s
 /// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that `filterGroups` does not list,
 /// or `i64::MAX` if `compareGroup` is behind that offset. (Java deletes the offsets of the groups in `filterGroups` as
 /// a side effect.)
-pub(crate) fn correction_offsets(consumer_state: &ConsumerState, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
+pub(crate) fn correction_offsets(
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Command, Error> {
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let excluded_groups: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
     let mut smallest_offsets: BTreeMap<i32, i64> = BTreeMap::new();

@@ -172,7 +172,9 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: MetadataFile) -> std::i
     let validation = match file {
         MetadataFile::Topics => Topics::validate_json(&content),
         MetadataFile::Groups => Groups::validate_json(&content),
-        MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => ConsumerOffsets::from_json(&content).map(drop),
+        MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => {
+            ConsumerOffsets::from_json(&content).map(drop)
+        }
         MetadataFile::DelayOffsets => Delays::validate_file(&content),
         MetadataFile::RequestModes => RequestModes::load(Some(&content)).map(drop),
         // No message is lost without this file, so it never prevents startup.
@@ -220,7 +222,10 @@ pub(crate) fn restore_lost_tables(
                 format!("restored {} topics from their consume queues", restore_topics(metadata, context, now))
             }
             MetadataFile::Groups => {
-                format!("recreated {} groups with default settings", restore_groups(metadata, consumer_state, context, now))
+                format!(
+                    "recreated {} groups with default settings",
+                    restore_groups(metadata, consumer_state, context, now)
+                )
             }
             MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => {
                 "groups without a consumer offset start where their clients are configured to start".to_owned()
@@ -279,7 +284,12 @@ fn restore_topics(metadata: &mut Metadata, context: &BrokerContext, now: Millis)
 }
 
 /// Recreates the missing groups that have a retry topic, a dead letter topic or consumer offsets. Returns their number.
-fn restore_groups(metadata: &mut Metadata, consumer_state: &ConsumerState, context: &BrokerContext, now: Millis) -> usize {
+fn restore_groups(
+    metadata: &mut Metadata,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
+    now: Millis,
+) -> usize {
     let groups_with_retry_topics = metadata.topics.iter().filter_map(|(topic, _)| {
         let group = topic.strip_prefix(topic_name::RETRY_PREFIX).or_else(|| topic.strip_prefix(topic_name::DLQ_PREFIX));
         // Skip POP retry topics (`%RETRY%<group>_<topic>`), whose suffix is not a group name. If a group really has
@@ -319,7 +329,8 @@ mod tests {
         match load_file(&SystemDisk, dir.path(), file, &mut unusable) {
             Ok(content) => {
                 let content = String::from_utf8(content.unwrap_or_default()).unwrap();
-                let message = unusable.pop().map(|UnusableFile { problem, fallback, .. }| format!("{problem}: {fallback:?}"));
+                let message =
+                    unusable.pop().map(|UnusableFile { problem, fallback, .. }| format!("{problem}: {fallback:?}"));
                 let message = message.unwrap_or_default();
                 assert!(
                     expected.is_ok_and(|(expected_content, expected_problem)| content == expected_content

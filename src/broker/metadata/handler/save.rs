@@ -35,7 +35,8 @@ impl Core {
         // (`scheduled/delay/copies.rs`). The offsets must therefore stay current, so the flush interval is ignored
         // while copying is in progress.
         let is_copying_messages = self.context.view.pending_deletion_end().is_some();
-        let interval_millis = if is_copying_messages { 0 } else { millis(self.context.config.delay_offset_flush_interval) };
+        let interval_millis =
+            if is_copying_messages { 0 } else { millis(self.context.config.delay_offset_flush_interval) };
         let needs_write = self.schedule.delays.is_dirty()
             && is_due(now, self.responses.metadata_writes.delays_write_started_at, interval_millis);
         if self.responses.metadata_writes.try_start_write(MetadataFile::DelayOffsets, needs_write) {
@@ -95,7 +96,10 @@ impl Core {
             (MetadataFile::Topics, self.metadata.topics.begin_persist()),
             (MetadataFile::Groups, self.metadata.groups.begin_persist()),
             (MetadataFile::offsets(&self.context.config.store), self.consumer_state.offsets.begin_persist()),
-            (MetadataFile::DelayOffsets, Computation::ready(self.schedule.delays.begin_persist(self.context.time.wall))),
+            (
+                MetadataFile::DelayOffsets,
+                Computation::ready(self.schedule.delays.begin_persist(self.context.time.wall)),
+            ),
         ];
         let order_info = self.pop.export_order_info(self.context.time.wall);
         files.extend(order_info.map(|content| (MetadataFile::OrderInfo, Computation::ready(content))));

@@ -118,7 +118,11 @@ pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<
         |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
     let topics_needing_tombstone: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
-    actions.extend(topics_needing_tombstone.iter().filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.context, None, topic)));
+    actions.extend(
+        topics_needing_tombstone
+            .iter()
+            .filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.context, None, topic)),
+    );
 }
 
 /// Deletes topics with their queues and offsets.
@@ -134,7 +138,11 @@ fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &
 }
 
 /// UPDATE_AND_CREATE_TOPIC.
-pub(crate) fn update_topic(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn update_topic(
+    metadata: &mut Metadata,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<GatedResponse, Error> {
     let header = CreateTopicRequest::decode(&command.ext)?;
     let filter = header.topic_filter_type;
     let topic_filter_type = TopicFilterType::from_name(filter).ok_or_else(|| Error::InvalidParameter {
@@ -158,7 +166,11 @@ pub(crate) fn update_topic(metadata: &mut Metadata, context: &BrokerContext, com
 
 /// UPDATE_AND_CREATE_TOPIC_LIST: applies all topics of the list, or none if one is invalid. (If one topic already
 /// exists with the same settings, Java reports success without applying any.)
-pub(crate) fn update_topics(metadata: &mut Metadata, context: &BrokerContext, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn update_topics(
+    metadata: &mut Metadata,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<GatedResponse, Error> {
     let list: TopicConfigList = decode_body(command)?;
     let topics: Result<Vec<_>, Error> =
         list.topic_config_list.into_iter().map(|topic| validate_topic(metadata, context, topic)).collect();
@@ -188,7 +200,9 @@ fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: Topic
         let reason = format!("perm of topic {name} is {}, expected a sum of 4 read, 2 write, 1 inherit", topic.perm);
         return Err(Error::InvalidParameter { reason });
     }
-    if !context.config.requests.mixed_topics && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED") {
+    if !context.config.requests.mixed_topics
+        && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED")
+    {
         let reason = "message.type=MIXED is not supported by this broker without enableMixedMessageType".to_owned();
         return Err(Error::InvalidParameter { reason });
     }
@@ -310,8 +324,10 @@ pub(crate) fn requested_page(
     let is_same_version = client_version
         .and_then(|text| json::from_java::<DataVersion>(text.as_bytes()).ok())
         .is_some_and(|client_version| client_version == table_version);
-    let first_index = first_index.filter(|_| is_same_version).and_then(|first_index| usize::try_from(first_index).ok()).unwrap_or(0);
-    let page_size = page_size.and_then(|page_size| usize::try_from(page_size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
+    let first_index =
+        first_index.filter(|_| is_same_version).and_then(|first_index| usize::try_from(first_index).ok()).unwrap_or(0);
+    let page_size =
+        page_size.and_then(|page_size| usize::try_from(page_size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
     let page_size = if first_index + page_size + 1 == entry_count { page_size + 1 } else { page_size };
     // An mqcontainer slave also sends the name of the last entry that it has received.
     let after = command.ext.get(AFTER_NAME_FIELD).filter(|_| first_index > 0).map(Arc::from);

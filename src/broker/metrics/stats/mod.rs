@@ -28,7 +28,9 @@ use crate::store::Appended;
 use crate::broker::offsets::TopicGroup;
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
 use sampling::SamplingRound;
-use windowed_counter::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, WindowedCounter};
+use windowed_counter::{
+    DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, WindowedCounter,
+};
 
 /// Names of the counters that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
 pub mod name {

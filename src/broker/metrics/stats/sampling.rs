@@ -53,10 +53,12 @@ impl Stats {
     pub(super) fn continue_sampling(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         let Some(mut round) = self.sampling.take() else { return };
         let unsampled_range = (round.last_topic.clone().map_or(Unbounded, Excluded), Unbounded);
-        let topics: Vec<_> = self.topic_names.range::<Arc<str>, _>(unsampled_range).take(SLICE_KEYS_MAX).cloned().collect();
+        let topics: Vec<_> =
+            self.topic_names.range::<Arc<str>, _>(unsampled_range).take(SLICE_KEYS_MAX).cloned().collect();
         for topic in &topics {
             let Some(stats) = self.topics.get_mut(topic) else { continue };
-            if round.sample_or_reset_idle(now, &mut [&mut stats.put_nums, &mut stats.put_size]) && !exists(topic, None) {
+            if round.sample_or_reset_idle(now, &mut [&mut stats.put_nums, &mut stats.put_size]) && !exists(topic, None)
+            {
                 self.remove_topic_key(topic);
             }
         }

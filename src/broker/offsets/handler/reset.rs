@@ -93,8 +93,9 @@ impl Core {
     ) {
         // The topic may have been deleted during the lookup. An offset that now lies beyond the end of its queue is
         // rejected, because it would skip messages of a new topic with the same name.
-        let is_within_queue =
-            |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.context.view.queue_range(&lookup.topic, *queue).max;
+        let is_within_queue = |(queue, offset): &(QueueId, QueueOffset)| {
+            *offset <= self.context.view.queue_range(&lookup.topic, *queue).max
+        };
         let validated_offsets = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
             self.metadata.topic_or_lmq(&self.context, &lookup.topic)?;
             self.metadata.group_or_lmq_group(&self.context, &lookup.group)?;

@@ -13,7 +13,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::pop::admin_responses::{PendingAdminRequest, HeldResponse};
+use crate::broker::pop::admin_responses::{HeldResponse, PendingAdminRequest};
 use crate::broker::pop::revive_log_reader::ReviveLog;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -82,7 +82,8 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
         let are_offsets_logged = core.consumer_state.offsets.is_logged(held.offsets_mark);
-        let service = core.pop.service.as_ref().filter(|service| service.id == held.run_id && service.is_replay_complete);
+        let service =
+            core.pop.service.as_ref().filter(|service| service.id == held.run_id && service.is_replay_complete);
         // The operation's records are in the log once the service has applied all queued admin changes and the changed
         // consumer offsets are logged.
         let service_if_applied = service.filter(|_| core.pop.admin_changes.is_empty() && are_offsets_logged);
@@ -102,7 +103,12 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
 
 /// Sends a held response once its records are durable. The POP records end at `pop_records_end`. A DLedger member does
 /// not track where its consumer offset records end, so it waits for the whole log.
-fn respond_when_durable(core: &mut Core, held: HeldResponse, pop_records_end: PhysicalOffset, actions: &mut Vec<Action>) {
+fn respond_when_durable(
+    core: &mut Core,
+    held: HeldResponse,
+    pop_records_end: PhysicalOffset,
+    actions: &mut Vec<Action>,
+) {
     let (mut durability, log_end) = (response_durability(core), core.context.view.log_range().1);
     let operation_end = pop_records_end.max(core.metadata.pending_tombstones.latest_end().min(log_end));
     let required_end = if core.ha.dledger_member().is_some() { log_end } else { operation_end };

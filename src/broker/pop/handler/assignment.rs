@@ -121,12 +121,16 @@ impl AllocationRule {
                 queues.into_iter().map(|(broker, _)| (broker, ALL_QUEUES)).collect()
             }
             // Every POP consumer gets a queue, even if there are more consumers than queues.
-            AllocationRule::Subset { member_index, member_count, neighbours: 1.., .. } if member_count > queue_count => {
+            AllocationRule::Subset { member_index, member_count, neighbours: 1.., .. }
+                if member_count > queue_count =>
+            {
                 vec![queues[member_index.checked_rem(queue_count)?]]
             }
             AllocationRule::Subset { strategy, member_index, member_count, neighbours } => {
                 let is_assigned = |index| {
-                    (strategy.owner_index(index, queue_count, member_count) + member_count - member_index) % member_count <= neighbours
+                    (strategy.owner_index(index, queue_count, member_count) + member_count - member_index)
+                        % member_count
+                        <= neighbours
                 };
                 (0..queue_count).filter(|index| is_assigned(*index)).map(|index| queues[index]).collect()
             }
@@ -174,7 +178,11 @@ pub(crate) fn query_assignment(
 
 /// Returns the allocation rule for a clustering consumer. `share_queue_num` is the number of other members whose queues
 /// a POP client also reads, where 0 means all. It is `None` for a client in pull mode.
-fn clustering_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_num: Option<usize>) -> AllocationRule {
+fn clustering_rule(
+    clients: &Clients,
+    query: &QueryAssignmentRequest,
+    share_queue_num: Option<usize>,
+) -> AllocationRule {
     let strategy = match &*query.strategy_name {
         "AVG" => Strategy::Average,
         "AVG_BY_CIRCLE" => Strategy::AverageByCircle,

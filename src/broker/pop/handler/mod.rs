@@ -112,13 +112,22 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     service.finish_turn(admin_changes, broker_progress, &mut cx);
     // Even responses without a record of their own wait until the earlier POP records are durable. For example, a
     // duplicate ack writes no record, but must not succeed before the record of the first ack is durable.
-    let (responses, is_already_durable) =
-        (std::mem::take(&mut service.write_buffer.responses), service.write_buffer.end <= broker_progress.respondable_end);
+    let (responses, is_already_durable) = (
+        std::mem::take(&mut service.write_buffer.responses),
+        service.write_buffer.end <= broker_progress.respondable_end,
+    );
     // The responses are held until the commit log is durable up to `end`, so 0 releases them at once.
     let end = if is_already_durable { PhysicalOffset(0) } else { core.context.view.log_range().1 };
     respond_after_durable(core, responses, end, actions);
     // POP may have created groups or retry topics, which a DLedger leader must append to its log.
-    append_metadata_changes(&mut core.metadata, &core.ha, &core.context, core.context.time.wall, first_new_action, actions);
+    append_metadata_changes(
+        &mut core.metadata,
+        &core.ha,
+        &core.context,
+        core.context.time.wall,
+        first_new_action,
+        actions,
+    );
 }
 
 /// Handles the result of an append that the POP service requested.

@@ -65,7 +65,8 @@ impl OffsetCommits {
     /// copied to a retry topic is needed until the copy is durable.
     pub fn retain_until_next_commit_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
         cursor.copies_durable_after_round = self.rounds_started + 1;
-        self.oldest_retained_offset = Some(self.oldest_retained_offset.map_or(message_offset, |from| from.min(message_offset)));
+        self.oldest_retained_offset =
+            Some(self.oldest_retained_offset.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
@@ -80,7 +81,10 @@ impl OffsetCommits {
     /// from there on.
     #[must_use]
     pub fn retention_pin(&self) -> Option<PhysicalOffset> {
-        self.oldest_retained_offset.into_iter().chain(self.round.as_ref().and_then(|round| round.oldest_retained_offset)).min()
+        self.oldest_retained_offset
+            .into_iter()
+            .chain(self.round.as_ref().and_then(|round| round.oldest_retained_offset))
+            .min()
     }
 
     /// Returns the number of offsets that wait for this round or the next.
@@ -108,8 +112,9 @@ impl OffsetCommits {
         let oldest_retained_offset = self.retention_pin();
         let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
         let moved_queues = std::mem::take(&mut self.moved_queues).into_iter();
-        offsets
-            .extend(moved_queues.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))));
+        offsets.extend(
+            moved_queues.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))),
+        );
         self.round = Some(CommitRound { offsets, replay_starts, end: None, oldest_retained_offset });
         self.oldest_retained_offset = None;
         self.rounds_started += 1;

@@ -70,7 +70,9 @@ impl RecordBuilder<'_> {
         // copies it to the internal topic `POP_KEPT`. `retention_copy_offsets` are the queue offsets of those copies.
         let extras = CheckpointExtras {
             attempt_id: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
-            retention_copy_offsets: values_unless_all_default(leases, None, |lease| lease.retention_copy_offset.map(|copy| copy.0)),
+            retention_copy_offsets: values_unless_all_default(leases, None, |lease| {
+                lease.retention_copy_offset.map(|copy| copy.0)
+            }),
             is_ack_deferred: checkpoint.is_ack_deferred,
             next_pop_offset: next.0,
             min_physical_offset: checkpoint.min_physical_offset().0,
@@ -247,8 +249,11 @@ impl ReviveRecord {
         match record.property(key::TAGS).unwrap_or_default() {
             tag::RESET => Ok(ReviveRecord::Reset(queue)),
             tag @ (tag::ACK | tag::REVIVE_MARKER) => {
-                let ack =
-                    ReviveRecord::Ack { queue, pop_time, offsets: body.acked_offset.into_iter().map(QueueOffset).collect() };
+                let ack = ReviveRecord::Ack {
+                    queue,
+                    pop_time,
+                    offsets: body.acked_offset.into_iter().map(QueueOffset).collect(),
+                };
                 Ok(if tag == tag::ACK { ack } else { ReviveRecord::ReviveMarker(Box::new(ack)) })
             }
             tag::BATCH_ACK => Ok(ReviveRecord::Ack {

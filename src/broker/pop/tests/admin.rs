@@ -49,9 +49,10 @@ fn set_queue_count(broker: &mut TestBroker, queues: &str) {
 pub(super) fn pull(broker: &mut TestBroker, group: &str, topic: &str) -> String {
     let target_fields = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("queueOffset", "0")];
     let other_fields = [("sysFlag", "4"), ("subscription", "*"), ("commitOffset", "0"), ("suspendTimeoutMillis", "0")];
-    let body = call(broker, request::PULL_MESSAGE, &[&target_fields[..], &other_fields, &[("subVersion", "0")]].concat())
-        .body
-        .to_bytes();
+    let body =
+        call(broker, request::PULL_MESSAGE, &[&target_fields[..], &other_fields, &[("subVersion", "0")]].concat())
+            .body
+            .to_bytes();
     let records = record::records(&body, BodyCrc::Check).map(Result::unwrap);
     records.map(|record| String::from_utf8_lossy(record.body).into_owned()).collect::<Vec<_>>().join(" ")
 }
@@ -62,7 +63,8 @@ pub(super) fn send_back(broker: &mut TestBroker, group: &str, (topic, queue): (&
     pull(broker, group, topic);
     let unit = broker.machine.store.view().queue_entry(topic, QueueId(queue), QueueOffset(offset), ReadMode::Blocking);
     let PhysicalOffset(physical_offset) = unit.unwrap().unwrap().physical_offset;
-    let fields = [("offset", &*physical_offset.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
+    let fields =
+        [("offset", &*physical_offset.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
     call_ok(broker, request::CONSUMER_SEND_MSG_BACK, &fields);
 }
 

@@ -145,7 +145,10 @@ fn deferred_ack_makes_the_handle_stale_and_is_counted_once_in_metrics() {
     let log_range_before = broker.machine.store.view().log_range();
     ack(broker, &popped[1]);
     assert_eq!(change_invisible_time(broker, &popped[1], 60_000, &[]), 208);
-    assert_eq!((broker.machine.store.view().log_range(), checkpoint_and_ack_counts(broker)), (log_range_before, (1, 0)));
+    assert_eq!(
+        (broker.machine.store.view().log_range(), checkpoint_and_ack_counts(broker)),
+        (log_range_before, (1, 0))
+    );
     popped.iter().chain(&*popped).for_each(|popped| ack(broker, popped));
     assert_eq!(checkpoint_and_ack_counts(broker), (1, 3));
 }

@@ -56,7 +56,11 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
         new_master.produce("t", 1, "b", "");
         restart(new_master, Offsets::Lost);
         advance_in_steps(new_master, 3 * INVISIBLE_MILLIS);
-        assert_eq!(new_master.machine.store.view().queue_range("%RETRY%g_t", QueueId(0)).max.0, 1, "the retry topic must have one copy if {record_count} records survive");
+        assert_eq!(
+            new_master.machine.store.view().queue_range("%RETRY%g_t", QueueId(0)).max.0,
+            1,
+            "the retry topic must have one copy if {record_count} records survive"
+        );
     }
 }
 

@@ -114,7 +114,10 @@ fn an_ack_after_a_restart_is_final_and_counts_once() {
     let log_range_before = test_broker.machine.store.view().log_range();
     ack(test_broker, &popped[0]);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
-    assert_eq!((test_broker.machine.store.view().log_range(), checkpoint_and_ack_counts(test_broker)), (log_range_before, (0, 1)));
+    assert_eq!(
+        (test_broker.machine.store.view().log_range(), checkpoint_and_ack_counts(test_broker)),
+        (log_range_before, (0, 1))
+    );
 }
 
 #[test]

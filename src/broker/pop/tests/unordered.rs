@@ -107,7 +107,10 @@ fn initial_offset_of_a_new_group_matches_java() {
         bodies_with_retry_marks(&pop(&mut broker(config_lines, &["a", "b"]), &[("initMode", mode)]))
     };
     let memory_check_off = "initPopOffsetByCheckMsgInMem = false";
-    assert_eq!([first_pop("", "1"), first_pop(memory_check_off, "0"), first_pop(memory_check_off, "1")], ["a b", "a b", "b"]);
+    assert_eq!(
+        [first_pop("", "1"), first_pop(memory_check_off, "0"), first_pop(memory_check_off, "1")],
+        ["a b", "a b", "b"]
+    );
 }
 
 #[test]
@@ -200,7 +203,10 @@ fn priority_factor_sets_the_share_of_pops_served_by_priority() {
         assert_eq!(broker.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
         let fields = [("consumerGroup", factor), ("maxMsgNums", "1")];
         let high_priority_pops = (0..100).filter(|_| bodies_with_retry_marks(&pop(broker, &fields)) == "1").count();
-        assert!(high_priority_pops.abs_diff(expected) <= 5, "{high_priority_pops} high-priority pops with factor {factor}");
+        assert!(
+            high_priority_pops.abs_diff(expected) <= 5,
+            "{high_priority_pops} high-priority pops with factor {factor}"
+        );
     }
 }
 

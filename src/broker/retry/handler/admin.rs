@@ -204,7 +204,10 @@ impl<'a> RetryTopics<'a> {
                 && (self.metadata.groups.get(&other.group).is_some() || self.offsets.contains(&other))
         };
         may_hold_pull_retries(self.metadata, self.offsets, retry_topic)
-            || possible_group_topic_pairs(retry_topic).map(to_topic_group).filter(|other| other != topic_group).any(may_pop)
+            || possible_group_topic_pairs(retry_topic)
+                .map(to_topic_group)
+                .filter(|other| other != topic_group)
+                .any(may_pop)
     }
 
     /// Returns whether `retry_topic` is the POP retry topic of any pair of group and topic that has consumer offsets.

@@ -43,7 +43,8 @@ impl ActorHost {
                 None => Err("the broker's request address is not known yet".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.
-            let _send_result = task_result_sender.send(TaskResult::Event(Event::CallCompleted { then, response })).await;
+            let _send_result =
+                task_result_sender.send(TaskResult::Event(Event::CallCompleted { then, response })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
@@ -58,8 +59,10 @@ impl ActorHost {
     /// the number of write queues of its topic.
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
         let (result_sender, result_receiver) = oneshot::channel();
-        let enqueue_error = self.resources.escapes.try_send(EscapeRequest { message, write_queues, result_sender }).err();
-        let (task_result_sender, limit) = (self.resources.task_result_sender.clone(), self.resources.escapes.max_capacity());
+        let enqueue_error =
+            self.resources.escapes.try_send(EscapeRequest { message, write_queues, result_sender }).err();
+        let (task_result_sender, limit) =
+            (self.resources.task_result_sender.clone(), self.resources.escapes.max_capacity());
         let task = async move {
             let result = match enqueue_error {
                 Some(enqueue_error) => Err(format!(

@@ -47,7 +47,8 @@ impl ActorHost {
 
     /// Pushes a reply message to the requesting client and reports the client's response to the Core.
     pub(super) fn push_reply(&self, connection_id: ConnectionId, command: Command, reply: Box<PendingReply>) {
-        let (connection, task_result_sender) = (self.connections.get(&connection_id).cloned(), self.resources.task_result_sender.clone());
+        let (connection, task_result_sender) =
+            (self.connections.get(&connection_id).cloned(), self.resources.task_result_sender.clone());
         let task = async move {
             let response = match connection {
                 Some(connection) => {

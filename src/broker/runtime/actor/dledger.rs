@@ -81,7 +81,11 @@ impl ActorHost {
             is_changed
         });
         // Metadata is fetched from the leader's request address.
-        let upstream = MasterAddresses { address: request_address.map(|address| address.to_string()), ha_address, local_link: None };
+        let upstream = MasterAddresses {
+            address: request_address.map(|address| address.to_string()),
+            ha_address,
+            local_link: None,
+        };
         self.resources.upstream.send_if_modified(|current| {
             let is_changed = *current != upstream;
             *current = upstream;

@@ -94,7 +94,9 @@ impl Host for ActorHost {
             }
             Action::CallClient { to, command, reply_to } => self.call_client(to, command, reply_to),
             Action::PushReply { to, command, reply } => self.push_reply(to, command, reply),
-            Action::QueryConsumerStatus { clients, command, reply_to } => self.query_consumer_status(clients, &command, reply_to),
+            Action::QueryConsumerStatus { clients, command, reply_to } => {
+                self.query_consumer_status(clients, &command, reply_to)
+            }
             Action::SaveEpochs { content } => self.save_epochs(content),
             Action::SaveSlaves { content } => self.save_slaves(content),
             Action::PublishRegistration => drop(self.resources.registration.send_replace(core.registration_info())),

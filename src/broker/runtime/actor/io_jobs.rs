@@ -34,8 +34,11 @@ impl ActorHost {
         let pool = tasks.compute_pool().clone();
         let encode = async move {
             let encoded = AssertUnwindSafe(pool.run(content)).catch_unwind().await;
-            let task_result =
-                encoded.map_or(TaskResult::JobPanicked, |content| TaskResult::FileEncoded { file, content, pre_persist });
+            let task_result = encoded.map_or(TaskResult::JobPanicked, |content| TaskResult::FileEncoded {
+                file,
+                content,
+                pre_persist,
+            });
             let _send_result = task_result_sender.send(task_result).await;
         };
         drop(tasks.spawn(TaskKind::Compute, &self.resources.broker_label, encode));
@@ -99,7 +102,8 @@ impl ActorHost {
         write: impl FnOnce(&dyn Disk) -> Result<(), String> + Send + 'static,
         to_event: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
-        let (disk, task_result_sender) = (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
+        let (disk, task_result_sender) =
+            (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
             let mut guard = CompletionGuard::new(task_result_sender);
             let result = write(&*disk);
@@ -109,7 +113,8 @@ impl ActorHost {
 
     /// Writes changed settings to the broker's `.conf` file.
     pub(super) fn rewrite_config(&mut self, path: PathBuf, changes: Vec<Change>) {
-        let (disk, task_result_sender) = (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
+        let (disk, task_result_sender) =
+            (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
             let mut guard = CompletionGuard::new(task_result_sender);
             let result = rewrite_file(&*disk, &path, &changes);
@@ -134,7 +139,8 @@ impl ActorHost {
     /// combined with the fsyncs of other brokers on the same disk device. The callback's `is_durable` is true if the
     /// shared fsync has already made this job's data durable.
     pub(super) fn wrap_store_job(&self, job: crate::store::Job) -> Job {
-        let (disk, task_result_sender) = (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
+        let (disk, task_result_sender) =
+            (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
         if job.log_sync_device().is_none() {
             return Box::new(move || {
                 let mut guard = CompletionGuard::new(task_result_sender);

@@ -37,8 +37,9 @@ impl ActorHost {
     /// replicates from another broker, and whether it is the acting master. After the broker stops acting as master,
     /// the second flag stays set until the deliveries of delayed messages that it began have finished.
     pub(super) fn publish_log_state(&mut self, machine: &Machine) {
-        let publish_flag =
-            |sender: &watch::Sender<bool>, value| sender.send_if_modified(|current| std::mem::replace(current, value) != value);
+        let publish_flag = |sender: &watch::Sender<bool>, value| {
+            sender.send_if_modified(|current| std::mem::replace(current, value) != value)
+        };
         publish_flag(&self.resources.is_following, machine.core.ha.is_following());
         let Core { ha, schedule, .. } = &machine.core;
         let is_acting_master =

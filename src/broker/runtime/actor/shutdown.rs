@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::dledger::is_write_completion;
-use super::{Actor, TaskResult, InputBuffers};
+use super::{Actor, InputBuffers, TaskResult};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::{Host, Input};

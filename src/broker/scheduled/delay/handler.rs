@@ -68,8 +68,10 @@ impl Core {
                 continue;
             }
             let due = self.schedule.delays.due(self.context.time, level, entry.offset, entry.due);
-            let replacement_timer =
-                entry.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.context, record, due));
+            let replacement_timer = entry
+                .record
+                .as_ref()
+                .and_then(|record| to_replacement_timer(&self.metadata, &self.context, record, due));
             // Stop at a message that is not due yet, unless it can be copied forward or dropped as cancelled now.
             if let (
                 Due::At(due),
@@ -142,7 +144,13 @@ fn is_discarded_retry(metadata: &Metadata, target: &str, message: &RecordView<'_
 
 /// Records that a message is missing locally, if another broker may still have it. The saved delay offset then does not
 /// pass the message, so that the other broker can deliver it later.
-fn record_missing(schedule: &mut ScheduledMessages, ha: &HaState, context: &BrokerContext, level: usize, offset: QueueOffset) {
+fn record_missing(
+    schedule: &mut ScheduledMessages,
+    ha: &HaState,
+    context: &BrokerContext,
+    level: usize,
+    offset: QueueOffset,
+) {
     if ha.others_may_have_more_messages(context) {
         schedule.delays.mark_missing(level, offset);
     }
@@ -158,8 +166,10 @@ fn to_replacement_timer(
     due: Due,
 ) -> Option<Result<NewMessage, UndeliveredReason>> {
     // Retention wants to delete the commit log below the offset `expiring_before`.
-    let (now, expiring_before) =
-        (context.time, context.view.pending_deletion_end().filter(|_| context.config.timers.enabled && !context.is_slave())?);
+    let (now, expiring_before) = (
+        context.time,
+        context.view.pending_deletion_end().filter(|_| context.config.timers.enabled && !context.is_slave())?,
+    );
     let time = match due {
         // A due message is simply delivered, unless the disk has no space left for deliveries.
         Due::Now if context.view.bytes_available_for_pending_work() > 0 => return None,
@@ -282,7 +292,11 @@ pub(crate) enum UndeliveredReason {
 
 /// Builds the message to deliver from a stored record. As in Java, all properties are kept, including DELAY, REAL_TOPIC
 /// and REAL_QID.
-pub(crate) fn due_message(metadata: &Metadata, context: &BrokerContext, record: &Bytes) -> Result<NewMessage, UndeliveredReason> {
+pub(crate) fn due_message(
+    metadata: &Metadata,
+    context: &BrokerContext,
+    record: &Bytes,
+) -> Result<NewMessage, UndeliveredReason> {
     let message = RecordView::parse(record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
     let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
     let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(UndeliveredReason::Unreadable)?;

@@ -255,7 +255,8 @@ impl Delays {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let Some(saved_offset) = file.offset_table.get(&(index + 1).to_string()) else { continue };
             self.changes.record_change_if(level.durable_offset != QueueOffset(*saved_offset));
-            (level.next, level.durable_offset, level.first_missing) = (QueueOffset(*saved_offset), QueueOffset(*saved_offset), None);
+            (level.next, level.durable_offset, level.first_missing) =
+                (QueueOffset(*saved_offset), QueueOffset(*saved_offset), None);
         }
         self.changes.record_change_if(self.version != file.data_version);
         self.version = file.data_version;
@@ -379,7 +380,8 @@ impl Delays {
     /// Makes all waiting levels read again when retention selects another file for deletion, since that file may hold
     /// their messages. `expiring_before` is the commit log offset below which retention wants to delete files.
     pub fn wake_for_retention(&mut self, now: Now, expiring_before: Option<PhysicalOffset>) {
-        if std::mem::replace(&mut self.expiring_before, expiring_before) != expiring_before && expiring_before.is_some() {
+        if std::mem::replace(&mut self.expiring_before, expiring_before) != expiring_before && expiring_before.is_some()
+        {
             self.levels.iter_mut().filter(|level| level.has_waiting_messages()).for_each(|level| level.due = now);
         }
     }
@@ -427,7 +429,13 @@ impl Delays {
 
     /// Completes a read. Each message below `next` is either listed in `offsets_in_delivery` or was skipped. `due` is
     /// the due time of the message at `next`.
-    pub fn on_read_done(&mut self, level: usize, next: QueueOffset, offsets_in_delivery: &[QueueOffset], due: Option<DueTime>) {
+    pub fn on_read_done(
+        &mut self,
+        level: usize,
+        next: QueueOffset,
+        offsets_in_delivery: &[QueueOffset],
+        due: Option<DueTime>,
+    ) {
         let Some(level) = self.level_mut(level) else { return };
         assert!(level.is_reading, "a read finished while the level was not reading");
         level.is_reading = false;
@@ -445,7 +453,9 @@ impl Delays {
     /// Records that the copy of the message at `offset` was appended and ends at commit log offset `end`.
     pub fn on_delivered(&mut self, now: Now, level: usize, offset: QueueOffset, end: PhysicalOffset) {
         let Some(level) = self.level_mut(level) else { return };
-        if let Some((_, copy_end)) = level.pending_deliveries.iter_mut().find(|(pending_offset, _)| *pending_offset == offset) {
+        if let Some((_, copy_end)) =
+            level.pending_deliveries.iter_mut().find(|(pending_offset, _)| *pending_offset == offset)
+        {
             *copy_end = Some(end);
         }
         level.finish_delivery(now);

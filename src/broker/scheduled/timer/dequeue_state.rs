@@ -53,10 +53,15 @@ pub struct TimerDelivery {
 
 impl TimerDelivery {
     /// Switches to the delivery mode `mode`. Returns `mode` if the next batch may start now, and otherwise `None`.
-    pub fn set_mode_and_check_ready(&mut self, context: &BrokerContext, mode: Option<DeliveryMode>) -> Option<DeliveryMode> {
+    pub fn set_mode_and_check_ready(
+        &mut self,
+        context: &BrokerContext,
+        mode: Option<DeliveryMode>,
+    ) -> Option<DeliveryMode> {
         let end = context.view.log_range().1;
         if mode != self.mode {
-            (self.mode, self.awaited_dispatch_offset, self.progress_after_escape, self.unsent_messages) = (mode, end, None, Vec::new());
+            (self.mode, self.awaited_dispatch_offset, self.progress_after_escape, self.unsent_messages) =
+                (mode, end, None, Vec::new());
             self.recalls = RecentRecalls::default();
         }
         let is_idle =

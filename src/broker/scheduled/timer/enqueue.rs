@@ -42,7 +42,9 @@ pub fn transform_timer_message(context: &BrokerContext, message: &mut NewMessage
         return Err(illegal(&format!("its delay of {delay}ms is above the max delay {max}ms (timerMaxDelaySec)")));
     }
     let slot = timer::slot_of(time, options.precision_millis);
-    if !is_recall && context.view.timer_metrics().is_some_and(|wheel| wheel.congested_slots.binary_search(&slot).is_ok()) {
+    if !is_recall
+        && context.view.timer_metrics().is_some_and(|wheel| wheel.congested_slots.binary_search(&slot).is_ok())
+    {
         let timers_per_slot_max = options.slot_max;
         return Err(Error::TimerCongested { max: timers_per_slot_max });
     }

@@ -39,7 +39,7 @@ use crate::protocol::short_text::ShortText;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 use crate::remoting::LazyResponse;
-use crate::store::{AppendError, Appended, AppendItem, PreparedMessages};
+use crate::store::{AppendError, AppendItem, Appended, PreparedMessages};
 
 /// The state of a fast-path send, passed from the connection task to the broker actor and back in a single allocation.
 #[derive(Debug)]
@@ -120,7 +120,11 @@ impl FastPathSend {
     }
 
     /// Returns the topic if it exists and accepts this send. `None` leaves the decision to the general path.
-    fn writable_topic<'c>(&self, metadata: &'c Metadata, context: &BrokerContext) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
+    fn writable_topic<'c>(
+        &self,
+        metadata: &'c Metadata,
+        context: &BrokerContext,
+    ) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
         let (name, config) = metadata.topics.get(&self.topic)?;
         let is_writable = perm::is_writable(config.perm & i32::from(context.config.requests.permission))
             && self.response_draft.queue.0 < config.write_queue_nums
@@ -129,7 +133,12 @@ impl FastPathSend {
     }
 
     /// Adds the broker's properties to a single (non-batch) message, and a unique key if it has none.
-    fn add_broker_properties_and_unique_key(&mut self, topic: &str, context: &BrokerContext, unique_ids: &mut UniqueKeyGenerator) {
+    fn add_broker_properties_and_unique_key(
+        &mut self,
+        topic: &str,
+        context: &BrokerContext,
+        unique_ids: &mut UniqueKeyGenerator,
+    ) {
         self.messages.add_properties(context.added_properties());
         if self.response_draft.unique_key.is_none() {
             let unique_key = unique_ids.next(context.time.wall);
@@ -218,7 +227,9 @@ impl Core {
     ) {
         let appended = match self.ha.check_still_leader(&self.context, result) {
             Ok(appended) => appended,
-            Err(error) => return actions.push(handler::count_failed_append_and_reply(&mut self.stats, request_id, &error)),
+            Err(error) => {
+                return actions.push(handler::count_failed_append_and_reply(&mut self.stats, request_id, &error));
+            }
         };
         self.stats.record_append(self.context.time.steady, &topic, Some(send.kind), &appended);
         if durability.is_immediate() {

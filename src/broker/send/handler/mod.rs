@@ -159,10 +159,16 @@ impl Core {
             property_limit::shrink_to_limit(&mut message);
         }
         let recall_handle = timer_slot.and_then(|slot| {
-            crate::broker::scheduled::timer::handler::recall::encode_handle(&self.context, header.topic, slot, &unique_key)
+            crate::broker::scheduled::timer::handler::recall::encode_handle(
+                &self.context,
+                header.topic,
+                slot,
+                &unique_key,
+            )
         });
-        let half =
-            is_half.then(|| self.transactions.prepare(&self.context, header.producer_group, &mut message)).transpose()?;
+        let half = is_half
+            .then(|| self.transactions.prepare(&self.context, header.producer_group, &mut message))
+            .transpose()?;
         let topic = Arc::clone(&message.topic);
         let response_draft =
             SendResponseDraft { recall_handle, ..SendResponseDraft::new(reported_queue, Some(unique_key)) };
@@ -314,8 +320,7 @@ pub(super) fn check_send_and_resolve_topic(
     // A broker without write permission rejects sends to ordered topics, but never those to a retry topic. Ordered
     // consumers send their dead letters to their retry topic and are blocked until that succeeds.
     let is_order_topic = || {
-        !topic_name::is_retry(header.topic)
-            && metadata.topics.get(header.topic).is_some_and(|(_, config)| config.order)
+        !topic_name::is_retry(header.topic) && metadata.topics.get(header.topic).is_some_and(|(_, config)| config.order)
     };
     if !perm::is_writable(i32::from(context.config.requests.permission)) && is_order_topic() {
         return Err(Error::BrokerNotWritable { broker: context.config.addresses.client.to_string() });
@@ -366,7 +371,9 @@ fn find_or_create_topic(
     // No topic is created while memory is low. Retry and dead letter topics are exempt, because their messages were
     // accepted earlier.
     if !is_retry && !topic_name::is_dlq(header.topic) {
-        context.check_memory_for_new_entry(|| metadata.topics.template_for(&new_topic, context.config.topics.auto_create).is_some())?;
+        context.check_memory_for_new_entry(|| {
+            metadata.topics.template_for(&new_topic, context.config.topics.auto_create).is_some()
+        })?;
     }
     if let Some(name) = metadata.topics.create_from_default(now, &new_topic, context.config.topics.auto_create) {
         tracing::info!(broker = %context.identity, topic = %name, "topic created by a send");
@@ -474,7 +481,12 @@ pub(super) fn stored_sys_flag(client_flag: i32, config: &TopicConfig) -> i32 {
 /// Returns the queue for a message's priority, even if the topic's message type is not PRIORITY. The queue id equals
 /// the priority, and the last queue also takes all higher priorities. For a FIFO, delayed or transactional message,
 /// removes the priority property and returns `None`.
-fn queue_for_priority(kind: MessageKind, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
+fn queue_for_priority(
+    kind: MessageKind,
+    topic: &str,
+    config: &TopicConfig,
+    properties: &mut String,
+) -> Option<QueueId> {
     let priority: i32 = properties::get(properties, key::PRIORITY)?.parse().ok().filter(|priority| *priority >= 0)?;
     if kind != MessageKind::Normal {
         properties::remove(properties, key::PRIORITY);

@@ -64,7 +64,8 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (mut topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.context, now, &header, client)?;
+        let (mut topic, config) =
+            check_send_and_resolve_topic(&mut self.metadata, &self.context, now, &header, client)?;
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
         if directives.prepares_transaction {

@@ -12,7 +12,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{self, BodyCrc};
-use crate::store::{KeyQuery, ReadMode, ConsumeQueueEntry};
+use crate::store::{ConsumeQueueEntry, KeyQuery, ReadMode};
 
 /// Here and in `RARE_PROPERTIES`, `=` and `;` stand for RocketMQ's separators `\u{1}` and `\u{2}`. The item `open` is
 /// deliberately malformed: it has neither separator.
@@ -46,22 +46,24 @@ fn send_request() -> impl Strategy<Value = Command> {
     let topic = prop_oneof![8 => Just("T"), 1 => select(&["New", "%RETRY%g", "no name", "SCHEDULE_TOPIC_XXXX"][..])];
     let queue = select(&["0", "1", "0", "1", "2", "-1"][..]);
     let batch = prop::option::weighted(0.3, prop::collection::vec((any::<i32>(), body(), properties()), 0..4));
-    (topic, queue, properties(), body(), batch, 0..64).prop_map(|(topic, queue, properties, body, batch, first_field_value)| {
-        let mut send = command(request::SEND_MESSAGE_V2, &send_fields(topic, queue, &properties), body);
-        // In SEND_MESSAGE_V2, `f` is sysFlag, `g` the born timestamp, `h` the flag and `j` the reconsume times. The
-        // field `m` marks a batch.
-        ["f", "g", "h", "j"].iter().zip(first_field_value..).for_each(|(name, value)| send.ext.set(name, value));
-        if let Some(messages) = batch {
-            let mut bytes = BytesMut::new();
-            for (flag, body, properties) in &messages {
-                batch::encode(&BatchMessage { flag: *flag, body, properties: properties.as_bytes() }, &mut bytes)
-                    .unwrap();
+    (topic, queue, properties(), body(), batch, 0..64).prop_map(
+        |(topic, queue, properties, body, batch, first_field_value)| {
+            let mut send = command(request::SEND_MESSAGE_V2, &send_fields(topic, queue, &properties), body);
+            // In SEND_MESSAGE_V2, `f` is sysFlag, `g` the born timestamp, `h` the flag and `j` the reconsume times. The
+            // field `m` marks a batch.
+            ["f", "g", "h", "j"].iter().zip(first_field_value..).for_each(|(name, value)| send.ext.set(name, value));
+            if let Some(messages) = batch {
+                let mut bytes = BytesMut::new();
+                for (flag, body, properties) in &messages {
+                    batch::encode(&BatchMessage { flag: *flag, body, properties: properties.as_bytes() }, &mut bytes)
+                        .unwrap();
+                }
+                send.ext.set("m", true);
+                send.body = bytes.freeze().into();
             }
-            send.ext.set("m", true);
-            send.body = bytes.freeze().into();
-        }
-        send
-    })
+            send
+        },
+    )
 }
 
 /// Returns the commit log, the consume queue entries, and the results of index lookups for each record's keys.

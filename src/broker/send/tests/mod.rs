@@ -255,8 +255,13 @@ fn put_latency_includes_the_batch_write() {
 /// Sends CONSUMER_SEND_MSG_BACK for the message at commit log offset `offset`. A `delay_level` of 0 lets the broker
 /// choose, and -1 requests a dead letter.
 fn send_back(broker: &mut TestBroker, offset: &str, delay_level: &str, max_reconsume_times: &str) -> Command {
-    let fields =
-        [("offset", offset), ("group", "g"), ("delayLevel", delay_level), ("originTopic", "t"), ("maxReconsumeTimes", max_reconsume_times)];
+    let fields = [
+        ("offset", offset),
+        ("group", "g"),
+        ("delayLevel", delay_level),
+        ("originTopic", "t"),
+        ("maxReconsumeTimes", max_reconsume_times),
+    ];
     broker.call(CONSUMER_SEND_MSG_BACK, &fields, "")
 }
 
@@ -270,7 +275,8 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
     assert_eq!(max_offset(&broker, "SCHEDULE_TOPIC_XXXX", 2), 1, "level 3 for the first retry");
     broker.advance_millis(10_000);
     assert_eq!(max_offset(&broker, "%RETRY%g", 0), 1);
-    let topics = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| last_message_property(&broker, "%RETRY%g", 0, name).unwrap_or_default());
+    let topics = ["RETRY_TOPIC", "REAL_TOPIC"]
+        .map(|name| last_message_property(&broker, "%RETRY%g", 0, name).unwrap_or_default());
     assert_eq!(topics, ["t", "%RETRY%g"]);
     assert_eq!(send_back(&mut broker, "0", "-1", "16").code, 0);
     assert_eq!(send_back(&mut broker, "0", "0", "0").code, 0);
@@ -297,7 +303,8 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
 
 #[test]
 fn send_back_waits_for_neither_flush_nor_replication() {
-    let config_lines = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"";
+    let config_lines =
+        "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"";
     let mut broker = TestBroker::with_config(config_lines);
     broker.create_topic("t");
     broker.create_group("g");

@@ -4,7 +4,10 @@
 //! check-backs. To *resume* it is to restart its check-backs with RESUME_CHECK_HALF_MESSAGE. A *decision* is a commit
 //! or rollback. `bodies` concatenates the message bodies of a topic.
 
-use super::{CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end_transaction, end_request, send_half_message, resume_checks};
+use super::{
+    CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end_request, end_transaction, resume_checks,
+    send_half_message,
+};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::testing::messages::{bodies, broker_with_topic, expire_first_file};
@@ -122,7 +125,10 @@ fn rollback_is_final_for_a_half_message_copied_before_its_file_expired() {
     let copy = collect_checks(&mut broker, 10_000).remove(0);
     assert_eq!(end_transaction(&mut broker, &copy, ROLLBACK), 0);
     let mut broker = broker.crash_and_reopen();
-    assert_eq!([end_transaction(&mut broker, &copy, COMMIT), resume_checks(&mut broker, copy.commit_log_offset)], [ILLEGAL_OPERATION; 2]);
+    assert_eq!(
+        [end_transaction(&mut broker, &copy, COMMIT), resume_checks(&mut broker, copy.commit_log_offset)],
+        [ILLEGAL_OPERATION; 2]
+    );
 }
 
 #[test]

@@ -57,7 +57,11 @@ pub(crate) fn send_half_message(broker: &mut TestBroker, id: &str, extra: &[(&st
     let response = broker.take_response(request_id).unwrap();
     assert_eq!(response.code, 0, "{:?}", response.remark);
     let commit_log_offset = message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1;
-    HalfReceipt { id: id.to_owned(), queue_offset: response.ext.get("queueOffset").unwrap().to_owned(), commit_log_offset }
+    HalfReceipt {
+        id: id.to_owned(),
+        queue_offset: response.ext.get("queueOffset").unwrap().to_owned(),
+        commit_log_offset,
+    }
 }
 
 /// Builds an END_TRANSACTION request. The header fields in `extra` override the defaults.
@@ -228,13 +232,19 @@ fn no_check_back_before_the_timeout_or_during_immunity() {
 fn transaction_past_the_check_limit_can_be_resumed_or_committed_late() {
     let mut broker = broker_with_topic("transactionCheckMax = 2");
     let [a, b] = ["a", "b"].map(|id| send_half_message(&mut broker, id, &[]));
-    assert_eq!([(); 4].map(|()| transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS))), ["ab", "ab", "", ""]);
+    assert_eq!(
+        [(); 4].map(|()| transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS))),
+        ["ab", "ab", "", ""]
+    );
     assert_eq!(bodies(&broker, GIVEN_UP_TOPIC), "ab");
     assert!(broker.machine.core.metadata.topics.get(GIVEN_UP_TOPIC).is_some());
     assert_eq!([(); 2].map(|()| resume_checks(&mut broker, a.commit_log_offset)), [0, 0]);
     assert_eq!([(); 2].map(|()| end_transaction(&mut broker, &b, COMMIT)), [0, 0]);
     let resumed_checks = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS);
-    assert_eq!((transaction_ids(&resumed_checks), end_transaction(&mut broker, &resumed_checks[0], COMMIT)), ("a".to_owned(), 0));
+    assert_eq!(
+        (transaction_ids(&resumed_checks), end_transaction(&mut broker, &resumed_checks[0], COMMIT)),
+        ("a".to_owned(), 0)
+    );
     restart(&mut broker, Vec::new(), 0);
     assert_eq!((resume_checks(&mut broker, a.commit_log_offset), end_transaction(&mut broker, &b, COMMIT)), (604, 0));
     assert_eq!((collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), bodies(&broker, "t")), (0, "ba".to_owned()));
@@ -282,7 +292,11 @@ fn half_message_copies_made_by_java_are_not_checked_once_the_original_has_ended(
             NewMessage { body: "1".into(), ..messages(&broker, OP_TOPIC).remove(0) },
         ];
         restart(&mut broker, added_messages, replay_offset);
-        assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a", "replay from offset {replay_offset}");
+        assert_eq!(
+            transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)),
+            "a",
+            "replay from offset {replay_offset}"
+        );
     }
 }
 
@@ -360,7 +374,9 @@ fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
     messages(&master, HALF_TOPIC).into_iter().for_each(|message| slave.append_as_replicated(message));
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     slave.advance_millis(CHECK_INTERVAL_MILLIS);
-    let Some(Action::Escape { then, .. }) = slave.recorded_actions.pop() else { panic!("the slave must have started an escape") };
+    let Some(Action::Escape { then, .. }) = slave.recorded_actions.pop() else {
+        panic!("the slave must have started an escape")
+    };
     let step_down = |slave: &mut TestBroker| slave.call(crate::protocol::codes::own::STEP_DOWN, &[], "").code;
     assert_eq!(step_down(&mut slave), 2);
     slave.handle_event(Event::Escaped { then, result: Ok(()) });
@@ -401,7 +417,8 @@ fn acting_master_forwards_transactions_in_offset_order() {
 
 #[test]
 fn committed_message_is_the_same_from_cache_or_log() {
-    let stale_properties = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
+    let stale_properties =
+        [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
     for extra in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale_properties] {
         let [cached, from_log] = [false, true].map(|restarts| {
             let mut broker = broker_with_topic("");

@@ -29,7 +29,7 @@ use self::state::RegistrationState;
 use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
 use crate::broker::metadata::snapshot::RegisteredTopics;
-use crate::broker::{Members, MasterAddresses};
+use crate::broker::{MasterAddresses, Members};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
 /// The current time on the monotonic clock and on the wall clock.
@@ -321,9 +321,10 @@ impl RegistrationPlan {
                 let (response, error) = match outcome {
                     Outcome::Members(members) => (Some(members), None),
                     Outcome::Failed(error) | Outcome::Unreachable(error) => (None, Some(error)),
-                    Outcome::Done | Outcome::SlaveRegistered(_) | Outcome::VersionCompared { .. } | Outcome::DuplicateMaster(_) => {
-                        (None, None)
-                    }
+                    Outcome::Done
+                    | Outcome::SlaveRegistered(_)
+                    | Outcome::VersionCompared { .. }
+                    | Outcome::DuplicateMaster(_) => (None, None),
                 };
                 let is_first_failure = state.member_poll.complete(response);
                 self.merge_members(identity);

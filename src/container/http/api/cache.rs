@@ -64,7 +64,11 @@ impl<T> Cache<T> {
         }
         let (value, cost) = collect.await;
         let collected_at = env.clock.monotonic();
-        Arc::clone(latest.insert(Arc::new(Collected { value, collected_at, expires_at: collected_at + cost.reuse_time() })))
+        Arc::clone(latest.insert(Arc::new(Collected {
+            value,
+            collected_at,
+            expires_at: collected_at + cost.reuse_time(),
+        })))
     }
 }
 

@@ -141,7 +141,8 @@ impl GroupSum<'_> {
 
 impl GroupRow {
     fn is_behind(&self) -> bool {
-        self.lag_ms >= Some(BEHIND_AFTER_MILLIS) && (self.consumers > 0 || self.lag_messages > OFFLINE_GROUP_LAG_THRESHOLD)
+        self.lag_ms >= Some(BEHIND_AFTER_MILLIS)
+            && (self.consumers > 0 || self.lag_messages > OFFLINE_GROUP_LAG_THRESHOLD)
     }
 }
 

@@ -38,7 +38,10 @@ pub(super) fn encode(command: &Command, out: &mut BytesMut) {
         return write(command, out, write_escaped);
     }
     let start = out.len();
-    out.resize(start + fields_text.len() + remark.len() + command.ext.len() * FIELD_OVERHEAD_BYTES + HEADER_OVERHEAD_BYTES, 0);
+    out.resize(
+        start + fields_text.len() + remark.len() + command.ext.len() * FIELD_OVERHEAD_BYTES + HEADER_OVERHEAD_BYTES,
+        0,
+    );
     let mut rest = &mut out[start..];
     write(command, &mut rest, |rest, text| rest.put_slice(text.as_bytes()));
     let unused = rest.len();

@@ -8,7 +8,9 @@
 use std::fmt::Write as _;
 
 use super::brokers::DeploymentKind;
-use super::results::{BenchMetric, Comparison, CAPACITY_P99_MS_MAX, CAPACITY_RATE, ROUNDS_MIN, Report, Scenario, Spread};
+use super::results::{
+    BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, ROUNDS_MIN, Report, Scenario, Spread,
+};
 use crate::tools::bench::stats::format_number;
 
 /// Renders the report as Markdown that is also readable in a terminal.
@@ -115,7 +117,8 @@ fn capacity_summary(report: &Report) -> String {
         .into_iter()
         .filter(|kind| report.deployment_kinds().contains(kind));
     let broker_count_scenarios = report.scenarios(|scenario| matches!(scenario, Scenario::BrokerCount(_)));
-    let smallest_count_label = broker_count_scenarios.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
+    let smallest_count_label =
+        broker_count_scenarios.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
     let describe = |kind: DeploymentKind| {
         let (brokers, has_larger_count_failed) = report.max_hosted_brokers(kind);
         let Some(brokers) = brokers else {
@@ -139,7 +142,12 @@ fn neighbour_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
         let p99 = |scenario| report.spread(kind, scenario, BenchMetric::P99Ms);
         let (alone, with_neighbour) = p99(Scenario::IdleNeighbour).zip(p99(Scenario::NoisyNeighbour))?;
-        Some(format!("{}: {} ms instead of {}", kind.name(), format_number(with_neighbour.median), format_number(alone.median)))
+        Some(format!(
+            "{}: {} ms instead of {}",
+            kind.name(),
+            format_number(with_neighbour.median),
+            format_number(alone.median)
+        ))
     };
     let costs: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
     let comparison =

@@ -259,8 +259,12 @@ pub(super) mod tests {
 
     #[test]
     fn failed_requests_are_reported_even_if_only_one_round_has_them() {
-        let report =
-            report(samples(DeploymentKind::OneProcess, Scenario::Saturated, BenchMetric::FailedRequests, &[0.0, 7.0, 0.0]));
+        let report = report(samples(
+            DeploymentKind::OneProcess,
+            Scenario::Saturated,
+            BenchMetric::FailedRequests,
+            &[0.0, 7.0, 0.0],
+        ));
         assert!((report.failed_requests(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
     }
 

@@ -155,7 +155,8 @@ impl TrialRunner<'_> {
 
     async fn start(&self, kind: DeploymentKind, broker_count: u32) -> Result<Brokers, Error> {
         let TrialRunner { program, class_path, ref ports, .. } = *self;
-        Brokers::start(self.env, &DeploymentPlan { kind, brokers: broker_count as usize, program, class_path, ports }).await
+        Brokers::start(self.env, &DeploymentPlan { kind, brokers: broker_count as usize, program, class_path, ports })
+            .await
     }
 
     /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and

@@ -160,7 +160,9 @@ fn check_clock(facts: &BrokerFacts, report: &mut Report) {
             "Compare the clocks by hand.",
         );
     };
-    for (skew, direction) in [(earliest.saturating_sub(query_end), "ahead of"), (query_start.saturating_sub(latest), "behind")] {
+    for (skew, direction) in
+        [(earliest.saturating_sub(query_end), "ahead of"), (query_start.saturating_sub(latest), "behind")]
+    {
         if skew >= CLOCK_SKEW_MILLIS_MAX {
             let problem = format!("the clock of {broker} is {} {direction} this machine's", format::duration(skew));
             report.add_finding(

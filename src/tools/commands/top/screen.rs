@@ -46,7 +46,11 @@ struct Screen {
 }
 
 /// Shows `initial_snapshot` and refreshes it periodically, until the user quits or a signal arrives.
-pub(super) async fn run(admin: &AdminClient, arguments: &Arguments, initial_snapshot: Partial<Snapshot>) -> io::Result<()> {
+pub(super) async fn run(
+    admin: &AdminClient,
+    arguments: &Arguments,
+    initial_snapshot: Partial<Snapshot>,
+) -> io::Result<()> {
     let mut screen = Screen { view: arguments.view as usize, ..Screen::default() };
     screen.update(Ok(initial_snapshot), admin.now().0);
     // The handlers are installed first, so that no signal can leave the terminal in raw mode.
@@ -150,7 +154,8 @@ impl Screen {
         if self.problems.len() > PROBLEM_LINES_MAX {
             problems.push(Line::raw(format!("and {} more", self.problems.len() - PROBLEM_LINES_MAX)));
         }
-        let (one_line, problem_lines) = (Constraint::Length(1), Constraint::Length(problems.len().try_into().unwrap_or(0)));
+        let (one_line, problem_lines) =
+            (Constraint::Length(1), Constraint::Length(problems.len().try_into().unwrap_or(0)));
         let [tabs, alerts, header, body, footer] =
             Layout::vertical([one_line, problem_lines, one_line, Constraint::Fill(1), one_line]).areas(frame.area());
         self.page_rows = usize::from(body.height);

@@ -218,7 +218,10 @@ impl World {
             }
             Action::Persist { file, content } => {
                 let path = config.store.config_dir().join(file.file_name());
-                self.write_file(broker, path, Some(content.run()), move |result| Event::MetadataFileSaved { file, result });
+                self.write_file(broker, path, Some(content.run()), move |result| Event::MetadataFileSaved {
+                    file,
+                    result,
+                });
             }
             Action::CheckTransaction { command, .. } => self.on_transaction_check(&command),
             Action::Scan(scan) => {

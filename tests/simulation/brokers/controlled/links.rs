@@ -303,7 +303,8 @@ impl World {
         follower.set_term(Some(term));
         *up = Some(Uplink { id, to, term, stage: Stage::Open });
         let hello = follower.on_connected(now, log);
-        let to_replica = if log.controller_mode.unwrap().is_learner { FollowerIdentity::Learner } else { FollowerIdentity::Broker };
+        let to_replica =
+            if log.controller_mode.unwrap().is_learner { FollowerIdentity::Learner } else { FollowerIdentity::Broker };
         self.send_link_message(broker, (to, id), LinkMessage::Hello(hello, to_replica(hello.broker)));
     }
 

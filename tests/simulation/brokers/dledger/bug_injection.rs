@@ -142,8 +142,11 @@ impl RunningBroker {
         if batch.is_empty() {
             return;
         }
-        let write_kind =
-            LogWrite::Messages { appends: batch.len(), reject_sends_after: Duration::MAX, max_send_wait: Duration::MAX };
+        let write_kind = LogWrite::Messages {
+            appends: batch.len(),
+            reject_sends_after: Duration::MAX,
+            max_send_wait: Duration::MAX,
+        };
         let (results, _) = effects.run_log_write(write_kind, || store.append(&batch, now.wall));
         for (then, result) in continuations.into_iter().zip(results) {
             core.on_appended(now, Duration::ZERO, then, result, &mut follow_ups);

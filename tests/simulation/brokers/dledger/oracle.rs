@@ -47,7 +47,8 @@ impl World {
             running.membership_id = group.raft().membership().id;
             self.coverage.record("memberships");
         }
-        if group.raft().transfer_target().is_some() && !std::mem::replace(&mut running.is_transferring_leadership, true) {
+        if group.raft().transfer_target().is_some() && !std::mem::replace(&mut running.is_transferring_leadership, true)
+        {
             self.coverage.record("leadership transfers");
         }
         Ok(())

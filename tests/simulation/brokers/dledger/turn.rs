@@ -142,7 +142,9 @@ impl Host for TurnEffects {
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
-            Action::FindResetOffsets { lookup } => self.scans.push(crate::brokers::turn_effects::offset_search(*lookup)),
+            Action::FindResetOffsets { lookup } => {
+                self.scans.push(crate::brokers::turn_effects::offset_search(*lookup))
+            }
             Action::CallUpstream { command, then } => self.calls.push(Call { to: self.source, command, then }),
             _ => {}
         }

@@ -139,8 +139,10 @@ impl Broker {
                 before(&self.disk).unwrap();
             }
             let result = self.disk.replace(&self.config.store.config_dir().join(file.file_name()), &content, None);
-            self.inputs
-                .push(Input::Event(Event::MetadataFileSaved { file, result: result.map_err(|error| error.to_string()) }));
+            self.inputs.push(Input::Event(Event::MetadataFileSaved {
+                file,
+                result: result.map_err(|error| error.to_string()),
+            }));
         }
     }
 

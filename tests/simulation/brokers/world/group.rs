@@ -73,10 +73,9 @@ impl World {
             // A partition between hosts may also cut the host off from the NameServer.
             let reaches_name_server = !self.network.has_outbound_partition(member.node) || self.group.rng.percent(20);
             if reaches_name_server
-                && member
-                    .running
-                    .as_ref()
-                    .is_some_and(|running| !matches!(running.machine.core.ha.online_status(), OnlineStatus::PreOnline { .. }))
+                && member.running.as_ref().is_some_and(|running| {
+                    !matches!(running.machine.core.ha.online_status(), OnlineStatus::PreOnline { .. })
+                })
             {
                 *until = self.now + self.group.expiry_millis;
             }

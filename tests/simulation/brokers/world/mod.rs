@@ -661,10 +661,9 @@ impl World {
         let ends = ends.ok_or("a broker is not running")?;
         converged::check(ends[LEADER], &ends[1..])?;
         let pre_online = |member: &&Member| {
-            member
-                .running
-                .as_ref()
-                .is_some_and(|running| matches!(running.machine.core.ha.online_status(), OnlineStatus::PreOnline { .. }))
+            member.running.as_ref().is_some_and(|running| {
+                matches!(running.machine.core.ha.online_status(), OnlineStatus::PreOnline { .. })
+            })
         };
         converged::check_none_pre_online(self.members.iter().filter(pre_online).count())?;
         for member in 1..self.members.len() {

@@ -99,7 +99,8 @@ impl Core {
                 tracing::info!(broker = %self.context.identity, changed, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
-                let table = json::from_java(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
+                let table =
+                    json::from_java(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.groups.restore_from_slave(table);
                 tracing::info!(broker = %self.context.identity, changed, "merged the consumer groups of a slave");
             }
@@ -112,8 +113,8 @@ impl Core {
             }
             PreOnlineQuery::Timers => on_checkpoint_response(&mut self.schedule, response),
             PreOnlineQuery::ConsumerOffsets => {
-                let offsets =
-                    ConsumerOffsets::from_json(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
+                let offsets = ConsumerOffsets::from_json(&oversized::decompressed_body(response)?)
+                    .map_err(|error| error.to_string())?;
                 let topics = &self.metadata.topics;
                 let version = *offsets.version();
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
@@ -260,7 +261,8 @@ impl HaState {
         response: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
-        let requires_nonempty_peer_log = self.group.pre_online.as_ref().is_some_and(PreOnline::requires_nonempty_peer_log);
+        let requires_nonempty_peer_log =
+            self.group.pre_online.as_ref().is_some_and(PreOnline::requires_nonempty_peer_log);
         let Some(ha_address) =
             EpochCacheResponse::decode(&response.ext).ok().and_then(|header| header.ha_server_address)
         else {
@@ -300,7 +302,11 @@ impl HaState {
     /// reads, consumer offset queries (`Position`) and changes that could be lost, such as offset commits (`Online`). A
     /// master also rejects its slaves' metadata fetches (`Source`). This check lets through changes of topics and
     /// groups (`Tables`), offset resets (`Rewind`) and queries of min and max offsets (`Ends`).
-    pub(in crate::broker) fn check_pre_online(&self, context: &BrokerContext, requirement: Requirement) -> Result<(), Error> {
+    pub(in crate::broker) fn check_pre_online(
+        &self,
+        context: &BrokerContext,
+        requirement: Requirement,
+    ) -> Result<(), Error> {
         let OnlineStatus::PreOnline { waits_for } = self.online_status() else { return Ok(()) };
         let is_refused = match requirement {
             Requirement::Write
@@ -350,7 +356,8 @@ pub(in crate::broker) fn advance_pre_online(
             ha.group.next_step_at = None;
             ha.group.queried_address.clone_from(&address);
             let waits_for = format!("a response from broker {member} at {address}");
-            let (command, then) = (ha.build_pre_online_request(context, query), AfterCall::PreOnline { request: query });
+            let (command, then) =
+                (ha.build_pre_online_request(context, query), AfterCall::PreOnline { request: query });
             let timeout_millis =
                 if query.fetches_table() { oversized::TABLE_TIMEOUT_MILLIS } else { RESPONSE_TIMEOUT_MILLIS };
             actions.push(Action::CallPeer { address, command, timeout_millis, then });

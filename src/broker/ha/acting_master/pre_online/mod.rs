@@ -236,7 +236,9 @@ impl PreOnline {
             self.mark_caught_up(member);
             self.current_exchange = None;
         }
-        let Some((member, address)) = self.next_member(members) else { return self.step_after_last_member(now, slave_wait_deadline) };
+        let Some((member, address)) = self.next_member(members) else {
+            return self.step_after_last_member(now, slave_wait_deadline);
+        };
         let member_name = describe_member(member, address);
         if self.is_query_in_flight {
             return self.wait_step(None, &format!("a response from {member_name}"));
@@ -404,7 +406,8 @@ impl PreOnline {
                 self.record_failure(now, reason);
             }
             (Ok(Some(target)), Stage::CompareLog) => {
-                self.current_exchange = Some((member, Stage::CatchUp { target, previous_end: PhysicalOffset(-1), since: now }));
+                self.current_exchange =
+                    Some((member, Stage::CatchUp { target, previous_end: PhysicalOffset(-1), since: now }));
             }
             (Ok(_), Stage::CompareLog | Stage::CatchUp { .. }) => {
                 self.mark_caught_up(member);

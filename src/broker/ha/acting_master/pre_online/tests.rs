@@ -211,7 +211,10 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
         assert_eq!(step_at(&mut pre_online, now + 10_000, 400), format!("Some({})", now + 11_000));
         now += 11_000;
         if step_at(&mut pre_online, now, 400) == "LogEpochs 1" {
-            assert!(!pre_online.requires_nonempty_peer_log(), "slave 2 is the source, so the log of slave 1 may be empty");
+            assert!(
+                !pre_online.requires_nonempty_peer_log(),
+                "slave 2 is the source, so the log of slave 1 may be empty"
+            );
             pre_online.on_response(Moment(now), Ok(None));
             assert_eq!(step_at(&mut pre_online, now, 400), "LogEpochs 2");
         }
@@ -245,7 +248,10 @@ fn progress_resets_the_stall_count() {
     // The master gives up on a slave's log after three consecutive stalls. In the first three rounds, the master's log
     // grows before the stall, so the count restarts at 1. Only the fifth round therefore reaches the limit.
     for (round, end) in [10, 20, 30, 40, 40].into_iter().enumerate() {
-        assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::LogEpochs, .. }), "{round}");
+        assert!(
+            matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::LogEpochs, .. }),
+            "{round}"
+        );
         pre_online.on_response(Moment(now), Ok(Some(PhysicalOffset(100))));
         let _wait_step = step(&mut pre_online, now, end);
         let new_end = if round < 3 { end + 1 } else { end };

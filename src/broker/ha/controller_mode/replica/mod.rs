@@ -230,7 +230,13 @@ impl Replica {
     fn greeting(&self, gives_promise: bool) -> ReplicaGreeting<'_> {
         let broker_id = self.id().unwrap_or_default();
         let releases = self.as_master().is_some_and(|master| master.may_release_promises(self.now));
-        ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise: gives_promise, releases }
+        ReplicaGreeting {
+            broker_id,
+            master_epoch: self.term().0,
+            address: Some(&self.address),
+            promise: gives_promise,
+            releases,
+        }
     }
 
     /// Handles another mqcontainer replica's request for the HA address or for a promise, and returns the response

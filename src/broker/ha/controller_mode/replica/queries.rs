@@ -89,7 +89,10 @@ impl Replica {
             confirmed: self.confirm_offset,
             is_learner: self.mode.is_learner,
             knows_master: matches!(self.role_state, RoleState::Slave(Slave { master_ha_endpoint: Some(_), .. })),
-            master_is_java: matches!(self.role_state, RoleState::Slave(Slave { master_ha_endpoint: Some((_, true)), .. })),
+            master_is_java: matches!(
+                self.role_state,
+                RoleState::Slave(Slave { master_ha_endpoint: Some((_, true)), .. })
+            ),
         }
     }
 

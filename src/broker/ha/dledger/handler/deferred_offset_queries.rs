@@ -66,7 +66,8 @@ impl Core {
                 self.handle_request(now, to, &client, command, actions);
             }
         }
-        while let Some(DeferredQuery { request_id: to, .. }) = self.deferred_queries.pop_expired_query(self.context.time.steady)
+        while let Some(DeferredQuery { request_id: to, .. }) =
+            self.deferred_queries.pop_expired_query(self.context.time.steady)
         {
             actions.push(Action::Reply { to, response: unknown_commit_offset_error().to_response() });
         }

@@ -314,7 +314,8 @@ pub(super) fn discard_pending_changes(metadata: &mut Metadata, now: Millis) {
     undo_changes(metadata, now, 0);
     metadata.uncommitted.being_deleted.clear();
     metadata.uncommitted.deletions_applied_early.clear();
-    (metadata.uncommitted.pre_conversion_log_end, metadata.uncommitted.deleted_pre_conversion_topics) = (None, BTreeSet::new());
+    (metadata.uncommitted.pre_conversion_log_end, metadata.uncommitted.deleted_pre_conversion_topics) =
+        (None, BTreeSet::new());
 }
 
 /// Applies a committed change, whose record spans `start..end`, unless the table already contains it. `is_pending` is
@@ -340,7 +341,11 @@ fn commit_change(
 }
 
 /// Returns the end offset of the record at `start` and the change that it holds.
-fn parse_change(context: &BrokerContext, start: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, MetadataChange)> {
+fn parse_change(
+    context: &BrokerContext,
+    start: PhysicalOffset,
+    bytes: &Bytes,
+) -> Option<(PhysicalOffset, MetadataChange)> {
     let record = RecordView::parse(bytes, BodyCrc::Trust).ok()?;
     let end = start + i64::try_from(record.bytes.len()).unwrap_or(0);
     match MetadataChange::from_body(record.body) {
@@ -443,8 +448,13 @@ pub(in crate::broker) fn replay_metadata(
 }
 
 /// Returns the commit log offsets of the records of an internal topic that start at or after `position`.
-fn record_offsets_from(context: &BrokerContext, topic: &str, position: PhysicalOffset) -> Result<Vec<PhysicalOffset>, ReadError> {
-    let entry_at = |queue_offset| context.view.queue_entry(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
+fn record_offsets_from(
+    context: &BrokerContext,
+    topic: &str,
+    position: PhysicalOffset,
+) -> Result<Vec<PhysicalOffset>, ReadError> {
+    let entry_at =
+        |queue_offset| context.view.queue_entry(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
     let range = context.view.queue_range(topic, QueueId(0));
     let (mut low, mut high) = (range.min.0, range.max.0);
     while low < high {

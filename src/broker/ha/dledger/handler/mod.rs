@@ -13,7 +13,7 @@ pub(crate) mod shutdown;
 
 use smallvec::smallvec;
 
-use super::{MARKER_TOPIC, Member, UNCOMMITTED_MESSAGES_MAX, RaftStatus};
+use super::{MARKER_TOPIC, Member, RaftStatus, UNCOMMITTED_MESSAGES_MAX};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::{BrokerContext, initial_role};
 use crate::broker::engine::core::Core;
@@ -348,10 +348,12 @@ pub(in crate::broker) fn check_leadership(
     if !(member.has_leader_lease()) {
         return Err(ha.not_leader_error(context));
     }
-    let has_too_many_uncommitted = responses.waiters.len() >= UNCOMMITTED_MESSAGES_MAX || metadata.uncommitted.is_full();
+    let has_too_many_uncommitted =
+        responses.waiters.len() >= UNCOMMITTED_MESSAGES_MAX || metadata.uncommitted.is_full();
     if has_too_many_uncommitted && requirement != Requirement::Lock {
-        let reason =
-            format!("{UNCOMMITTED_MESSAGES_MAX} messages or metadata changes are waiting to be committed by the group, try again");
+        let reason = format!(
+            "{UNCOMMITTED_MESSAGES_MAX} messages or metadata changes are waiting to be committed by the group, try again"
+        );
         return Err(Error::Busy { reason });
     }
     Ok(())

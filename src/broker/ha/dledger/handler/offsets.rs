@@ -54,7 +54,9 @@ pub(super) fn append_changed_offsets(
     advance_offsets_position(consumer_state, context);
     let host = context.store_host();
     let Some(member) = &ha.log.raft_member else { return };
-    if !member.has_leader_lease() || context.time.steady < ha.next_offsets_record_at || !consumer_state.offsets.has_unlogged()
+    if !member.has_leader_lease()
+        || context.time.steady < ha.next_offsets_record_at
+        || !consumer_state.offsets.has_unlogged()
     {
         return;
     }

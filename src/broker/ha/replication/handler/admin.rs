@@ -56,7 +56,11 @@ impl HaState {
 
     /// Handles `mqadmin resetMasterFlushOffset` (908). A slave stores the offset only to report it in its HA status. As
     /// in Java, a master accepts and ignores the request.
-    pub(crate) fn reset_master_flush_offset(&mut self, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
+    pub(crate) fn reset_master_flush_offset(
+        &mut self,
+        context: &BrokerContext,
+        command: &Command,
+    ) -> Result<Command, Error> {
         let header = match ResetMasterFlushOffsetRequest::decode(&command.ext) {
             // As in Java, a request without an offset changes nothing.
             Err(HeaderError::Missing { .. }) => return Ok(ok()),
@@ -71,8 +75,11 @@ impl HaState {
     /// Returns the replication status of this master or slave (907).
     pub(crate) fn ha_status(&mut self, context: &BrokerContext) -> Command {
         let end = context.view.log_range().1;
-        let status =
-            if context.role == Role::Slave { self.slave_status(context, end) } else { self.master_status(context, end) };
+        let status = if context.role == Role::Slave {
+            self.slave_status(context, end)
+        } else {
+            self.master_status(context, end)
+        };
         ok_json(&status)
     }
 
@@ -85,7 +92,8 @@ impl HaState {
                 addr: session.name(),
                 slave_ack_offset: session.acknowledged.0,
                 diff: lag,
-                in_sync: lag < max_gap && !matches!(session.replica, crate::replication::progress::FollowerIdentity::Learner(_)),
+                in_sync: lag < max_gap
+                    && !matches!(session.replica, crate::replication::progress::FollowerIdentity::Learner(_)),
                 transferred_byte_in_second: traffic
                     .map_or(0, |traffic| traffic.bytes_per_second(context.time.steady))
                     .cast_signed(),

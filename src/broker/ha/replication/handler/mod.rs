@@ -93,7 +93,12 @@ impl Core {
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
                 // A follower with an empty log fetches the max offsets of the leader's queues. Discard them if the
                 // epochs have changed, because they may belong to another log.
-                self.ha.queue_ends_fetcher.on_epochs_adopted(&self.context, self.ha.log.epoch_log.epochs(), &epochs, actions);
+                self.ha.queue_ends_fetcher.on_epochs_adopted(
+                    &self.context,
+                    self.ha.log.epoch_log.epochs(),
+                    &epochs,
+                    actions,
+                );
                 self.ha.log.epoch_log.adopt(epochs);
                 self.report_log_match_to_raft(now, term, actions);
             }
@@ -289,7 +294,11 @@ impl HaState {
     ///
     /// # Errors
     /// Fails if the message must be rejected because too few replicas are in sync.
-    pub(crate) fn required_durability(&self, context: &BrokerContext, wait_store_ok: bool) -> Result<Durability, Error> {
+    pub(crate) fn required_durability(
+        &self,
+        context: &BrokerContext,
+        wait_store_ok: bool,
+    ) -> Result<Durability, Error> {
         if self.log.raft_member.is_some() {
             return Ok(Durability { commit: true, ..Durability::default() });
         }
@@ -340,7 +349,12 @@ impl HaState {
 
     /// Updates the brokers that a master with an empty commit log waits for, using the members that the NameServers
     /// reported.
-    pub(crate) fn update_awaited_replicas(&mut self, context: &BrokerContext, members: &Members, actions: &mut Vec<Action>) {
+    pub(crate) fn update_awaited_replicas(
+        &mut self,
+        context: &BrokerContext,
+        members: &Members,
+        actions: &mut Vec<Action>,
+    ) {
         if !self.divergence.is_awaiting_members() {
             return;
         }

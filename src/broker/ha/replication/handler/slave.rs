@@ -114,7 +114,12 @@ impl Core {
             ReplicationRequest::Append { at, .. }
                 if at.0 > 0
                     && local.end.0 == 0
-                    && !self.ha.queue_ends_fetcher.may_start_log_at(&self.context, at, local.leader_end_at_queue_report, in_dledger) =>
+                    && !self.ha.queue_ends_fetcher.may_start_log_at(
+                        &self.context,
+                        at,
+                        local.leader_end_at_queue_report,
+                        in_dledger,
+                    ) =>
             {
                 ReplicationDecision::Refuse("replication starts once the max offsets of the leader's queues are known")
             }
@@ -134,7 +139,9 @@ impl Core {
                 match local.truncated_time_range {
                     // The truncation would remove the whole log, and more than a power failure can explain. This
                     // happens if an empty replica was elected while this one, which has the group's history, was down.
-                    Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_LOSS_MILLIS_MAX => {
+                    Some((oldest, newest))
+                        if to <= local.first && newest.since(oldest) > POWER_FAILURE_LOSS_MILLIS_MAX =>
+                    {
                         ReplicationDecision::Diverge
                     }
                     _ if master_is_java || to < local.confirmed => ReplicationDecision::Quarantine,
@@ -241,7 +248,13 @@ pub fn apply_replication(
             };
             if at.0 > 0 && local.end.0 == 0 {
                 let in_dledger = core.ha.log.raft_member.is_some();
-                core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&core.context, now.steady, at, local.leader_end_at_queue_report, in_dledger);
+                core.ha.queue_ends_fetcher.schedule_fetch_if_needed(
+                    &core.context,
+                    now.steady,
+                    at,
+                    local.leader_end_at_queue_report,
+                    in_dledger,
+                );
             }
             if let ReplicationDecision::Refuse(reason) =
                 core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
@@ -374,8 +387,11 @@ mod tests {
     fn a_log_starts_at_a_nonzero_offset_only_when_queue_ends_are_known() {
         let slave = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
         let may_start_at = |at: i64, ends_position: Option<i64>| {
-            let empty_log =
-                LocalLog { end: PhysicalOffset(0), leader_end_at_queue_report: ends_position.map(PhysicalOffset), ..local_log(0, None) };
+            let empty_log = LocalLog {
+                end: PhysicalOffset(0),
+                leader_end_at_queue_report: ends_position.map(PhysicalOffset),
+                ..local_log(0, None)
+            };
             slave
                 .machine
                 .core

@@ -27,8 +27,11 @@ impl Core {
         let header = WatchTablesRequest::decode(&command.ext)?;
         // `life` is the master's start time as the slave knows it. If it differs from the actual start time, this
         // broker has restarted and counts its revisions afresh, so the slave's revisions are ignored.
-        let slave_revisions =
-            if header.life == self.context.started.wall { revisions_from_header(&header) } else { Revisions::default() };
+        let slave_revisions = if header.life == self.context.started.wall {
+            revisions_from_header(&header)
+        } else {
+            Revisions::default()
+        };
         let deadline = self.context.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
         if !self.responses.slave_sync.add_watch(
             self.context.time.steady,

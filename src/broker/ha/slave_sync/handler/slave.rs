@@ -35,9 +35,14 @@ impl Core {
             }
             FetchedTable::Groups(table) => {
                 self.adopt_groups(&table, differences);
-                run_or_offload_drop(Computation::new(table.subscription_group_table.len(), move || drop(table)), actions);
+                run_or_offload_drop(
+                    Computation::new(table.subscription_group_table.len(), move || drop(table)),
+                    actions,
+                );
             }
-            FetchedTable::RequestModes(table) => run_or_offload_drop(self.consumer_state.request_modes.adopt(table), actions),
+            FetchedTable::RequestModes(table) => {
+                run_or_offload_drop(self.consumer_state.request_modes.adopt(table), actions)
+            }
             // The consumer and delay offsets of a slave that acts as master are ahead of the master's. The master
             // fetches them when it returns, before it goes online.
             FetchedTable::ConsumerOffsets(_) | FetchedTable::DelayOffsets(_) if self.ha.group.is_acting() => {}

@@ -92,7 +92,11 @@ impl Core {
 
 /// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot
 /// start a batch now.
-pub(crate) fn update_delivery_mode(schedule: &mut ScheduledMessages, ha: &HaState, context: &BrokerContext) -> Option<DeliveryMode> {
+pub(crate) fn update_delivery_mode(
+    schedule: &mut ScheduledMessages,
+    ha: &HaState,
+    context: &BrokerContext,
+) -> Option<DeliveryMode> {
     let mode = ha
         .performs_master_duties(context)
         .then(|| if context.is_slave() { DeliveryMode::Escape } else { DeliveryMode::Append });
@@ -157,9 +161,14 @@ pub(crate) fn on_timer_appended(
 }
 
 /// Builds the message to append for a timer: the message for its real topic, or a requeued timer that keeps waiting.
-fn timer_message(metadata: &Metadata, context: &BrokerContext, timer: &DueTimer) -> Result<NewMessage, UndeliveredReason> {
+fn timer_message(
+    metadata: &Metadata,
+    context: &BrokerContext,
+    timer: &DueTimer,
+) -> Result<NewMessage, UndeliveredReason> {
     let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
-    let is_valid_destination = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
+    let is_valid_destination =
+        |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
     let mut message = match due_message(metadata, context, &timer.record) {
         Ok(message) if is_valid_destination(&message.topic) => message,
         // A recall (a timer that cancels another timer) must be kept until its due time has passed. It is therefore

@@ -22,8 +22,9 @@ const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, ti
 /// Adopting that checkpoint would make the master skip its undelivered timers. The version `UNVERSIONED` prevents this,
 /// because the master never adopts an older version than its own.
 pub(crate) fn checkpoint(context: &BrokerContext) -> Command {
-    let placeholder_checkpoint =
-        || TimerCheckpoint { last_read: context.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
+    let placeholder_checkpoint = || {
+        TimerCheckpoint { last_read: context.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode()
+    };
     Command {
         body: context.view.timer_metrics().map_or_else(placeholder_checkpoint, |wheel| wheel.checkpoint.clone()).into(),
         ..ok()

@@ -148,7 +148,11 @@ fn already_due_error() -> Error {
     Error::RecallIllegal { reason: "timestamp invalid: the message is due already".to_owned() }
 }
 
-fn validate_request(metadata: &Metadata, context: &BrokerContext, header: &RecallRequest<'_>) -> Result<RecallHandle, Error> {
+fn validate_request(
+    metadata: &Metadata,
+    context: &BrokerContext,
+    header: &RecallRequest<'_>,
+) -> Result<RecallHandle, Error> {
     let options = &context.config.timers;
     if !options.recall {
         return Err(Error::RecallDisabled);
@@ -190,8 +194,11 @@ impl Recall {
 
     fn to_timer_message(&self, context: &BrokerContext) -> NewMessage {
         let RecallHandle { topic, time, unique_key, .. } = &self.handle;
-        let recalled_key =
-            if context.config.timers.topic_in_recall_key { format!("{topic}+{unique_key}") } else { unique_key.clone() };
+        let recalled_key = if context.config.timers.topic_in_recall_key {
+            format!("{topic}+{unique_key}")
+        } else {
+            unique_key.clone()
+        };
         let properties = properties::from_pairs([
             (key::TAGS, RECALL_TAG),
             (key::KEYS, &self.index_key()),

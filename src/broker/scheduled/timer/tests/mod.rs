@@ -91,7 +91,11 @@ fn slave_steps_down_once_its_checkpoint_covers_all_deliveries() {
     slave.advance_millis(0);
     assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 0);
     // The slave leaves the second timer to its master, but resumes delivery when no master has appeared after 10 s.
-    assert_eq!([9, 3].map(|seconds| advance_and_take_escapes(&mut slave, seconds).len()), [0, 1], "the slave pauses, then resumes");
+    assert_eq!(
+        [9, 3].map(|seconds| advance_and_take_escapes(&mut slave, seconds).len()),
+        [0, 1],
+        "the slave pauses, then resumes"
+    );
 }
 
 #[test]
@@ -160,7 +164,8 @@ fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
     slave.advance_millis(1_000);
     // Shut the store down, so that Java's timer log is on disk.
     drop(slave.machine.store.create_final_job(slave.now).run(&SystemDisk));
-    let units = std::fs::read(slave.machine.core.context.config.store.root.join("timerlog/00000000000000000000")).unwrap();
+    let units =
+        std::fs::read(slave.machine.core.context.config.store.root.join("timerlog/00000000000000000000")).unwrap();
     // A unit has 52 bytes. Byte 15 is the low byte of its `magic` field, where 1 marks a timer that Java will deliver.
     // Only "b" and the last rolled copy of "a" must be pending.
     let is_pending = |unit: usize| units[52 * unit + 15] == 1;
@@ -178,6 +183,7 @@ fn timer_counts_by_topic_are_collected_in_chunks() {
     (0..3).for_each(|_| slave.advance_millis(10_000));
     // Starting a metrics snapshot collects no timer counts. Later steps add them, `CHUNK_SIZE_MAX` topics at a time.
     assert!(slave.machine.core.begin_metrics_snapshot(slave.now).0.timers_by_topic.is_empty());
-    let reported: Vec<String> = slave.metrics_snapshot().timers_by_topic.iter().map(|(topic, _)| topic.to_string()).collect();
+    let reported: Vec<String> =
+        slave.metrics_snapshot().timers_by_topic.iter().map(|(topic, _)| topic.to_string()).collect();
     assert_eq!(reported, topics);
 }
