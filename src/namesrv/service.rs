@@ -301,8 +301,8 @@ struct NameServerTask {
     core: Core,
     env: Env,
     pool_share: PoolShare,
-    /// Runs operations that visit many topics (see `run_step`). Route queries wait meanwhile, so the NameServer has its
-    /// own pool, in which these operations do not queue behind the process's other work.
+    /// Runs operations that visit many topics (see `run_step`). Such an operation blocks all route queries, so it must
+    /// not queue behind the process's other work. The NameServer therefore has its own pool.
     compute_pool: ComputePool,
     files: Arc<Files>,
     requests: Receiver<QueuedRequest>,
@@ -473,8 +473,8 @@ impl NameServerTask {
         // permission still succeed, as they do in Java.
         let fails_if_not_written = matches!(request, request::Request::KeyValue(_));
         let mut effects = Effects::default();
-        let sender = (connection.id(), client_network(&networks, &connection));
-        let mut outcome = self.core.handle(request, sender, self.env.clock.monotonic(), &mut effects);
+        let requester = (connection.id(), client_network(&networks, &connection));
+        let mut outcome = self.core.handle(request, requester, self.env.clock.monotonic(), &mut effects);
         if has_network_addresses && let Ok(response) = &mut outcome {
             let names = Vec::from_iter(networks.names()).join(";");
             KnownNetworksResponse { names: Some(&names) }.encode(&mut response.ext);

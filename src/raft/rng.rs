@@ -14,7 +14,7 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a random number of milliseconds in `min..=max`, or `min` if `min > max`.
+    /// Returns a random number in `min..=max`, or `min` if `min > max`.
     pub(super) fn between(&mut self, min: i64, max: i64) -> i64 {
         let span = u64::try_from(max.saturating_sub(min)).unwrap_or(0).saturating_add(1);
         min.saturating_add(i64::try_from(self.next() % span).unwrap_or(0))

@@ -143,9 +143,9 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
     slave.sync_from_master(reload(&master));
     check(&slave);
     // The opposite case: the master has lost its latest changes and recovers them from the slave.
-    let mut older = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
-    older.merge_from_slave(Millis(40), reload(&slave), |_| true);
-    check(&older);
+    let mut stale_master = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
+    stale_master.merge_from_slave(Millis(40), reload(&slave), |_| true);
+    check(&stale_master);
 }
 
 #[test]

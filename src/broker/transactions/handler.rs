@@ -147,7 +147,8 @@ pub(in crate::broker) fn on_write_done(
     // The gate is the condition for sending the response.
     let gate = result.and_then(|Appended { end, .. }| {
         Ok(if expects_response {
-            ResponseGate::Stored { durability: core.ha.required_durability(&core.context, true)?, end }
+            let wait_store_ok = true;
+            ResponseGate::Stored { durability: core.ha.required_durability(&core.context, wait_store_ok)?, end }
         } else {
             ResponseGate::Immediate
         })

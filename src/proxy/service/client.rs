@@ -113,7 +113,8 @@ async fn on_client_command(
     let shared = caller.shared();
     let deadline = shared.monotonic_now() + SETTINGS_RETRY_TIMEOUT;
     let may_retry = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
-    // A client's profile is the group and topics that its settings name.
+    // `complete_settings` adds the server's values to the settings, which are then sent back. It returns the client's
+    // profile: the group and topics that the settings name.
     session.set_profile(loop {
         match settings::complete_settings(shared, &caller.requester, settings).await {
             // The codes from `TooManyRequests` upwards mean overload or a server error, which may be temporary.

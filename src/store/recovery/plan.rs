@@ -8,7 +8,7 @@ use super::checkpoint::Checkpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::consume_queue::queue_files::LmqFileSearch;
 
-/// The state of the store's files, as found by `scan`.
+/// The state of the store's files, as recovery finds them at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DiskState {
     /// Whether the `abort` file exists, which means that the last shutdown was not graceful.

@@ -45,7 +45,7 @@ const ENTRY_BYTES: usize = 128;
 /// Fetches metadata from the master of one slave until the slave's actor ends.
 pub(crate) struct SlaveSyncTask {
     client: Client,
-    upstream: watch::Receiver<MasterAddresses>,
+    master_addresses: watch::Receiver<MasterAddresses>,
     /// The state of the commit log. Metadata is fetched only while the log is being replicated too.
     log: watch::Receiver<LogState>,
     /// Whether the slave is the acting master.
@@ -67,7 +67,7 @@ pub(crate) struct SlaveSyncTask {
 impl SlaveSyncTask {
     pub(in crate::broker) fn new(
         (config, id): (&Broker, BrokerId),
-        (client, upstream, log): (Client, watch::Receiver<MasterAddresses>, watch::Receiver<LogState>),
+        (client, master_addresses, log): (Client, watch::Receiver<MasterAddresses>, watch::Receiver<LogState>),
         (is_acting, actor_mailbox): (watch::Receiver<bool>, Sender<TaskResult>),
         users_synced_with: Option<watch::Receiver<Option<String>>>,
         (clock, compute_pool): (Arc<dyn Clock>, ComputePool),
@@ -76,7 +76,7 @@ impl SlaveSyncTask {
         let broker_label = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
         SlaveSyncTask {
             client,
-            upstream,
+            master_addresses,
             log,
             is_acting,
             users_synced_with,
@@ -92,7 +92,7 @@ impl SlaveSyncTask {
     pub(in crate::broker) async fn run(mut self) {
         let mailbox = self.actor_mailbox.clone();
         loop {
-            let master_address = self.upstream.borrow_and_update().address.clone();
+            let master_address = self.master_addresses.borrow_and_update().address.clone();
             let address = master_address.as_deref().filter(|address| *address != self.own_address);
             if let Some(address) = address {
                 tracing::info!(broker = %self.broker_label, master = address, "syncing metadata from the master");
@@ -101,7 +101,7 @@ impl SlaveSyncTask {
                 () = mailbox.closed() => return,
                 () = self.sync_tables(address) => return,
                 () = self.sync_request_modes(address) => return,
-                changed = wait_for_master_change(self.upstream.clone(), master_address.as_ref()) => if !changed { return },
+                changed = wait_for_master_change(self.master_addresses.clone(), master_address.as_ref()) => if !changed { return },
             }
         }
     }
@@ -140,8 +140,9 @@ impl SlaveSyncTask {
         self.actor_mailbox.send(TaskResult::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
     }
 
-    /// Waits until the slave has the master's users. This must precede the next watch, because a watch lets the slave
-    /// join the SyncStateSet and thus be elected. As master, it would reject requests from users that it does not know.
+    /// Waits until the slave has the master's users. This must precede the next watch, because a watch confirms that
+    /// the slave has the metadata, which lets it join the SyncStateSet and thus be elected. As master, it would reject
+    /// requests from users that it does not know.
     ///
     /// Fetching users requires super user credentials. The wait has a timeout, so that a slave without them still syncs
     /// topics.
@@ -287,6 +288,6 @@ async fn await_response<T>(request: &mut Option<Pin<Box<impl Future<Output = T>>
 }
 
 /// Waits until the master's address differs from `current`. Returns `false` if the sender of addresses was dropped.
-async fn wait_for_master_change(mut upstream: watch::Receiver<MasterAddresses>, current: Option<&String>) -> bool {
-    upstream.wait_for(|upstream| upstream.address.as_ref() != current).await.is_ok()
+async fn wait_for_master_change(mut addresses: watch::Receiver<MasterAddresses>, current: Option<&String>) -> bool {
+    addresses.wait_for(|addresses| addresses.address.as_ref() != current).await.is_ok()
 }

@@ -111,7 +111,8 @@ fn replayed_checkpoints_do_not_undo_an_offset_reset_or_a_topic_deletion() {
 fn one_long_invisible_time_does_not_force_a_full_replay_at_startup() {
     let test_broker = &mut broker("", &["slow", "busy"]);
     let popped = pop(test_broker, &[("invisibleTime", "100000")]);
-    // Each change writes a checkpoint and an ack, so the revive topic grows beyond `REPLAY_RECORDS_BASE` records.
+    // A startup should replay at most about `REPLAY_RECORDS_BASE` records. Each change writes a checkpoint and an ack,
+    // so the revive topic grows beyond that.
     (0..REPLAY_RECORDS_BASE / 2 + 10)
         .for_each(|_| assert_eq!(change_invisible_time(test_broker, &popped[1], INVISIBLE_MILLIS, &[]), 0));
     ack(test_broker, &popped[1]);

@@ -50,8 +50,8 @@ impl Actor {
         let final_job = self.machine.store.create_final_job(now);
         let mut errors = Vec::new();
         let compute_pool = self.host.resources.env.tasks.compute_pool().clone();
-        for (file, content) in files {
-            let content = compute_pool.run(content).await;
+        for (file, serialize) in files {
+            let content = compute_pool.run(serialize).await;
             let (disk, dir) = (Arc::clone(&self.host.resources.env.disk), self.host.resources.config_dir.clone());
             errors.extend(save_file(&self.host.resources.io_share, disk, dir, (file.file_name(), content)).await.err());
         }
