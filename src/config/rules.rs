@@ -1,6 +1,6 @@
 //! Validation rules that involve several keys: role and id, replica counts, and exclusive use of ports and directories.
-//! In an error, `place` is the location of the
-//! offending setting, and `first` is that of the earlier setting with which it conflicts.
+//! In an error, `place` is the location of the offending setting, and `first` is that of the earlier setting with which
+//! it conflicts.
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
@@ -345,8 +345,8 @@ struct PortClaim {
 
 fn check_port_is_free(taken: &[PortClaim], claim: &PortClaim, errors: &mut Errors) {
     let collides = |other: &&PortClaim| {
-        let same_ip = other.ip == claim.ip || other.ip.is_unspecified() || claim.ip.is_unspecified();
-        other.port == claim.port && same_ip
+        let ips_overlap = other.ip == claim.ip || other.ip.is_unspecified() || claim.ip.is_unspecified();
+        other.port == claim.port && ips_overlap
     };
     if let Some(other) = taken.iter().find(collides) {
         errors.push(Error::PortCollision {

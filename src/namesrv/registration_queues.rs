@@ -7,6 +7,9 @@
 //!
 //! A delayed registration would also undo a later change of write permission or a later topic deletion, so these
 //! requests are queued too. A deletion names no broker, so it waits for all queues.
+//!
+//! Each queued `Computation` parses one request and passes it to the NameServer's task, which applies the requests in
+//! the order in which it receives them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -88,9 +91,9 @@ mod tests {
     async fn a_request_waits_only_for_earlier_ones_of_its_broker_name() {
         let (queues, tasks) = (Arc::new(RegistrationQueues::default()), Tasks::new());
         let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
-        let submit = |broker_name: &str, items: usize, label: &'static str| {
+        let submit = |broker_name: &str, topic_count: usize, label: &'static str| {
             let parsed = Arc::clone(&parsed);
-            let parse = Computation::new(items, move || parsed.lock().unwrap().push(label));
+            let parse = Computation::new(topic_count, move || parsed.lock().unwrap().push(label));
             queues.submit(&tasks, broker_name.to_owned(), parse);
         };
         // The runtime has one thread, so the queue's task does not start before the first await.
@@ -116,9 +119,9 @@ mod tests {
     async fn a_topic_deletion_waits_for_the_earlier_registrations_of_all_brokers() {
         let (queues, tasks) = (Arc::new(RegistrationQueues::default()), Tasks::new());
         let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
-        let parse = |items: usize, label: &'static str| {
+        let parse = |topic_count: usize, label: &'static str| {
             let parsed = Arc::clone(&parsed);
-            Computation::new(items, move || parsed.lock().unwrap().push(label))
+            Computation::new(topic_count, move || parsed.lock().unwrap().push(label))
         };
         queues.submit_after_all(parse(0, "delete at once"));
         for broker_name in ["a", "b", "b"] {

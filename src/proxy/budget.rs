@@ -12,8 +12,8 @@ use super::Error;
 /// The number of bytes that a connection may always hold, even if the budget is exhausted.
 const GUARANTEED_BYTES: usize = 64 * 1024;
 
-/// How many small streamed responses a connection may have queued without being charged for them. A transaction check
-/// can thus reach a producer even while large messages fill the connection's account.
+/// How many small responses of streaming gRPC calls a connection may buffer without counting them against its account.
+/// A transaction check can thus reach a producer even while large messages fill the account.
 const UNCHARGED_BUFFERS_MAX: usize = 32;
 
 /// A byte limit shared by all connections, and the bytes that they hold in total. `limit_name` is the configuration key

@@ -28,9 +28,9 @@ pub struct Options {
     /// Whether the store is resyncing: it has discarded its log in order to replicate it afresh from another broker.
     /// Its commit log may then be missing even though queues exist.
     pub is_resyncing: bool,
-    /// The broker that owns the store, and a random candidate for its replica id. A marker file in the store's
-    /// directory records the owner and a replica id that is unique to the directory. If the directory is new or was
-    /// copied, the candidate becomes its replica id. `None` for a store without an owner yet.
+    /// The broker that owns the store, and a random number. A marker file in the store's directory records the owner
+    /// and a replica id, which identifies the directory and is unrelated to the broker id. A new or copied directory
+    /// takes the random number as its replica id. `None` for a store without an owner yet.
     pub owner: Option<(StoreOwner, u64)>,
 }
 

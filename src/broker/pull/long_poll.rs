@@ -67,7 +67,7 @@ pub struct Pull {
     pub topic_sys_flag: i32,
     /// `groupSysFlag` of the response.
     pub group_sys_flag: i32,
-    /// Determines which broker the response suggests for the next pull.
+    /// Determines which broker the response suggests for the next pull, and whether it corrects an out-of-range offset.
     pub response_policy: PullResponsePolicy,
 }
 

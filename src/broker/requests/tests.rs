@@ -101,6 +101,7 @@ fn resuming_a_transaction_check_requires_the_right_topic_and_committing_requires
     let id = message_id::encode(broker.machine.core.context.store_host(), half.commit_log_offset);
     let resume = |topic| command(RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id), ("topic", topic)], "");
     assert_eq!(["other", "t"].map(|topic| call_bound(&mut broker, resume(topic)).code == 0), [false, true]);
+    // The right id in `msgId`, which `end_request` sets by default, is enough.
     assert_eq!(call_bound(&mut broker, end_request(&half, COMMIT, &[("transactionId", "")])).code, 0);
     assert_eq!(bodies(&broker, "t"), "hidden-id");
 }
@@ -122,7 +123,7 @@ fn only_the_group_that_popped_a_message_may_send_back_its_copy_after_the_origina
 
     let checkpoints = broker.machine.core.pop.leases().unwrap().checkpoints();
     let offset = checkpoints.values().next().unwrap().leases[1].physical_offset.to_string();
-    // A checkpoint saves only the lowest commit log offset of its messages, so after a restart the lease of "b" no
+    // A POP checkpoint saves only the lowest commit log offset of its messages, so after a restart the lease of "b" no
     // longer has the exact `offset`. The broker must still recognize the copy as in flight for group `g`.
     let mut broker = broker.crash_and_reopen();
     broker.advance_millis(1_000);

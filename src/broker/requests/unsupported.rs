@@ -145,6 +145,7 @@ fn first_timer_outside_wheel(disk: &dyn Disk, context: &BrokerContext) -> Option
     // Only a checkpoint written by Java counts. One written by mqcontainer has more data after Java's fields.
     let (java_checkpoint, _) =
         TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
+    // `master_queue_offset` is how far the master's wheel has read the timer topic.
     let next_to_enqueue = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
     let stored_at =
         context.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;

@@ -9,8 +9,8 @@
 //! acting as master cannot write, so it forwards each half message to another master (an *escape*).
 //!
 //! A half message (a *half* in names) is *inherited* if it was stored before this broker took on its current role. A
-//! *turn* is one batch of events processed by the broker's actor.
-//! A record is *dispatched* once it is in its consume queue.
+//! *turn* is one batch of events processed by the broker's actor. A record is *dispatched* once it is in its consume
+//! queue.
 
 use std::collections::VecDeque;
 
@@ -39,11 +39,11 @@ const RESCUE_INTERVAL_MILLIS: i64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct Checker {
-    /// When the next round begins.
-    next_round: Moment,
+    /// When the next check round begins.
+    next_check_round: Moment,
     /// The earliest time for the next rescue round.
     next_rescue: Moment,
-    running: Option<CheckRound>,
+    running: Option<Round>,
     /// The number of reads and escapes in progress.
     in_flight: usize,
     /// The checks to send, each with its half message (normally a new copy) and that message's location in the store. A
@@ -57,8 +57,9 @@ pub(super) struct Checker {
     has_checked_without_copy: bool,
 }
 
+/// A check round or a rescue round. It proceeds in steps, each of which reads and handles a batch of half messages.
 #[derive(Clone, Copy)]
-struct CheckRound {
+struct Round {
     /// The round covers the half messages below this commit log offset.
     end: PhysicalOffset,
     /// The queue offset of the last half message that the round has visited.
@@ -73,7 +74,7 @@ impl Checker {
     /// over.
     pub(super) fn new(context: &BrokerContext) -> Checker {
         Checker {
-            next_round: context.time.steady.plus(context.config.transactions.check_interval_millis),
+            next_check_round: context.time.steady.plus(context.config.transactions.check_interval_millis),
             ..Checker::default()
         }
     }
@@ -81,7 +82,7 @@ impl Checker {
     /// Returns when the next round or step is due, or `None` while reads, escapes or checks are outstanding.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         (self.in_flight == 0 && self.pending_checks.is_empty())
-            .then(|| self.running.map_or(self.next_round, |round| round.next_step))
+            .then(|| self.running.map_or(self.next_check_round, |round| round.next_step))
     }
 
     /// Returns when to retry sending pending checks. They remain pending if their copy was dispatched late in a turn,
@@ -100,7 +101,7 @@ impl Checker {
     fn finish_round(&mut self, context: &BrokerContext) {
         if self.running.take().is_some_and(|round| !round.is_rescue) {
             self.rounds_without_copy += usize::from(std::mem::take(&mut self.has_checked_without_copy));
-            self.next_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
+            self.next_check_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
         }
     }
 }
@@ -116,13 +117,13 @@ impl Transactions {
         }
         let now = context.time.steady;
         // Bring the next round forward if `transactionCheckInterval` was shortened at run time.
-        self.checker.next_round =
-            self.checker.next_round.min(now.plus(context.config.transactions.check_interval_millis));
+        self.checker.next_check_round =
+            self.checker.next_check_round.min(now.plus(context.config.transactions.check_interval_millis));
         self.begin_rescue_if_needed(context);
         if self.checker.next_deadline().is_none_or(|due| now < due) {
             return;
         }
-        let round = *self.checker.running.get_or_insert(CheckRound {
+        let round = *self.checker.running.get_or_insert(Round {
             end: context.view.dispatched(),
             last_visited: None,
             next_step: now,
@@ -164,8 +165,8 @@ impl Transactions {
     /// Stops the current round and schedules the next one a full interval from now.
     pub fn cancel_check_round(&mut self, context: &BrokerContext) {
         self.checker.running = None;
-        self.checker.next_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
-        self.checker.next_rescue = self.checker.next_round;
+        self.checker.next_check_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
+        self.checker.next_rescue = self.checker.next_check_round;
     }
 
     /// Returns whether no half message is being read or forwarded to another master, and the transaction checkpoint has
@@ -184,7 +185,7 @@ impl Transactions {
             && self.table.iter_after(None).next().is_some_and(|oldest| oldest.physical < end)
         {
             checker.next_rescue = now.plus(RESCUE_INTERVAL_MILLIS);
-            checker.running = Some(CheckRound { end, last_visited: None, next_step: now, is_rescue: true });
+            checker.running = Some(Round { end, last_visited: None, next_step: now, is_rescue: true });
         }
     }
 

@@ -1,10 +1,8 @@
 //! Receipt handles, which identify a popped message until it is acknowledged (Java: `ExtraInfoUtil`, `KeyBuilder`).
 //!
-//! ```text
-//! broker: OffsetInfos --PopResponse--> consumer: Receipts --for each record--> Handle --extraInfo of an ack--> broker
-//! ```
-//!
-//! `OffsetInfos` builds the offset fields of a pop response, and `Receipts` is the parsed form of that response.
+//! 1. The broker builds the offset fields of a pop response with `OffsetInfos`.
+//! 2. The consumer parses the response into `Receipts`, from which it derives a `Handle` for each message.
+//! 3. To acknowledge a message, the consumer sends its handle to the broker in the `extraInfo` field.
 //!
 //! Invariant: encoding and then parsing gives the original value.
 

@@ -59,7 +59,8 @@ fn complete_producer_settings(
     publishing: &mut Publishing,
 ) -> Result<(ClientProfile, RetryPolicy), Error> {
     let options = &shared.options;
-    publishing.max_body_size = i32::try_from(options.body_bytes).unwrap_or(i32::MAX);
+    let body_bytes_max = options.body_bytes;
+    publishing.max_body_size = i32::try_from(body_bytes_max).unwrap_or(i32::MAX);
     publishing.validate_message_type = options.checks_message_type;
     let topics =
         publishing.topics.iter().map(|topic| filter::to_subscription(checked_topic(topic)?, None, shared.wall_now()));
@@ -111,7 +112,8 @@ async fn complete_consumer_settings(
     subscription.receive_batch_size = Some(options.batch_size);
     subscription.long_polling_timeout = Some(options.poll_max.into());
     subscription.lite_subscription_quota = Some(group.lite_quota());
-    subscription.max_lite_topic_size = i32::try_from(options.lite_topic_bytes).ok();
+    let lite_topic_name_bytes_max = options.lite_topic_bytes;
+    subscription.max_lite_topic_size = i32::try_from(lite_topic_name_bytes_max).ok();
     Ok((ClientProfile { group: Some(group_name), is_lite, topics }, retry_policy(&group)))
 }
 

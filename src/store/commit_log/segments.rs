@@ -1,4 +1,4 @@
-//! The read side of the commit log: a contiguous sequence of files (segments) of equal length.
+//! Reading, creating and deleting the commit log's files (segments), which are contiguous and of equal length.
 //!
 //! ```text
 //!   start                                            written
@@ -36,7 +36,7 @@ pub enum ReadMode {
     Blocking,
 }
 
-/// The readable commit log.
+/// The commit log's files and the range of offsets that can be read from them.
 pub(crate) struct CommitLog {
     files: Arc<OpenFiles>,
     dir: PathBuf,

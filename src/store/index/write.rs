@@ -19,10 +19,10 @@ use super::{Index, IndexFile, Key};
 use crate::env::{Disk, File};
 use crate::store::error::Error;
 
-/// Slots per 4 KiB page, the unit of slot I/O for small batches.
+/// Slots per 4 KiB page. A small batch reads and writes the slot table in blocks of this size.
 const PAGE_SLOTS: u32 = 1 << 10;
-/// Slots per 64 KiB block, the unit of slot I/O when nearly every page gets a key.
-const BLOCK_SLOTS: u32 = 1 << 14;
+/// Slots per 64 KiB, the block size for a batch so large that nearly every page gets a key.
+const LARGE_BLOCK_SLOTS: u32 = 1 << 14;
 /// Number of keys copied, and of items written, at a time.
 const KEYS_PER_CHUNK: usize = 4096;
 
@@ -157,7 +157,7 @@ fn add_item(header: &mut Header, key: &Key, previous: i32) -> [u8; Item::BYTES] 
 impl<'f> Batch<'f> {
     fn new(index: &'f Index, file: &'f dyn File, first_item: i32, keys_by_slot: Vec<SlottedKey>) -> Batch<'f> {
         let may_touch_every_page = keys_by_slot.len() >= (index.slot_count() / PAGE_SLOTS) as usize;
-        let block_slots = if may_touch_every_page { BLOCK_SLOTS } else { PAGE_SLOTS };
+        let block_slots = if may_touch_every_page { LARGE_BLOCK_SLOTS } else { PAGE_SLOTS };
         Batch { index, file, first_item, keys_by_slot, block_slots }
     }
 

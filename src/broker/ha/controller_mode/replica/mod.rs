@@ -4,6 +4,7 @@
 //! - An elected master *leads* once it has saved its epoch and appended the epoch's first record.
 //! - In a *handover*, a master stops accepting messages, lets its slaves catch up and then resigns.
 //! - A *promise* is a slave's guarantee to its master that it will not lead for a short time (`lease.rs`).
+//! - The *session* is the replica's registration and exchange of heartbeats with the Controller.
 //! - A *link* is the replication connection between a slave and its master.
 //! - A *greeting* is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO.
 //!
@@ -317,20 +318,20 @@ impl Replica {
                 master.on_promise_response(slave, sent_at, response.as_ref());
             }
             (ReplicaCall::MasterHaAddress(_), RoleState::Slave(slave), response) => {
-                let source = response.as_ref().and_then(|response| parse_ha_source(response, term));
-                let is_promoting = response.is_some() && source.is_none();
-                slave.next_query_at =
-                    Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
+                let endpoint = response.as_ref().and_then(|response| parse_ha_endpoint(response, term));
+                let is_being_promoted = response.is_some() && endpoint.is_none();
+                let retry_millis = if is_being_promoted { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS };
+                slave.next_query_at = Some(self.now.plus(retry_millis));
                 // At startup, a replica assumes that its previous incarnation gave a promise. It drops that promise
                 // early if the master allows it. In a rolling restart, the replica may have to become master right
                 // after its start, and the promise would delay that.
                 let releases_promises =
                     |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
-                if source.is_some() && !self.has_promised && response.is_some_and(releases_promises) {
+                if endpoint.is_some() && !self.has_promised && response.is_some_and(releases_promises) {
                     self.may_not_lead_until = self.now;
                 }
-                if source.is_some() {
-                    slave.master_ha_endpoint = source;
+                if endpoint.is_some() {
+                    slave.master_ha_endpoint = endpoint;
                     effects.push(Effect::RefreshUpstream);
                 }
             }
@@ -461,7 +462,7 @@ impl Replica {
 
 /// Returns the HA address of the master of `term`, and whether it is a Java broker. Returns `None` if the responding
 /// broker is not that master yet.
-fn parse_ha_source(response: &Command, term: Term) -> Option<(String, bool)> {
+fn parse_ha_endpoint(response: &Command, term: Term) -> Option<(String, bool)> {
     let address =
         ExchangeHaInfo::decode(&response.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;
     let epoch = ReplicaGreeting::decode(&response.ext).ok().map(|greeting| Term(greeting.master_epoch));

@@ -1,5 +1,6 @@
 //! Replication of topics and consumer groups in a DLedger group. Each change is a record in the commit log, ahead of
-//! the messages that depend on it, so it is committed no later than they are.
+//! the messages that depend on it, so it is committed no later than they are. The store dispatches a record (adds it to
+//! its consume queue) once it is committed. Every member keeps a table of topics and one of groups, each with a file.
 //!
 //! - The leader applies a change to its table as pending and appends the record. It responds once the record is
 //!   committed. When the record is dispatched, the change becomes final and the file is saved. If the append fails or
@@ -31,9 +32,8 @@
 //! - A member that does not lead has no pending changes.
 //! - The files contain only committed changes.
 //!
-//! `Core` is the state of the whole broker.
-//! The store dispatches a record (adds it to its consume queue) once it is
-//! committed. This module does not interpret requests.
+//! `Core` is the state of the whole broker. The handlers of requests edit its tables, and this module turns those edits
+//! into records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -395,15 +395,17 @@ pub(in crate::broker) fn recreate_topic(
     topic: &str,
     highest_queue: QueueId,
 ) {
-    let is_known = metadata.topics.get(topic).is_some() || topic_name::is_system(topic) || topic_name::is_lmq(topic);
+    let exists_or_is_internal =
+        metadata.topics.get(topic).is_some() || topic_name::is_system(topic) || topic_name::is_lmq(topic);
     if metadata.uncommitted.pre_conversion_log_end.is_none()
-        || is_known
+        || exists_or_is_internal
         || metadata.uncommitted.deleted_pre_conversion_topics.contains(topic)
     {
         return;
     }
     let queues = (highest_queue.0 + 1).max(i32::try_from(context.config.topics.default_queues).unwrap_or(i32::MAX));
-    if metadata.topics.get_or_create(now, topic, queues, false, 0).is_some() {
+    let (is_ordered, sys_flag) = (false, 0);
+    if metadata.topics.get_or_create(now, topic, queues, is_ordered, sys_flag).is_some() {
         tracing::warn!(broker = %context.identity, topic, queues, "recreated a missing topic from its messages");
     }
 }
@@ -428,10 +430,10 @@ pub(in crate::broker) fn replay_metadata(
     let end = context.view.log_range().1;
     metadata.topics.enable_undo_log(end);
     metadata.groups.enable_undo_log(end);
-    let offsets_position = init_offsets_position(consumer_state, end);
+    let consumer_offsets_position = init_offsets_position(consumer_state, end);
     let tables_position = metadata.topics.committed_position().min(metadata.groups.committed_position());
     let mut records = record_offsets_from(context, topic_name::DLEDGER_TABLES, tables_position)?;
-    records.extend(record_offsets_from(context, topic_name::DLEDGER_OFFSETS, offsets_position)?);
+    records.extend(record_offsets_from(context, topic_name::DLEDGER_OFFSETS, consumer_offsets_position)?);
     records.sort();
     for start in records {
         let Some(record) = context.view.record_at(start, ReadMode::Blocking)? else { continue };
