@@ -52,7 +52,8 @@ pub(super) fn run(
     if options.server == JavaServer::Proxy && !config.brokers.is_empty() {
         roles.push(server_names(JavaServer::Broker).role);
     }
-    // Boot lines are the messages that Java's servers print once they have started.
+    // Boot lines are the messages that Java's servers print once they have started. The container calls `announcer`
+    // with the running brokers, and prints the returned lines to stdout.
     let (mut boot_lines, clock) = (BootLines::new(options.server, &config), SystemClock::new());
     let announcer: container::Announcer = Box::new(move |running| {
         let lines = boot_lines.take_due(running, clock.now_millis());

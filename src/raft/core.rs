@@ -14,7 +14,8 @@ use super::rng::SplitMix64;
 use super::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Role, SuspectedLogLoss, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// Maximum number of messages waiting for the hard state to be saved. A group has fewer members than this.
+/// Maximum number of messages waiting for the hard state to be saved. Only one message of each kind waits per
+/// recipient, and a group has fewer members than this.
 const AWAITING_SAVE_MAX: usize = 64;
 
 /// The length of the bootstrap period after a member's start, as a multiple of the maximum election timeout. During
@@ -111,9 +112,10 @@ impl Raft {
             false => rng.between(options.election_min_millis, options.election_max_millis),
         };
         let bootstrap_until = now.plus(BOOTSTRAP_ELECTION_TIMEOUTS * options.election_max_millis);
-        // A member whose data directory is new or was emptied may have forgotten its votes. It therefore ignores all
-        // heartbeats during the bootstrap period. Otherwise its acknowledgements could help a deposed leader to keep a
-        // majority, although the member has already voted for a newer leader.
+        // A member whose data directory is new or was emptied may have forgotten its votes. It therefore ignores
+        // heartbeats during the bootstrap period (`should_ignore_leader` lists the exceptions). Otherwise its
+        // acknowledgements could help a deposed leader to keep a majority, although the member has already voted for a
+        // newer leader.
         let has_lost_state = hard_state.suspected_log_loss == Some(SuspectedLogLoss::AnyData)
             && hard_state.membership.id.term == Term(0);
         let ignore_leaders_until = has_lost_state.then_some(bootstrap_until);

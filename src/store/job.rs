@@ -193,7 +193,7 @@ impl Job {
     /// Returns the job's result without running it. The whole [`Job::log_sync_device`] must have been synced since the
     /// job was created.
     pub fn complete_as_synced(self) -> JobDone {
-        assert!(self.device.is_some(), "a device sync cannot replace the job '{}'", self.name());
+        assert!(self.log_sync_device.is_some(), "a device sync cannot replace the job '{}'", self.name());
         JobDone { result: WorkResult::SyncLog(Ok(())) }
     }
 
@@ -293,6 +293,7 @@ fn write_queues(
     selection: TailSelection,
     written: &mut TailsWritten,
 ) -> Result<(), Error> {
+    // Each selection (all tails, or only long ones) has a write list: the queues that are waiting to be written.
     let queues = shared.queues.take_write_list(selection);
     for (index, queue) in queues.iter().enumerate() {
         if shared.queues.is_pending_deletion(&queue.topic) {
@@ -432,9 +433,9 @@ fn clean_queues(shared: &Shared, disk: &dyn Disk, log_start: PhysicalOffset) -> 
 
 /// Deletes the queue files of topics.
 ///
-/// To be safe against a crash, this function first saves the deletions, so that recovery does not restore the queues.
-/// It also clears the checkpoint's sum of max offsets. Recovery compares that sum with the queues on disk, and would
-/// otherwise mistake the missing queues for data loss and rebuild all queues.
+/// To be safe against a crash, this function first saves which topics are deleted, so that recovery does not restore
+/// their queues. It also clears the checkpoint's sum of max offsets. Recovery compares that sum with the queues on
+/// disk, and would otherwise mistake the missing queues for data loss and rebuild all queues.
 pub(super) fn delete_topics(
     shared: &Shared,
     disk: &dyn Disk,

@@ -42,8 +42,8 @@ pub(super) struct HeldResponse {
     pub(super) response: Command,
     pub(super) run_id: u64,
     pub(super) held_since: Moment,
-    /// `ConsumerOffsets::commit_log_change_mark` at `held_since`. A DLedger leader responds only after it has
-    /// appended all consumer offset changes made up to that point to its log.
+    /// A token for `ConsumerOffsets::is_logged` that stands for all consumer offset changes made up to `held_since`. A
+    /// DLedger leader responds only after it has appended those changes to its log.
     pub(super) offsets_mark: u64,
     /// The time at which the response must be checked again even if no event occurs.
     pub(super) recheck_at: Moment,

@@ -51,9 +51,9 @@ pub(crate) struct EscapeContext {
     pub(crate) registrar: Registrar,
 }
 
-/// Starts a broker's escape bridge and returns its mailbox. The task ends with the broker or with `tasks`; messages in
-/// flight are then dropped without a result. No task is started for a broker without `enableSlaveActingMaster`.
-/// `broker_label` identifies the broker in logs and task accounting.
+/// Starts a broker's escape bridge and returns its mailbox. The bridge's task ends when the broker stops or `tasks` is
+/// cancelled; messages in flight are then dropped without a result. No task is started for a broker without
+/// `enableSlaveActingMaster`. `broker_label` identifies the broker in logs and task accounting.
 pub(crate) fn start(
     context: impl FnOnce() -> EscapeContext,
     config: &config::Broker,

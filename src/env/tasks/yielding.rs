@@ -33,9 +33,9 @@ const TOKIO_COOP_BUDGET: usize = 128;
 /// to 61 task polls, tokio's event interval.
 ///
 /// Tokio keeps a task that has yielded where no other thread can steal it, so the task is stuck if this thread then
-/// blocks on a disk. `fair_task.rs` wakes such tasks before the thread blocks, so that another thread can run them, but
-/// it tracks only those that are out of budget. This function therefore yields by exhausting the task's budget instead
-/// of calling `yield_now`.
+/// blocks on a disk. `wake_out_of_budget_tasks` (`fair_task.rs`) prevents that by waking the task before the thread
+/// blocks, but only if the task yielded because its cooperative budget ran out. This function therefore exhausts the
+/// budget instead of calling `yield_now`.
 pub async fn let_sockets_be_polled() {
     for _ in 0..=TOKIO_COOP_BUDGET {
         tokio::task::coop::consume_budget().await;

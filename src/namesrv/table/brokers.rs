@@ -151,8 +151,8 @@ impl Table {
         let provides_topics = registration.id == MASTER
             || (registration.acting_master.is_some() && group.lowest_id() == Some(registration.id));
         if provides_topics {
-            let is_version_changed = is_new || known_version != Some(registration.version);
-            self.put_topics(&name, &registration, is_version_changed, rules);
+            let replaces_existing = is_new || known_version != Some(registration.version);
+            self.put_topics(&name, &registration, replaces_existing, rules);
         }
 
         let group = &self.groups[&name];
@@ -309,8 +309,8 @@ impl Table {
     }
 
     /// Stores the registration's topics under the broker name `name`. Existing entries are replaced only if
-    /// `is_version_changed`, which means that the broker is new or its topic table has a new version.
-    fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, is_version_changed: bool, rules: &Rules) {
+    /// `replaces_existing` is set, which is the case if the broker is new or its topic table has a new version.
+    fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, replaces_existing: bool, rules: &Rules) {
         if rules.delete_topic_with_registration && registration.mappings.is_empty() {
             self.retain_topics(name, &registration.topics);
         }
@@ -325,11 +325,11 @@ impl Table {
                 perm,
                 sys_flag: config.topic_sys_flag,
             };
-            self.put_queues(topic, name, queues, is_version_changed);
+            self.put_queues(topic, name, queues, replaces_existing);
         }
         for (topic, mapping) in &registration.mappings {
             let Some(entry) = self.topics.get_mut(topic.as_str()) else { continue };
-            if is_version_changed || !entry.mappings.contains_key(name) {
+            if replaces_existing || !entry.mappings.contains_key(name) {
                 entry.mappings.insert(Arc::clone(name), mapping.clone());
                 self.revision += 1;
             }

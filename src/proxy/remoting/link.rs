@@ -40,9 +40,9 @@ const BACKPRESSURE_THRESHOLD: usize = 8;
 /// for that permit, so this bounds their delay.
 const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// How long a poll that keeps the client's signature may hold the read permit. Other polls are first forwarded with
-/// long polling turned off, but that edit would invalidate the signature. The limit is short because a late response to
-/// such a poll usually means that the broker has no messages for it.
+/// How long a poll that keeps the client's signature may hold the read permit. The Proxy normally turns long polling
+/// off while a poll holds the permit (see `forward_long_poll`), but editing this poll would invalidate its signature.
+/// The limit is short because a late response then usually means that the broker is waiting for new messages.
 const CLIENT_SIGNED_READ_PERMIT_HOLD_MAX: Duration = Duration::from_millis(20);
 
 /// A client request that is waiting to be forwarded to a broker.
@@ -217,9 +217,9 @@ async fn replay_heartbeat(
     let mut command = heartbeat.command.clone();
     if heartbeat.is_edited && !signing.allows_changes(&command) {
         // The Proxy has edited the stored heartbeat, which invalidates the client's signature, so remove the signature.
-        // An open broker needs none. A broker that requires credentials would count an invalid one towards the
-        // connection's limit of wrong signatures. It refuses the unsigned heartbeat too, and registers the client only
-        // when the client sends its next heartbeat.
+        // An open broker needs none. A broker that requires credentials refuses the heartbeat either way, and registers
+        // the client only on the client's next heartbeat. But it allows only a limited number of wrong signatures per
+        // connection, and an invalid signature would count as one.
         [ACCESS_KEY_FIELD, SIGNATURE_FIELD].iter().for_each(|name| command.ext.remove(name));
     }
     let response = broker.call(signing.apply(command), RESPONSE_TIMEOUT).await?;

@@ -32,8 +32,7 @@ pub(super) struct Slot {
     pub(super) first: TimerLogOffset,
     pub(super) last: TimerLogOffset,
     pub(super) unit_count: i32,
-    /// For each of the slot's two ticks, where its timers end in the timer topic: the newest timer's queue offset plus
-    /// 1.
+    /// For each of the slot's two ticks, the queue offset in the timer topic just after the tick's newest timer.
     pub(super) tick_end_offsets: [QueueOffset; 2],
 }
 

@@ -24,7 +24,7 @@ mod tests;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::command::Command;
 
-/// An action that the state in `queue_ends.rs` asks the broker to perform.
+/// An action that the broker must perform while it fetches the queue ends (`queue_ends.rs`).
 #[derive(Debug)]
 pub(crate) enum QueueEndsEffect {
     /// Send this query about the max offsets of queues to the broker whose commit log is replicated.

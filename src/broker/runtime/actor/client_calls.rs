@@ -21,7 +21,7 @@ const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for querying all clients for their consumer status. It is below the 5 s that Java's admin tools wait, so
 /// that the tool still gets the other clients' responses if one client is silent.
-const ALL_RESPONSES_TIMEOUT: Duration = Duration::from_secs(4);
+const CONSUMER_STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl ActorHost {
     /// Sends `command` to a client, and responds to the admin's `original_request` with the client's response or an
@@ -75,7 +75,7 @@ impl ActorHost {
             let Some(connection) = self.connections.get(&connection).cloned() else { continue };
             let (response_sender, command) = (response_sender.clone(), command.clone());
             let task = async move {
-                match connection.call(command, ALL_RESPONSES_TIMEOUT).await {
+                match connection.call(command, CONSUMER_STATUS_TIMEOUT).await {
                     // This cannot fail: the channel has capacity for one response per client, and its receiver outlives
                     // all senders.
                     Ok(response) => drop(response_sender.try_send((client, response))),

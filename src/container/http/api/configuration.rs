@@ -14,6 +14,7 @@ pub(super) struct Configuration {
     components: Vec<String>,
     /// The component to which `keys` belong.
     component: String,
+    /// The value of each configuration key.
     keys: BTreeMap<String, String>,
 }
 
@@ -34,14 +35,14 @@ pub(super) fn build(
     let brokers = container.supervisor.brokers();
     let service_names = services.iter().filter(|(_, keys)| keys.is_some()).map(|(name, _)| (*name).to_owned());
     let components = service_names.chain(brokers.iter().map(|broker| broker.display_name())).collect();
-    let broker_keys = || {
+    let broker_values = || {
         let broker = brokers.iter().find(|broker| broker.display_name() == component)?;
         match sample.snapshot_of(broker, container.env.clock.monotonic()) {
             Some(snapshot) => Some(snapshot.config.effective()),
             None => Some(container.supervisor.initial_config(&broker.identity)?.effective()),
         }
     };
-    let service_keys = services.into_iter().find(|(name, _)| *name == component).and_then(|(_, keys)| keys);
-    let keys = service_keys.or_else(broker_keys).ok_or(ApiError::NoSuchComponent)?;
+    let service_values = services.into_iter().find(|(name, _)| *name == component).and_then(|(_, keys)| keys);
+    let keys = service_values.or_else(broker_values).ok_or(ApiError::NoSuchComponent)?;
     Ok(Configuration { components, component, keys })
 }

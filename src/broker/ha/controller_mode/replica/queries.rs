@@ -62,8 +62,8 @@ impl Replica {
         self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.epoch_start)
     }
 
-    /// Returns whether the promotion may start. It waits until `may_not_lead_until`, because the replica has promised
-    /// its previous master not to lead before then.
+    /// Returns whether the promotion may start. It waits until `may_not_lead_until`, because the previous master's
+    /// lease relies on this replica's promise not to lead before then.
     pub(in crate::broker) fn is_ready_for_promotion(&self) -> bool {
         self.phase() == Some(Phase::Promoting) && self.now >= self.may_not_lead_until
     }
