@@ -49,9 +49,9 @@ pub enum SuspectedLogLoss {
 pub(super) struct LogLossRecovery {
     /// Until this time, the vote of a member that lost at most its log's tail counts only in a unanimous election.
     needs_all_voters_until: Moment,
-    /// Until this time, a member that lost its hard state (its saved term, vote and membership) follows no leader. By
-    /// then, the heartbeat responses that it sent before its restart are too old to count towards any leader's
-    /// majority.
+    /// Until this time, a member that lost its hard state (its saved term, vote and membership) follows no leader. A
+    /// leader steps down unless a majority has recently responded to its heartbeats. By this time, the responses that
+    /// the member sent before its restart are too old to keep a deposed leader from stepping down.
     ignore_leaders_until: Option<Moment>,
     /// The leader's term, and the end offset of its log when the replication link opened.
     catch_up_target: Option<(Term, PhysicalOffset)>,

@@ -33,8 +33,8 @@ const ACK_MERGE_WINDOW: usize = 32;
 pub(super) const REPLAY_RECORDS_BASE: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
-/// Maximum number of checkpoints that `rewrite_old_checkpoints` writes again in one call. The POP service calls it at
-/// the start of each round of offset commits.
+/// Maximum number of checkpoints that `rewrite_old_checkpoints` writes again in one call. The POP service calls it
+/// periodically, before it commits consumer offsets.
 const REWRITES_MAX: usize = 4_096;
 
 /// An ack record that is still to be written. It lists the messages of one checkpoint whose leases have ended.
@@ -198,7 +198,8 @@ impl PopService {
             self.write_buffer.resets.iter().map(|queue| builder.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
         for (checkpoint, is_new, resume_at) in self.unwritten_checkpoints().into_iter().rev() {
             records.push(builder.checkpoint(checkpoint, resume_at));
-            // A checkpoint that only records an out-of-order ack of an ordered message is not a new delivery.
+            // In an ordered queue, an ack is deferred while an earlier message is unacknowledged. A checkpoint that
+            // only records such an ack is not a new delivery.
             if !checkpoint.is_ack_deferred {
                 cx.stats.record_checkpoint(cx.broker.time.steady, &checkpoint.key.queue.topic_group);
             }

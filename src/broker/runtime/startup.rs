@@ -251,7 +251,7 @@ fn spawn_actor(machine: Machine, resources: ActorResources) -> JoinHandle<Result
 /// Returns the capacity of the mailbox. It holds all sends, fetches and other requests that admission control lets in,
 /// so that a burst of one kind leaves room for the others.
 fn mailbox_limit(config: &Broker) -> usize {
-    // The send and control lanes each admit at most `inflight_requests`, and the fetch lane at most `pull_queue`.
+    // Sends are limited to `inflight_requests`, fetches to `pull_queue`, and the rest to `inflight_requests` again.
     2 * config.limits.inflight_requests + config.requests.pull_queue
 }
 
@@ -361,7 +361,7 @@ pub fn open(
     let store_owner = store_owner(config);
     // Check ownership before modifying anything. The store checks again once it holds the lock.
     store::owner::check(&**disk, &config.store, &store_owner)?;
-    // The boot marker shows whether the machine has rebooted since the last start and may have lost unflushed data.
+    // The boot marker shows whether the host has rebooted since the last start and may have lost unflushed data.
     let boot_marker = BootMarker::inspect(&**disk, config);
     if config.dledger.is_some() {
         discard_log_if_pending(&**disk, &raft_state_file(config), config)?;
@@ -397,7 +397,7 @@ pub fn open(
     warn_if_stored_timers_are_disabled(config, &store);
     restore_lost_tables(&mut core.metadata, &mut core.consumer_state, &core.context, now.wall, &lost_tables);
     if store.has_lost_power() && !is_slave && !config.uses_elections() {
-        save_lowered_offsets(&mut core, &**disk, &config_dir);
+        clamp_and_save_offsets(&mut core, &**disk, &config_dir);
     }
     for warning in unsupported_data_warnings(&**disk, &core.metadata.topics, &core.context) {
         tracing::warn!(broker = %config.identity, "{warning}");
@@ -441,7 +441,7 @@ fn warn_if_stored_timers_are_disabled(config: &Broker, store: &Store) {
 
 /// After a power loss, lowers consumer offsets that lie beyond the end of their queues, because the lost queue offsets
 /// will be reused. Saves them at once, so that another crash cannot restore the old values.
-fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
+fn clamp_and_save_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
     let path = dir.join(MetadataFile::offsets(&core.context.config.store).file_name());
     if clamp_offsets_after_power_loss(&mut core.consumer_state, &mut core.ha, &core.context)
         && let Err(error) = disk.replace(&path, &core.consumer_state.offsets.to_json(), None)

@@ -43,8 +43,8 @@ const QUERIES_MAX: usize = 256;
 /// client's request time out.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the brokers of a consumer group are cached. Finding them takes a route lookup for each subscribed topic,
-/// and a rebalancing client would trigger that search once per topic.
+/// How long the brokers of a consumer group (those that have its subscribed topics) are cached. Finding them takes a
+/// route lookup for each of these topics, and a rebalancing client would repeat the whole search once per topic.
 const GROUP_BROKERS_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Forwards the requests of one client.

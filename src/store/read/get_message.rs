@@ -89,7 +89,7 @@ impl ReadResult {
 /// The outcome of a read with its records in one buffer, as a pull response carries them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadBatch {
-    /// The status and offsets. `read.messages` is empty, because the messages are in `records`.
+    /// The status and offsets. `result.messages` is empty, because the messages are in `records`.
     pub result: ReadResult,
     /// The concatenated records.
     pub records: Bytes,

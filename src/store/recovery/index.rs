@@ -97,8 +97,8 @@ fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Keeps the items of records before `durable_end` and rebuilds the slots. Returns the new header.
-fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: PhysicalOffset) -> std::io::Result<Header> {
+/// Keeps the items of records before `log_end` and rebuilds the slots. Returns the new header.
+fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalOffset) -> std::io::Result<Header> {
     let mut newest_item_per_slot = vec![0i32; index.slot_count() as usize];
     let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
     let mut last_physical_offset = old.begin_physical_offset;
@@ -108,9 +108,9 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
         file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
             let item = Item::from_bytes(bytes);
-            let is_ordered_and_durable =
-                item.physical_offset >= last_physical_offset && item.physical_offset < durable_end.0;
-            if !is_ordered_and_durable || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
+            let is_ordered_and_in_log =
+                item.physical_offset >= last_physical_offset && item.physical_offset < log_end.0;
+            if !is_ordered_and_in_log || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
                 break 'items;
             }
             let slot = slot_of(item.hash, index.slot_count()) as usize;

@@ -37,9 +37,9 @@ const FILE_BYTES: usize = 4096;
 pub struct ExternalProgress {
     /// Timers delivered by a Java broker, or by this broker as a slave.
     pub(super) progress: TimerProgress,
-    /// Timers delivered by another mqcontainer slave.
+    /// Timers that another mqcontainer slave delivered or skipped while it was acting master.
     pub(super) escaped: EscapedProgress,
-    /// The Java checkpoint's data version; `None` for timers that this broker delivered itself.
+    /// The data version in the other broker's checkpoint; `None` for timers that this broker delivered itself.
     pub(super) version: Option<DataVersion>,
     /// The time before which a Java broker has delivered all slots.
     pub(super) java_delivered_until: Millis,

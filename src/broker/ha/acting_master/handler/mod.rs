@@ -76,8 +76,8 @@ impl Core {
     }
 
     /// Applies a member's response. Returns the offset to catch up to if the response shows that the member has a
-    /// longer commit log. Even large tables are parsed and merged within the turn, because the broker has no clients to
-    /// delay yet.
+    /// longer commit log. Even large tables are parsed and merged here rather than on the compute pool, because the
+    /// broker has no clients to delay yet.
     fn apply_pre_online_response(
         &mut self,
         now: Millis,
@@ -243,8 +243,9 @@ impl HaState {
         command
     }
 
-    /// Records in the `slaves` file which slave a resyncing master replicates from. This happens as soon as the first
-    /// bytes arrive, so that a master that restarts during the resync still waits for that slave's whole log.
+    /// Records which slave a resyncing master replicates from, in the file that lists the master's slaves. This happens
+    /// as soon as the first bytes arrive, so that a master that restarts during the resync still waits for that slave's
+    /// whole log.
     fn record_resync_source(&mut self) {
         if let Some(source) = self.group.pre_online.as_ref().and_then(PreOnline::resync_source)
             && !self.group.has_own_epoch
@@ -329,7 +330,8 @@ pub fn may_truncate(context: &BrokerContext) -> bool {
     context.is_slave()
 }
 
-/// Runs the next step of the pre-online phase. Once the broker is online, only reports changes of divergence.
+/// Runs the next step of the pre-online phase. Once the broker is online, only reports when the logs of master and
+/// slave diverge or match again.
 pub(in crate::broker) fn advance_pre_online(
     schedule: &mut ScheduledMessages,
     ha: &mut HaState,

@@ -69,7 +69,7 @@ impl Core {
 
     /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets. A leader also
     /// adds or removes learners to match the configuration, and transfers leadership if another member is the preferred
-    /// leader or the local disk is full.
+    /// leader, the local disk is full, or the local log has lost messages.
     pub(in crate::broker) fn tick_dledger_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
         if self.ha.log.raft_member.is_none() {
             return;

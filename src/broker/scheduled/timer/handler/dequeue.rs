@@ -52,11 +52,12 @@ impl Core {
         let messages: Vec<_> =
             due.timers.iter().map(|timer| timer_message(&self.metadata, &self.context, timer)).collect();
         // Disk space is checked here for the whole batch, since its progress record must not be stored without its
-        // messages. A batch that only requeues timers needs no free space while retention is waiting to delete a commit
-        // log file, because requeuing allows that deletion. The size of the last timer is left out, because the store
-        // accepts any append that starts within the available space.
+        // messages. A batch that only requeues timers is exempt while retention is waiting to delete a commit log file,
+        // because requeuing allows that deletion.
         let frees_file =
             self.context.view.pending_deletion_end().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
+        // The last timer's size is left out, because the store accepts any append that starts within the available
+        // space. Due timers count as pending work, which may still use disk space when sends are already rejected.
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
         let fits = (bytes_before_last as u64) < self.context.view.bytes_available_for_pending_work();
         let has_space = due.delivery_mode == DeliveryMode::Escape || fits || frees_file;
