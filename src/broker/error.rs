@@ -150,7 +150,7 @@ pub enum Error {
         /// The broker's current status.
         status: String,
     },
-    /// A slave does not accept sends.
+    /// A slave does not accept writes. A broker that does not serve lite topic consumers also returns this error.
     #[error(
         "service not available now: this broker is a slave of {broker}, messages are put to the master; the client \
          retries there"
@@ -377,7 +377,7 @@ pub enum Error {
         /// The remark, in the Java broker's wording.
         reason: String,
     },
-    /// A configuration key that may not be changed, or a value that is wrong.
+    /// A setting may not be changed, or not in the requested way.
     #[error("{reason}")]
     ConfigForbidden {
         /// The reason for the rejection.

@@ -3,7 +3,7 @@
 //! An LMQ is a consume queue without a topic configuration. A producer lists LMQs in the property
 //! `INNER_MULTI_DISPATCH`. The broker stores the message once, adds it to each listed queue, and records its offset in
 //! each queue in the property `INNER_MULTI_QUEUE_OFFSET`. The queue of a lite topic ([`super::lite`]) is an LMQ that
-//! belongs to a parent topic. A "light queue" is an LMQ that is not the queue of a lite topic.
+//! belongs to a parent topic. All other LMQs are called non-lite.
 
 use super::ids::QueueOffset;
 use super::properties::{self, key};
@@ -21,7 +21,7 @@ const QUEUE_OFFSET_MAX: i64 = 1 << 48;
 /// Length of the largest offset in decimal digits, plus its separator.
 const OFFSET_BYTES_MAX: usize = 16;
 
-/// Returns whether `name` is a valid name of a light queue. Unlike a topic name, it may contain nearly any character,
+/// Returns whether `name` is a valid name of a non-lite LMQ. Unlike a topic name, it may contain nearly any character,
 /// because it is usually derived from an MQTT topic filter.
 #[must_use]
 pub fn is_non_lite_lmq(name: &str) -> bool {
@@ -37,7 +37,7 @@ pub fn is_lmq_group(name: &str) -> bool {
     topic_name::is_lmq(name) && name.len() <= GROUP_BYTES_MAX && !name.contains(char::is_control)
 }
 
-/// Returns whether messages that are stored in `topic` are added to light queues. Retries and dead letters are not,
+/// Returns whether messages that are stored in `topic` are added to non-lite LMQs. Retries and dead letters are not,
 /// because the original message was already added. Delayed and half messages are added only when they reach their real
 /// topic.
 #[must_use]

@@ -183,7 +183,7 @@ fn read_records(
 /// before it appended the record.
 fn survived_deletion(view: &View, queue: &str, deletion_offset: PhysicalOffset) -> Result<bool, ReadError> {
     let first = view.queue_entry(queue, LMQ_QUEUE_ID, view.queue_range(queue, LMQ_QUEUE_ID).min, ReadMode::Blocking)?;
-    Ok(first.is_some_and(|unit| unit.physical_offset < deletion_offset))
+    Ok(first.is_some_and(|entry| entry.physical_offset < deletion_offset))
 }
 
 fn read_evictions(view: &View) -> Result<Evictions, ReadError> {

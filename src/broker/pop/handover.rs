@@ -149,8 +149,8 @@ impl PopService {
         }
         // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`). Later checkpoints
         // of this handover may hold in-flight messages at lower offsets, and the committed offset must not pass those.
-        self.offset_commits
-            .retain_until_next_commit_round(self.leases.cursor_mut(&queue), cx.broker.view.log_range().0);
+        let (log_start, _) = cx.broker.view.log_range();
+        self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), log_start);
         self.on_cursor_moved(&queue, cx);
     }
 

@@ -66,8 +66,8 @@ pub(super) struct ReviveState {
     /// the acks of those timers lie below them.
     pending_advance: Option<(Millis, Vec<RevivePosition>)>,
     /// Checkpoints with messages in files that retention is about to delete.
-    in_expiring_files: VecDeque<CheckpointId>,
-    /// The earliest time of the next search for checkpoints to add to `in_expiring_files`.
+    blocking_deletion: VecDeque<CheckpointId>,
+    /// The earliest time of the next search for checkpoints to add to `blocking_deletion`.
     next_search_at: Moment,
 }
 
@@ -84,7 +84,7 @@ impl ReviveState {
     }
 
     pub fn next_deadline(&self, leases: &LeaseTable) -> Option<Moment> {
-        let has_work = leases.expired().next().is_some() || !self.in_expiring_files.is_empty();
+        let has_work = leases.expired().next().is_some() || !self.blocking_deletion.is_empty();
         (has_work && !self.is_reading).then_some(self.next_read_at)
     }
 }
@@ -149,15 +149,15 @@ impl PopService {
         {
             return;
         }
-        let expiring_before = self.find_checkpoints_in_expiring_files(cx.broker);
+        let deletion_end = self.find_checkpoints_blocking_deletion(cx.broker);
         let mut to_read = Vec::new();
-        let in_expiring_files = self.revive_state.in_expiring_files.iter().map(|id| (*id, false));
-        for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(in_expiring_files)
+        let blocking_deletion = self.revive_state.blocking_deletion.iter().map(|id| (*id, false));
+        for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(blocking_deletion)
         {
             let checkpoint =
                 self.leases.get(id).filter(|checkpoint| (checkpoint.phase == Phase::Expired) == is_expired);
             let Some(Checkpoint { key, leases, .. }) = checkpoint else { continue };
-            let leases = leases.iter().filter(|lease| is_expired || lease.physical_offset < expiring_before);
+            let leases = leases.iter().filter(|lease| is_expired || lease.physical_offset < deletion_end);
             to_read.extend(leases.map(|lease| MessageToCopy {
                 id,
                 queue: key.queue.clone(),
@@ -174,19 +174,19 @@ impl PopService {
         }
     }
 
-    /// Updates `in_expiring_files`, and returns the commit log offset before which retention is about to delete files.
-    fn find_checkpoints_in_expiring_files(&mut self, context: &BrokerContext) -> PhysicalOffset {
-        let expiring_before = context.view.pending_deletion_end().unwrap_or_default();
-        let is_in_expiring_file = |id: &CheckpointId| {
-            self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before)
+    /// Updates `blocking_deletion`, and returns the commit log offset before which retention is about to delete files.
+    fn find_checkpoints_blocking_deletion(&mut self, context: &BrokerContext) -> PhysicalOffset {
+        let deletion_end = context.view.pending_deletion_end().unwrap_or_default();
+        let blocks_deletion = |id: &CheckpointId| {
+            self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < deletion_end)
         };
-        let ReviveState { in_expiring_files, next_search_at, .. } = &mut self.revive_state;
-        while in_expiring_files.pop_front_if(|id| !is_in_expiring_file(id)).is_some() {}
-        if expiring_before.0 > 0 && in_expiring_files.is_empty() && context.time.steady >= *next_search_at {
+        let ReviveState { blocking_deletion, next_search_at, .. } = &mut self.revive_state;
+        while blocking_deletion.pop_front_if(|id| !blocks_deletion(id)).is_some() {}
+        if deletion_end.0 > 0 && blocking_deletion.is_empty() && context.time.steady >= *next_search_at {
             *next_search_at = context.time.steady.plus(RETRY_MILLIS);
-            in_expiring_files.extend(self.leases.checkpoints().keys().copied().filter(is_in_expiring_file));
+            blocking_deletion.extend(self.leases.checkpoints().keys().copied().filter(blocks_deletion));
         }
-        expiring_before
+        deletion_end
     }
 
     /// Appends a copy of the message: to the retry topic if its invisible time has ended, and otherwise to `POP_KEPT`.
@@ -220,8 +220,8 @@ impl PopService {
             properties::set(&mut properties_text, key::ORIGIN_QUEUE_ID, &queue.id.to_string());
         }
         ((copy.topic, copy.queue), copy.properties) = (destination, properties_text.into());
-        let attempts = lease.redeliveries.saturating_add((!checkpoint.skips_attempt_count).into());
-        copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
+        let added_attempts = lease.redeliveries.saturating_add((!checkpoint.skips_attempt_count).into());
+        copy.reconsume_times = copy.reconsume_times.saturating_add(added_attempts);
         let (builder, topic) = (self.record_builder(cx.broker), Arc::clone(&copy.topic));
         // A crash may keep the copy but lose the ack that follows it. The marker record before the copy then counts as
         // the ack, so that the message is not revived twice.

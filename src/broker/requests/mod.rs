@@ -53,7 +53,7 @@ const CLIENT_RECONSUME_TIMES_MIN_VERSION: i32 = version::V3_4_9;
 
 /// The immediate result of handling a request.
 pub(crate) enum Outcome {
-    /// Send this response, at once or after the disk write or replication that its gate names.
+    /// Send this response, at once or after the disk write or replication that it must wait for (its gate).
     Respond(GatedResponse),
     /// A reader task runs this store query and responds.
     Query(Query),
@@ -184,6 +184,7 @@ impl Core {
             own::QUEUE_ENDS => {
                 return Ok(Outcome::Compute(queue_ends(&self.metadata, &self.consumer_state, &self.context, command)));
             }
+            // A returning master asks this slave to stop acting as master.
             own::STEP_DOWN => self.handle_step_down_request(actions),
             request::HEART_BEAT | request::UNREGISTER_CLIENT => {
                 return heartbeat::handle(self, to, client, command, actions);

@@ -203,10 +203,10 @@ impl Session {
 
     /// Returns whether the connection's grants hold under the current rules, and closes it if they do not.
     pub(super) fn revalidate(&self, connection: &Connection) -> bool {
-        let Some(broker) = &self.context.broker_policy else { return true };
+        let Some(policy) = &self.context.broker_policy else { return true };
         let mut grants = self.grants();
         // Reading the rules under the lock ensures that they are no older than those of any grant.
-        let rules = broker.rules();
+        let rules = policy.rules();
         if grants.is_revoked || grants.valid_under.as_ref().is_some_and(|valid_under| valid_under.is_same(&rules)) {
             return !grants.is_revoked;
         }
@@ -245,14 +245,14 @@ impl PushFilter for Session {
         if !self.revalidate(connection) {
             return false;
         }
-        let Some(broker) =
+        let Some(policy) =
             self.context.broker_policy.as_ref().filter(|_| command.code == request::CHECK_TRANSACTION_STATE)
         else {
             return true;
         };
-        let (rules, client_ip) = (broker.rules(), connection.remote().ip());
+        let (rules, client_ip) = (policy.rules(), connection.remote().ip());
         let topic = command.ext.get("topic").unwrap_or_default();
-        self.grants().by_caller.iter().any(|(caller, _)| broker.may_publish(&rules, caller, topic, client_ip))
+        self.grants().by_caller.iter().any(|(caller, _)| policy.may_publish(&rules, caller, topic, client_ip))
     }
 }
 

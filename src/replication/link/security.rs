@@ -65,7 +65,7 @@ struct Shared {
     accepted_credentials: Vec<Credentials>,
     tls_server: Option<(TlsMode, TlsServer)>,
     tls_client: Option<TlsClient>,
-    /// The addresses that have refused a link without credentials.
+    /// The addresses that have asked for credentials or completed a challenge.
     protected_peers: Mutex<BTreeSet<String>>,
     next_warning_at: Mutex<Duration>,
     audit: OnceLock<AuditSink>,
@@ -127,7 +127,6 @@ impl LinkSecurity {
         if let Some((mode, server)) = &self.0.tls_server {
             stream = server.negotiate(*mode, stream).await?;
         }
-        // Sent alone by a server, `CHALLENGE_START_BYTE` asks the peer for credentials.
         let starts_challenge = stream.first_byte().await? == CHALLENGE_START_BYTE;
         if starts_challenge {
             challenge::run_as_acceptor(&mut stream, &self.0.accepted_credentials, &*self.0.env.entropy).await?;
@@ -145,9 +144,10 @@ impl LinkSecurity {
             return Ok(stream);
         }
         let refusal = async {
+            // Sent alone by a server, `CHALLENGE_START_BYTE` asks the peer for credentials.
             stream.write_all(&[CHALLENGE_START_BYTE]).await?;
             stream.shutdown().await?;
-            // Closing with unread input would reset the connection, which can discard the marker.
+            // Closing with unread input would reset the connection, which can discard that byte.
             tokio::io::copy(&mut (&mut stream).take(REFUSAL_BYTES_MAX), &mut tokio::io::sink()).await
         };
         let _refusal_result = tokio::time::timeout(REFUSAL_LINGER, refusal).await;

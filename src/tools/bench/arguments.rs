@@ -1,4 +1,4 @@
-//! Command-line options of `mqcontainer bench` and their validation. Each request in flight occupies one slot.
+//! Command-line options of `mqcontainer bench` and their validation.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::tools::connection::{AccessOptions, ConnectionSettings};
 /// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of requests in flight over all connections.
-const SLOTS_MAX: usize = 65_536;
+const IN_FLIGHT_MAX: usize = 65_536;
 /// The NameServer address of `mqcontainer` when it runs without a configuration.
 const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 
@@ -269,10 +269,10 @@ impl SendArguments {
 
     /// Checks that the number of requests in flight at all brokers is within the limit.
     pub(super) fn check_total_slots(&self, brokers: usize) -> Result<(), Error> {
-        let slots = self.in_flight_per_connection()? as usize * self.common.connections as usize * brokers;
-        if slots > SLOTS_MAX {
+        let in_flight = self.in_flight_per_connection()? as usize * self.common.connections as usize * brokers;
+        if in_flight > IN_FLIGHT_MAX {
             let formula = "--connections times --inflight times the brokers";
-            return Err(Error::Arguments(format!("{formula} is {slots}, more than {SLOTS_MAX}")));
+            return Err(Error::Arguments(format!("{formula} is {in_flight}, more than {IN_FLIGHT_MAX}")));
         }
         Ok(())
     }

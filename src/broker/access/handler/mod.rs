@@ -57,7 +57,7 @@ pub(crate) struct UserService {
     /// The state of user replication, which is reset whenever the broker's role changes.
     session: watch::Sender<RoleSession>,
     /// The newest term in which this broker, as master, is known to have every acknowledged change of users and
-    /// policies, or -1 if there is none.
+    /// policies, or -1 if there is none. A term is a Raft term, a master epoch, or 0 for a configured master.
     users_complete_in_term: AtomicI64,
     /// The address of this slave's master, once the slave has fetched the master's users or found that replication is
     /// unsupported, for example because the master runs Java.

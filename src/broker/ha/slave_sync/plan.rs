@@ -341,6 +341,7 @@ fn build_request(table: Table, pages: &Pages) -> Command {
         Table::ConsumerOffsets => oversized::accept_compression(&mut command),
         Table::DelayOffsets => {}
     }
+    // An mqcontainer master continues after this name. A Java master ignores it and uses the index.
     if let Some(name) = pages.last_name(table) {
         command.ext.set_text(AFTER_NAME_FIELD, name);
     }
