@@ -20,7 +20,8 @@ use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::lite;
 use crate::store::{LMQ_QUEUE_ID, ReadError, ReadMode, View};
 
-/// `FROM_FIRST` and `FROM_END` are values of [`OffsetKind::Policy`]. Any other value keeps the group's current offset.
+/// In an offset option of kind [`OffsetKind::Policy`], the value `FROM_FIRST` selects the queue's min offset and
+/// `FROM_END` its max offset. Any other value keeps the group's current offset.
 const FROM_FIRST: i64 = 1;
 const FROM_END: i64 = 2;
 pub(super) const RESET_TO_FIRST: OffsetOption = OffsetOption { kind: OffsetKind::Policy, value: FROM_FIRST };

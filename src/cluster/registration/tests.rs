@@ -506,12 +506,12 @@ fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<S
     plan.update(Registration { identity: slave.clone(), id, force_register: false, ..registration("a") }, now(seconds));
     for (server, master, wait) in responses {
         sent.extend(plan.take_due_calls(now(seconds)).iter().map(describe_call));
-        let upstream_named = |name: &str| MasterAddresses {
+        let addresses_of = |name: &str| MasterAddresses {
             address: Some(name.to_owned()),
             ha_address: Some(format!("{name}-ha")),
             local_link: None,
         };
-        let outcome = master.map_or(Outcome::Done, |name| Outcome::SlaveRegistered(upstream_named(name)));
+        let outcome = master.map_or(Outcome::Done, |name| Outcome::SlaveRegistered(addresses_of(name)));
         plan.complete(server, &slave, CallKind::Register, outcome, now(seconds));
         seconds += wait;
     }
@@ -522,9 +522,9 @@ fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<S
 #[test]
 fn slave_registers_frequently_until_it_learns_its_master() {
     let check = |responses: &[(&'static str, Option<&str>, u64)], sent: &[&str], master: Option<&str>| {
-        let (actual, upstream) = run_slave_scenario(responses);
+        let (actual, addresses) = run_slave_scenario(responses);
         assert_eq!(actual, sent);
-        assert_eq!(upstream.and_then(|upstream| upstream.address).as_deref(), master);
+        assert_eq!(addresses.and_then(|addresses| addresses.address).as_deref(), master);
     };
     let initial_calls = ["Register a at m", "Register a at n"];
     check(&[("n", None, 0)], &initial_calls, None);

@@ -37,7 +37,7 @@ pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a cached account stays in use while its broker does not respond, and how long an unused name stays known.
 const ACCOUNT_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The minimum time before a lookup is repeated if it failed or found no such user.
+/// The minimum time before a lookup is repeated if it failed, or if no broker has a user of that name.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of known names, as in Java.
@@ -132,8 +132,8 @@ impl UserNames {
         Ok(Arc::clone(&self.known.entry(Arc::clone(&user.name)).or_insert((user, now)).0))
     }
 
-    /// Returns the entry for the user name of a request that could not be authenticated. A name without an entry is
-    /// added as a candidate.
+    /// Returns the entry for `name`, and adds it as a candidate if there is none. Called when a request from `source`
+    /// could not be authenticated under that name.
     fn find_or_add_candidate(&mut self, name: &str, source: IpAddr, now: Duration) -> Result<Arc<RemoteUser>, Error> {
         // A lookup in progress holds a second reference to the entry.
         let is_in_lookup = |candidate: &Candidate| Arc::strong_count(&candidate.user) > 1;

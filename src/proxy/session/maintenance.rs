@@ -34,8 +34,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// The maximum number of concurrent visibility changes for one client's leases on one broker.
 const CONCURRENT_VISIBILITY_CHANGES_MAX: usize = 16;
 
-/// The timeout of `drop_finished_leases`, and also the minimum interval between its checks while they drop no lease.
-const LEASE_CHECK_TIME: Duration = Duration::from_secs(1);
+/// How long `drop_finished_leases` waits for the brokers' responses.
+const LEASE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The minimum time between two runs of `drop_finished_leases` for a session, unless the first one dropped a lease.
+const LEASE_CHECK_INTERVAL: Duration = LEASE_CHECK_TIMEOUT;
 
 /// Maintains all sessions periodically until the Proxy stops.
 pub(in crate::proxy) async fn run_maintenance(shared: Arc<Shared>) {
@@ -126,7 +129,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
         if now < state.next_lease_check {
             return;
         }
-        state.next_lease_check = now + LEASE_CHECK_TIME;
+        state.next_lease_check = now + LEASE_CHECK_INTERVAL;
         state.leases.begin_visibility_changes(&|lease| lease.is_renewable_at(now, options.renew_max))
     };
     let renewals = leases_by_broker.into_iter().map(|leases| {
@@ -138,7 +141,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
         );
         shared.env.tasks.spawn(TaskKind::Proxy, &shared.proxy_name, task)
     });
-    let _timeout_result = tokio::time::timeout(LEASE_CHECK_TIME, join_all(renewals)).await;
+    let _timeout_result = tokio::time::timeout(LEASE_CHECK_TIMEOUT, join_all(renewals)).await;
     if session.lease_count() < leases_before {
         session.state().next_lease_check = Duration::ZERO;
     }

@@ -64,21 +64,21 @@ impl View {
         if count == 0 {
             return empty_scan(first_offset);
         }
-        let units = self.shared.queues.read(&queue, first_offset.0, count, read_mode)?;
-        let (mut records, lengths) = self.gather_records(&units, limit.bytes, read_mode)?;
+        let entries = self.shared.queues.read(&queue, first_offset.0, count, read_mode)?;
+        let (mut records, lengths) = self.gather_records(&entries, limit.bytes, read_mode)?;
         if self.shared.log.truncations() != truncations_before {
             // The log was truncated, so the entries may now point to different records.
             return empty_scan(first_offset);
         }
         let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first_offset };
         let check_body_crc = true;
-        for (unit, len) in units.iter().zip(lengths) {
+        for (entry, len) in entries.iter().zip(lengths) {
             let record = Some(records.split_to(len))
-                .filter(|record| corruption::is_readable(record, unit.physical_offset, check_body_crc));
+                .filter(|record| corruption::is_readable(record, entry.physical_offset, check_body_crc));
             scan.entries.push(ScanEntry {
                 offset: scan.next,
-                physical_offset: unit.physical_offset,
-                tags_code: unit.tags_code,
+                physical_offset: entry.physical_offset,
+                tags_code: entry.tags_code,
                 record,
             });
             scan.next = scan.next + 1;
@@ -86,19 +86,20 @@ impl View {
         Ok(scan)
     }
 
-    /// Reads the records of `units` (consume queue entries) until `max_bytes` is reached. Returns them with their
-    /// lengths, using 0 for a record that is not in the log.
+    /// Reads the records of `entries` until `max_bytes` is reached. Returns them with their lengths, using 0 for a
+    /// record that is not in the log.
     fn gather_records(
         &self,
-        units: &[ConsumeQueueEntry],
+        entries: &[ConsumeQueueEntry],
         max_bytes: usize,
         read_mode: ReadMode,
     ) -> Result<(Bytes, Vec<usize>), ReadError> {
         let mut gatherer = RecordGatherer::new(&self.shared.log, &self.shared.block_cache, read_mode, 0);
-        let mut lengths = Vec::with_capacity(units.len());
-        for (index, unit) in units.iter().enumerate() {
-            let len = usize::try_from(unit.size).unwrap_or(0);
-            let is_found = !unit.is_blank() && gatherer.try_append_range(unit.physical_offset, len, &units[index..])?;
+        let mut lengths = Vec::with_capacity(entries.len());
+        for (index, entry) in entries.iter().enumerate() {
+            let len = usize::try_from(entry.size).unwrap_or(0);
+            let is_found =
+                !entry.is_blank() && gatherer.try_append_range(entry.physical_offset, len, &entries[index..])?;
             lengths.push(if is_found { len } else { 0 });
             if gatherer.bytes.len() >= max_bytes {
                 break;

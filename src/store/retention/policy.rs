@@ -71,7 +71,8 @@ impl ClockJumps {
         self.forward.drain(..expired_jump_count);
     }
 
-    /// Limits `now` to the wall time of the last sample, because a jump since then would not be known yet.
+    /// Limits `now` to the wall time of the last `observe` call, so that a forward jump that has not been detected yet
+    /// cannot make files expire.
     pub(crate) fn clamp_to_observed(&self, now: Millis) -> Millis {
         self.last_observed.map_or(now, |last_observed| last_observed.wall.min(now))
     }

@@ -68,7 +68,8 @@ impl TimerUnit {
         // the timer is delivered late rather than early.
         let slot = timer::slot_of(Millis(properties.slot?.parse().ok()?).plus(precision_millis), precision_millis);
         let last_slot = timer::slot_of(store_time, precision_millis).plus(SPAN_SLOTS * precision_millis);
-        let (is_recall, is_beyond_span) = (properties.recalls.is_some(), slot > last_slot);
+        let key_to_recall = properties.recalls;
+        let (is_recall, is_beyond_span) = (key_to_recall.is_some(), slot > last_slot);
         let is_in_first_half = properties
             .delivery_time(store_time)
             .is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));

@@ -29,7 +29,7 @@ const EQUIVALENTS: [(&str, &str); 23] = [
 
 /// Java commands for features that mqcontainer brokers do not have. The second text of an entry names the feature and
 /// says what to do instead.
-const UNSUPPORTED: [(&str, &str); 3] = [
+const MISSING_FEATURES: [(&str, &str); 3] = [
     ("updateStaticTopic remappingStaticTopic", "static topics; create an ordinary topic with updateTopic"),
     ("dumpCompactionLog", "compaction; keep compacted topics on a Java broker"),
     (
@@ -54,7 +54,7 @@ pub(super) fn advice(name: &str) -> Option<String> {
     let is_listed = |commands: &str| commands.split(' ').any(|command| command.eq_ignore_ascii_case(name));
     let advice = if let Some((_, equivalent)) = EQUIVALENTS.iter().find(|(commands, _)| is_listed(commands)) {
         format!("use \"mqcontainer {equivalent}\", or {JAVA_TOOL}")
-    } else if let Some((_, feature)) = UNSUPPORTED.iter().find(|(commands, _)| is_listed(commands)) {
+    } else if let Some((_, feature)) = MISSING_FEATURES.iter().find(|(commands, _)| is_listed(commands)) {
         format!("mqcontainer does not support {feature}. For a Java broker, use {JAVA_TOOL}")
     } else {
         is_listed(JAVA_ONLY).then(|| format!("use {JAVA_TOOL}"))?

@@ -26,7 +26,8 @@ pub struct ReplicationLinks {
     /// Whether the local log is known to match the leader's.
     pub logs_match: bool,
     /// If replication has stopped because the logs of master and slave have diverged, the explanation for the operator.
-    /// This broker may be either of the two.
+    /// This broker may be either of the two. Also set while a master that started with an empty log waits for a slave
+    /// that may have older messages.
     pub divergence_reason: Option<String>,
     /// The offset set by `mqadmin resetMasterFlushOffset`. The broker only reports it in its HA status.
     pub master_flush_offset: PhysicalOffset,

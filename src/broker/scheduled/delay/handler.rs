@@ -57,7 +57,7 @@ impl Core {
         };
         let mut next_offset = entries.first().map_or(from, |entry| entry.offset);
         if next_offset > from {
-            record_missing(&mut self.schedule, &self.ha, &self.context, level, from);
+            mark_missing_if_others_may_have_it(&mut self.schedule, &self.ha, &self.context, level, from);
         }
         let mut offsets_in_delivery = Vec::new();
         let mut next_read_at = None;
@@ -108,7 +108,7 @@ impl Core {
                 if let Some(member) = self.ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
                     member.mark_message_missing();
                 }
-                record_missing(&mut self.schedule, &self.ha, &self.context, level, entry.offset);
+                mark_missing_if_others_may_have_it(&mut self.schedule, &self.ha, &self.context, level, entry.offset);
                 continue;
             };
             offsets_in_delivery.push(entry.offset);
@@ -144,7 +144,7 @@ fn is_discarded_retry(metadata: &Metadata, target: &str, message: &RecordView<'_
 
 /// Records that a message is missing locally, if another broker may still have it. The saved delay offset then does not
 /// pass the message, so that the other broker can deliver it later.
-fn record_missing(
+fn mark_missing_if_others_may_have_it(
     schedule: &mut ScheduledMessages,
     ha: &HaState,
     context: &BrokerContext,
@@ -181,8 +181,8 @@ fn to_replacement_timer(
     let mut timer = due_message(metadata, context, record);
     if let Ok(message) = &mut timer {
         schedule_as_timer(context, message, time);
-        // A timer does not otherwise use this field. Store the original's commit log offset in it, so that `copies.rs`
-        // can tell which messages have already been copied.
+        // Store a backlink (the original's commit log offset) in a field that a timer does not otherwise use, so that
+        // `copies.rs` can tell which messages have already been copied.
         message.prepared_transaction_offset = timers::encode_backlink(original.physical_offset);
         if message.properties.len() > properties::LENGTH_MAX {
             return None;

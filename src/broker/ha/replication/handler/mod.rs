@@ -2,7 +2,7 @@
 //! slaves, and releases the responses that wait for them.
 //!
 //! This file serves all HA modes, so "leader" means a master or a DLedger leader, and "follower" means any broker that
-//! replicates from it.
+//! replicates from it. A "session" is the leader's side of one follower's link.
 
 pub(crate) mod admin;
 pub mod slave;
