@@ -171,8 +171,8 @@ impl Log {
         }
     }
 
-    /// Runs the timers that are due. A leader whose disk fails keeps leading as long as the other members form a
-    /// majority, because they can commit entries without it.
+    /// Runs Raft's timers that are due. `disk_error` is not reported to Raft: a leader whose disk fails keeps leading
+    /// as long as the other members form a majority, because they can commit entries without it.
     pub(super) fn tick(&mut self) {
         self.replicated_log.tick(self.extent(), &mut self.effects);
         self.apply_effects();

@@ -44,7 +44,7 @@ pub(super) enum ConflictDecision {
     RegistrantWins(Reason),
     /// The holder is alive. It has won the comparison, or the registrant is unreachable.
     HolderWins {
-        /// The deciding criterion.
+        /// The deciding criterion. It is also `Time` if the registrant is unreachable or an uptime is unknown.
         reason: Reason,
         /// Whether the registrant's log is shorter. If so, the registrant must not take over even when the holder
         /// stops, because the messages that only the holder has would become unreachable.

@@ -229,7 +229,7 @@ impl Core {
         let committed = committed.filter(|_| default_offset != DefaultOffset::MaxOffset);
         let is_lite_topic = *name != pair.topic;
         let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);
-        let popped = match is_lite {
+        let in_flight = match is_lite {
             true => self.lite.in_flight(pair),
             false => self.pop.leases().map(|leases| leases.in_flight(pair, committed)),
         };
@@ -241,7 +241,7 @@ impl Core {
             queue_count: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
             committed: committed.cloned().unwrap_or_default(),
             delivered: delivered.cloned().unwrap_or_default(),
-            pop_in_flight: popped.unwrap_or_default(),
+            pop_in_flight: in_flight.unwrap_or_default(),
             default_offset,
         })
     }

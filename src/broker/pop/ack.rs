@@ -87,7 +87,8 @@ impl PopService {
                     self.finish_message(&handle_key.queue, offset, cx);
                 }
             }
-            // The handle is stale: it belongs to an earlier delivery, or the ordered message is already acknowledged.
+            // The handle is stale: it belongs to an earlier delivery. For an ordered message, it is also stale if the
+            // message is already acknowledged, or if the queue's first in-flight message has since been redelivered.
             Some(_) => return Ok(()),
             None => check_message_exists(&handle_key.queue, offset, cx)?,
         }

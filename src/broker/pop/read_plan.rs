@@ -3,6 +3,7 @@
 //! - A *poll* is a waiting pop, notification or peek request. It is *overdue* once its deadline has passed.
 //! - A *lease* is a consumer's hold on one in-flight message, and a *checkpoint* groups leases from one pop.
 //! - A *cursor* holds a group's leases and its next offset to pop in one queue.
+//! - A *read* (`PopRead`) is one store scan that fetches messages for several polls of the same topic and group.
 //! - A *backlog* is the messages of one queue that are available to a group.
 //! - A connection is *congested* while it has no buffer space for more responses.
 //! - The ack of an ordered message is *deferred* while an earlier message is unacknowledged.
@@ -45,9 +46,9 @@ const CONGESTED_OVERDUE_MILLIS_MAX: i64 = 2_000;
 /// `popInflightMessageThreshold` applies instead.
 const IN_FLIGHT_MAX: usize = 100_000;
 
-/// The multiplier that turns the number of pops served into a pseudo-random number below 100: `pop_count * PERCENT_STEP
-/// % 100`. It is coprime with 100, so every value occurs once in 100 pops.
-const PERCENT_STEP: usize = 61;
+/// Turns the number of pops served into a pseudo-random percentage: `pop_count * SHUFFLE_MULTIPLIER % 100`. It is
+/// coprime with 100, so every value occurs once in 100 pops.
+const SHUFFLE_MULTIPLIER: usize = 61;
 
 /// Returns whether a group has exceeded its limit of in-flight messages in a queue.
 pub(super) fn is_over_in_flight_limit(cursor: &Cursor, options: &config::Pop) -> bool {
@@ -349,7 +350,7 @@ struct QueueOrder {
 
 impl QueueOrder {
     fn new(pop_count: usize, poll: &Poll, priority_order_percent: usize, options: &config::Pop) -> QueueOrder {
-        let random_percent = pop_count % 100 * PERCENT_STEP % 100;
+        let random_percent = pop_count % 100 * SHUFFLE_MULTIPLIER % 100;
         if !poll.is_ordered && random_percent < priority_order_percent {
             let retries_first = random_percent < options.priority_retries_first_percent;
             // If the priority ascends with the queue id, descending order reads the highest priority first.

@@ -41,6 +41,7 @@ pub struct Handle {
     /// Set when the notification of a closed connection was dropped because `control` was full.
     has_missed_closes: Arc<AtomicBool>,
     mailbox_limit: usize,
+    /// Timing of the stages of request processing. It also shows whether a disk write is stalled.
     stages: Arc<StageMetrics>,
     raft_events: Sender<raft::Event>,
     /// How far this broker is behind the one that it replicates from.

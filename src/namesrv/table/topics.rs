@@ -125,6 +125,7 @@ impl Table {
             cluster.is_some() && !in_cluster
         });
         let queues = &entry.queues;
+        // `mappings` holds a static topic's queue mappings, by broker name.
         entry.mappings.retain(|name, _| queues.contains_key(name));
         let count_after = entry.queues.len();
         if count_after == count_before {

@@ -34,6 +34,8 @@ pub const BLANK_MAGIC: i32 = 0xCBD4_3194_u32 as i32;
 pub const BLANK_SIZE: usize = 8;
 /// Smallest record: IPv4 hosts, no body, topic or properties.
 pub const RECORD_SIZE_MIN: usize = 91;
+/// Size of the length and the magic number, with which both a record and the filler begin.
+const HEADER_SIZE: usize = 8;
 
 // The byte offsets of fields within a record.
 const QUEUE_OFFSET_AT: usize = 20;
@@ -121,8 +123,8 @@ impl RecordHeader {
     /// is below the minimum.
     pub fn parse(bytes: &[u8]) -> Result<RecordHeader, RecordError> {
         let header_bytes = bytes
-            .first_chunk::<BLANK_SIZE>()
-            .ok_or(RecordError::NeedMore { needed: BLANK_SIZE, available: bytes.len() })?;
+            .first_chunk::<HEADER_SIZE>()
+            .ok_or(RecordError::NeedMore { needed: HEADER_SIZE, available: bytes.len() })?;
         let [a, b, c, d, magic @ ..] = *header_bytes;
         let declared_size = i32::from_be_bytes([a, b, c, d]);
         let magic = i32::from_be_bytes(magic);

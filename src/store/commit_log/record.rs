@@ -13,10 +13,10 @@
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
-/// Java's `PROPERTY_CRC32`, always the last property of a record that has it.
-const PROPERTY_CRC: &[u8] = b"__CRC32#";
+/// The name of the CRC property (Java: `PROPERTY_CRC32`), always the last property of a record that has it.
+const CRC_PROPERTY_NAME: &[u8] = b"__CRC32#";
 /// Length of the CRC property: name, separator, ten digits and separator. The CRC does not cover these bytes.
-const PROPERTY_CRC_BYTES: usize = 8 + 1 + 10 + 1;
+const CRC_PROPERTY_BYTES: usize = 8 + 1 + 10 + 1;
 
 /// The result of parsing the bytes at a commit log position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,25 +85,25 @@ pub(super) fn topic_or_properties_have_zero_sector(end: PhysicalOffset, topic: &
 /// Returns whether the record ends with a matching `enabledAppendPropCRC` checksum: ten digits, least significant
 /// first, computed over all preceding bytes. Any other property of that name is treated as client data.
 pub(crate) fn has_property_crc(record: &[u8]) -> bool {
-    let Some((covered_bytes, crc_property)) = record.split_last_chunk::<PROPERTY_CRC_BYTES>() else { return false };
+    let Some((covered_bytes, crc_property)) = record.split_last_chunk::<CRC_PROPERTY_BYTES>() else { return false };
     *crc_property == property_crc(covered_bytes)
 }
 
 /// Recomputes the CRC property at the end of a record after other fields have changed.
 pub(crate) fn update_property_crc(record: &mut [u8]) {
-    if let Some((covered_bytes, crc_property)) = record.split_last_chunk_mut::<PROPERTY_CRC_BYTES>() {
+    if let Some((covered_bytes, crc_property)) = record.split_last_chunk_mut::<CRC_PROPERTY_BYTES>() {
         *crc_property = property_crc(covered_bytes);
     }
 }
 
-fn property_crc(covered_bytes: &[u8]) -> [u8; PROPERTY_CRC_BYTES] {
-    let mut property = [0; PROPERTY_CRC_BYTES];
-    property[..PROPERTY_CRC.len()].copy_from_slice(PROPERTY_CRC);
+fn property_crc(covered_bytes: &[u8]) -> [u8; CRC_PROPERTY_BYTES] {
+    let mut property = [0; CRC_PROPERTY_BYTES];
+    property[..CRC_PROPERTY_NAME.len()].copy_from_slice(CRC_PROPERTY_NAME);
     // The byte 0x01 separates a property's name from its value, and 0x02 ends the property.
-    property[PROPERTY_CRC.len()] = 1;
-    property[PROPERTY_CRC_BYTES - 1] = 2;
+    property[CRC_PROPERTY_NAME.len()] = 1;
+    property[CRC_PROPERTY_BYTES - 1] = 2;
     let mut crc = crc32fast::hash(covered_bytes) & 0x7FFF_FFFF;
-    for digit in &mut property[PROPERTY_CRC.len() + 1..PROPERTY_CRC_BYTES - 1] {
+    for digit in &mut property[CRC_PROPERTY_NAME.len() + 1..CRC_PROPERTY_BYTES - 1] {
         *digit = b'0' + u8::try_from(crc % 10).unwrap_or(0);
         crc /= 10;
     }
@@ -180,7 +180,7 @@ mod tests {
         let with_crc = |crc_error: u32| {
             let placeholder = format!("a\x01b\x02__CRC32#\x01{:010}\x02", 0);
             let mut bytes = record_with_properties(placeholder.as_bytes());
-            let covered = bytes.len() - PROPERTY_CRC_BYTES;
+            let covered = bytes.len() - CRC_PROPERTY_BYTES;
             let crc = (crc32fast::hash(&bytes[..covered]) & 0x7FFF_FFFF).wrapping_add(crc_error);
             let reversed: Vec<u8> = format!("{crc:010}").bytes().rev().collect();
             let at = bytes.len() - 11;

@@ -118,7 +118,8 @@ struct State {
     /// this one replaces.
     is_next_offset_preset: bool,
     /// The max offset that another broker reported for this queue, or 0 if there is none. A replica whose log lacks the
-    /// queue's messages continues from it instead of from 0 (see `end_offsets.rs`).
+    /// queue's messages continues from it instead of from 0 (see `end_offsets.rs`). At startup it is loaded from the
+    /// `queueEnds` file, which also holds the max offsets of queues whose messages have all expired locally.
     reported_end: i64,
     /// Whether the topic was deleted. Jobs that still hold the queue must not touch its files.
     deleted: bool,
@@ -272,7 +273,8 @@ impl Queue {
     }
 
     /// Returns the next offset for the queue that replaces this one after a topic deletion, or `None` if that queue
-    /// starts at 0. `offset_source` is the origin of the deleting record, which is being dispatched.
+    /// starts at 0. `offset_source` is the origin of the tombstone that is being dispatched, the commit log record that
+    /// marks the deletion.
     ///
     /// Messages later in the log may already have their queue offsets. The new queue must then continue after them, so
     /// that no offset is assigned twice.
@@ -342,7 +344,7 @@ impl Queue {
         (state.next_offset, state.is_next_offset_preset) = (state.max(), false);
     }
 
-    /// Sets the max offset reported by another broker. 0 means that none was reported.
+    /// Sets the max offset that another broker reported or that was loaded from `queueEnds`. 0 means there is none.
     pub(super) fn set_reported_end(&self, end: i64) {
         self.lock().reported_end = end;
     }
@@ -359,7 +361,8 @@ impl Queue {
         (state.min == state.max() && state.min > 0).then_some(state.min)
     }
 
-    /// Returns whether all messages have expired and the max offset differs from the reported one.
+    /// Returns whether all messages have expired and the `queueEnds` file may lack the current max offset. Without that
+    /// file, a rebuild from the commit log would lose the offset.
     pub(super) fn has_expired_end_to_save(&self) -> bool {
         self.max_offset_if_all_expired().is_some_and(|end| end != self.lock().reported_end)
     }

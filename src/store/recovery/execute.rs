@@ -75,8 +75,8 @@ pub(super) struct Recovery<'a> {
     queues_to_trim: Vec<Arc<Queue>>,
     unsynced_files: Vec<QueueFile>,
     unsynced_index_files: Vec<u64>,
-    /// For each full log file that was read, maps its start offset to the end of its data. The rest of the file is a
-    /// hole.
+    /// For each log file that was read up to its end-of-file marker, maps the file's start offset to the end of that
+    /// marker. The rest of the file is a hole.
     data_ends: BTreeMap<i64, PhysicalOffset>,
     /// Number of consume queue entries buffered in memory.
     tail_units: usize,
@@ -89,7 +89,7 @@ pub(super) struct Recovery<'a> {
     dispatched: PhysicalOffset,
     /// Position of the first record lost to corruption.
     pub(super) first_lost_position: Option<PhysicalOffset>,
-    /// Number of out-of-sequence queue offsets checked so far.
+    /// Number of records so far that `repair.rs` has checked for corruption because of an out-of-sequence queue offset.
     pub(super) suspect_offset_count: usize,
 }
 

@@ -11,6 +11,8 @@
 //!   covers deliveries without such a record, made by a Java broker or by a slave as acting master. Such a slave
 //!   escapes due timers, which means that it sends them to other masters.
 //! - A record is confirmed once it is flushed or committed as the configuration requires, and can become readable.
+//! - The checkpoint (`config/timercheck`) saves the wheel's positions and external progress. A slave and a Java master
+//!   exchange checkpoints, and compare their data versions to find the newer one.
 //! - A step is one job on the I/O pool that does a bounded amount of the wheel's work.
 
 use std::ops::RangeInclusive;
@@ -56,7 +58,7 @@ const SNAPSHOT_CHANGES_PER_SLOT: usize = 2;
 /// limit, a wheel with few slots would write snapshots too often.
 const SNAPSHOTS_PER_FILE_MAX: usize = 64;
 /// Maximum number of units that a shutdown searches for timers rolled by Java. Each may need a disk read.
-const ROLLED_UNITS_MAX: i64 = 20_000;
+const ROLLED_SEARCH_UNITS_MAX: i64 = 20_000;
 
 pub(super) struct Wheel {
     pub(super) view: View,
@@ -335,12 +337,13 @@ impl Wheel {
     fn index_new_timers(&mut self, now: Millis) -> Result<(), Error> {
         // The index target includes unconfirmed records, and deliveries wait until it is reached. A recall that the
         // leader accepted in time thus takes effect, however long its flush or replication takes.
-        let visible_end = self.timer_queue_range().max;
-        let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
+        let confirmed_end = self.timer_queue_range().max;
+        let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(confirmed_end);
         let (target_offset, sampled_at) =
             self.index_target.map_or((assigned_end, now), |(offset, time)| (offset.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
-            if self.first_unindexed_offset >= target_offset.min(visible_end) || !self.timer_log.has_buffer_capacity() {
+            if self.first_unindexed_offset >= target_offset.min(confirmed_end) || !self.timer_log.has_buffer_capacity()
+            {
                 break;
             }
             let scan = self.scan_topic(WHEEL_TIMER, self.first_unindexed_offset)?;
@@ -349,7 +352,7 @@ impl Wheel {
                     .and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
                 {
                     Some(unit) => {
-                        self.record_progress_exceptions(&unit);
+                        self.extend_inexact_ranges(&unit);
                         let previous = self.add_to_slot(&unit, true);
                         self.timer_log.push(&TimerUnit { previous, ..unit });
                         self.first_unindexed_offset = entry.offset + 1;
@@ -371,9 +374,9 @@ impl Wheel {
         Ok(())
     }
 
-    /// Records two kinds of time ranges in the checkpoint: those in which this replica may lack timers, and those with
-    /// rolled timers. A Java broker that takes over could otherwise lose the former and deliver the latter twice.
-    fn record_progress_exceptions(&mut self, unit: &TimerUnit) {
+    /// Records in the checkpoint the time ranges in which this replica may lack timers or has rolled timers. A Java
+    /// broker that takes over could otherwise lose the missing timers and deliver the rolled ones twice.
+    fn extend_inexact_ranges(&mut self, unit: &TimerUnit) {
         let inexact_ranges = &mut self.checkpoint.inexact_ranges;
         // A gap in the queue offsets means that timers are missing, because the replica's log starts after them or they
         // are corrupt. They were stored before this one, so they are due by its store time plus the maximum delay.
@@ -578,7 +581,7 @@ impl Wheel {
 
     /// Marks the units with queue offsets in `offsets` as done in the timer log. These timers were copied forward, but
     /// their originals still exist, so a Java broker would otherwise deliver both.
-    fn mark_copied_as_done(&mut self, offsets: std::ops::Range<QueueOffset>) -> Result<(), Error> {
+    fn mark_originals_as_done(&mut self, offsets: std::ops::Range<QueueOffset>) -> Result<(), Error> {
         let mut position = self.timer_log.start();
         while !offsets.is_empty() && position < self.timer_log.end() {
             let unit = self.timer_log.read_forward(position)?;
@@ -601,7 +604,7 @@ impl Wheel {
         }
         self.save(disk, now)?;
         let done_below_in_all_ticks = self.done_below_in_all_ticks();
-        self.mark_copied_as_done(self.timer_queue_range().min..done_below_in_all_ticks)?;
+        self.mark_originals_as_done(self.timer_queue_range().min..done_below_in_all_ticks)?;
         for (time, slot) in self.slots.iter() {
             let is_partly_delivered = [false, true]
                 .into_iter()
@@ -621,7 +624,7 @@ impl Wheel {
         let mut unit_count = 0;
         for (time, slot) in rolled_slots {
             unit_count += i64::from(slot.unit_count);
-            if unit_count > ROLLED_UNITS_MAX {
+            if unit_count > ROLLED_SEARCH_UNITS_MAX {
                 tracing::warn!(from = %time, "too many timers to check at shutdown; if a Java broker takes over this store, timers that it \
                      had rolled may be delivered twice");
                 break;

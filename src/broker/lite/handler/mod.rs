@@ -40,8 +40,9 @@ use crate::store::{Appended, Arrival, LMQ_QUEUE_ID};
 /// The longest time for which a long poll is suspended.
 const POLL_MILLIS_MAX: i64 = 120_000;
 
-/// Returns the lite topic state, and a context that borrows the other parts of the broker that lite topics use. If the
-/// broker has started or stopped serving consumers since the last call, the lite topic state is reset first.
+/// Returns the lite topic state, and a context that borrows the other parts of the broker that lite topics use. Only a
+/// master or acting master serves lite consumers. If the broker has started or stopped serving them since the last
+/// call, the lite topic state is reset first.
 pub(super) fn lite_and_context<'a>(
     core: &'a mut Core,
     actions: &'a mut Vec<Action>,
