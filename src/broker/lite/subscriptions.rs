@@ -51,8 +51,8 @@ pub(super) struct PollAttempt {
 pub(super) enum SubscriptionOrigin {
     /// The client explicitly subscribed to this lite topic (PARTIAL_ADD).
     PartialAdd,
-    /// The name was in the client's periodic subscription list (COMPLETE_ADD), so the subscription may be arbitrarily
-    /// old.
+    /// The name was in the client's periodic subscription list (COMPLETE_ADD), which does not show when the client
+    /// subscribed. That may have been long ago.
     CompleteAdd,
 }
 
@@ -200,6 +200,7 @@ impl Subscriptions {
             return;
         }
         let range_start = TopicGroup { topic: wildcard_prefix_of(lite::parent_or_self(queue)), group: Arc::default() };
+        // `add` returns true only for the first ready queue. For later ones, the clients have already been woken.
         for (wildcard, ready_queues) in
             self.wildcards.range_mut(&range_start..).take_while(|(key, _)| key.topic == range_start.topic)
         {

@@ -51,10 +51,10 @@ const CHECKPOINTS_SOFT_LIMIT: usize = 1_000_000;
 const GROUP_INVISIBLE_MESSAGES_MAX: usize = 1_024;
 
 impl PopService {
-    /// Handles the POP request with the id `to`. `cx` holds the parts of the broker that POP borrows for the call.
+    /// Handles a POP request. `cx` holds the parts of the broker that POP borrows for the call.
     pub fn handle_request(
         &mut self,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &Command,
         cx: &mut Context<'_>,
@@ -64,15 +64,15 @@ impl PopService {
             request::BATCH_ACK_MESSAGE => self.batch_ack(command, cx)?,
             request::CHANGE_MESSAGE_INVISIBLETIME => self.change_invisible_time(command, cx)?,
             request::POLLING_INFO => self.polling_info(command, cx)?,
-            _ => return self.accept_poll(to, client, command, cx),
+            _ => return self.accept_poll(request_id, client, command, cx),
         };
-        self.write_buffer.responses.push((to, response));
+        self.write_buffer.responses.push((request_id, response));
         Ok(())
     }
 
     fn accept_poll(
         &mut self,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &Command,
         cx: &mut Context<'_>,
@@ -96,7 +96,7 @@ impl PopService {
             || self.polls.get(&topic_group).map_or(0, |poll_queue| poll_queue.count_for_queue(queue))
                 >= options.polls_per_queue;
         let poll = Poll {
-            request_id: to,
+            request_id,
             connection: client.connection,
             kind,
             queue,

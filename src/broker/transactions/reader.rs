@@ -2,8 +2,8 @@
 //!
 //! A read fetches the half message that a request names, the half messages that are due for a check-back, or a chunk of
 //! the commit log for the replay. The *replay* finds the open transactions after a start or a role change. A
-//! transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all copies of a half message
-//! share.
+//! transaction is *given up* after too many check-backs. A *fingerprint* is a hash that identifies a transaction. It
+//! is the same for the half message and its copies, such as the committed message.
 
 use std::sync::Arc;
 

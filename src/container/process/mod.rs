@@ -120,19 +120,20 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     env.tasks.start_spare_worker();
     let mut signals = match Signals::listen() {
         Ok(signals) => signals,
+        // `StartError` has no variant for signal handlers, so this is reported like a failure to start the runtime.
         Err(error) => return report_start_failure(&StartError::Threads(error)),
     };
     let status_file = StatusFile::create(&options.roles).inspect_err(|error| {
         tracing::warn!(%error, "cannot publish the status, so `mqcontainer health` and mqshutdown miss this process");
     });
-    let banner_config = config.clone();
+    let startup_config = config.clone();
     let started_at = env.clock.monotonic();
     let container = match Container::start(config, host_env, env).await {
         Ok(container) => container,
         Err(error) => {
             return report_start_failure(&with_write_access_hint(
                 &error,
-                failed_component_dir(&banner_config, &error).as_slice(),
+                failed_component_dir(&startup_config, &error).as_slice(),
             ));
         }
     };
@@ -156,7 +157,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
                 broker.state.cancel_restart();
             }
             print(&banner::format_banner(
-                &banner_config,
+                &startup_config,
                 &brokers,
                 container.http_address(),
                 now,
@@ -218,7 +219,7 @@ fn report_start_failure(error: &dyn std::fmt::Display) -> Outcome {
 
 /// Prints `text` from a separate thread, so that a closed or blocked stdout neither ends nor stalls the process.
 fn print(text: &str) {
-    match Output::start("stdout", io::stdout(), |_| String::new()) {
+    match Output::start("stdout", io::stdout(), |_dropped_lines| String::new()) {
         Ok(stdout) => {
             stdout.write(text.as_bytes());
             stdout.flush(BANNER_FLUSH_TIMEOUT);

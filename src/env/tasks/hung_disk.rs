@@ -41,7 +41,8 @@ pub(super) struct DiskWatchdog {
 
 impl DiskWatchdog {
     /// Runs `work` on this thread, after making the thread's other tasks available for stealing. With
-    /// `always_wake_worker`, another worker is woken even if the LIFO slot is empty.
+    /// `always_wake_worker`, another worker is always woken to steal them. Otherwise one is woken only if a task waits
+    /// in this thread's LIFO slot.
     pub(super) fn run<T>(&self, always_wake_worker: bool, work: impl FnOnce() -> T) -> T {
         let started_at = monotonic_nanos();
         self.start_times().push(started_at);

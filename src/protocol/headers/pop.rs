@@ -197,9 +197,9 @@ header! {
     /// short invisible time, called a lease, which it keeps renewing. Java ignores the field.
     LeaseTime = "PopMessageRequestHeader" {
         /// A short invisible time in milliseconds, so that messages are soon redelivered if the Proxy dies. An
-        /// mqcontainer broker uses it instead of `invisibleTime`, which is safe because such a broker still accepts the
-        /// consumer's receipt handle after the Proxy has renewed the lease. The `invisibleTime` of the response shows
-        /// which of the two the broker applied.
+        /// mqcontainer broker uses it instead of `invisibleTime`, and the `invisibleTime` of the response shows which
+        /// of the two was applied. Each renewal produces a new receipt handle that the consumer does not get. This is
+        /// safe because an mqcontainer broker still accepts the consumer's original handle.
         lease_time: Option<i64> => "leaseTime",
     }
 }

@@ -149,6 +149,7 @@ impl<'a> ReceivePoll<'a> {
             "flow limit; the client has not yet read the messages that were sent to it, the limit is \
              {UNREAD_BYTES_MAX} bytes"
         );
+        // The session may not know the topic, because the client may have sent its settings only to another Proxy.
         session.add_topic_to_profile(Some(group_name), is_lite, &subscription);
         let mut poll_time = choose_poll_time(&shared.options, request.long_polling_timeout, caller.time_left())?;
         if is_lite && !request.auto_renew {
@@ -286,7 +287,7 @@ impl<'a> ReceivePoll<'a> {
 
     /// For a push consumer, returns the short invisible time in milliseconds that the Proxy will keep renewing. A pop
     /// carries both this value and `invisible_time`: mqcontainer brokers apply this one, and Java brokers the other.
-    /// The Proxy tells them apart by the invisible time in the response, so it adds 1 ms if the two are equal.
+    /// The response shows which value was applied. The two must therefore differ, so 1 ms is added if they are equal.
     fn lease_time(&self) -> Option<i64> {
         let time = millis(self.caller.shared().options.lease_time);
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
@@ -336,8 +337,8 @@ impl<'a> ReceivePoll<'a> {
         let is_lite = self.group.lite_parent().is_some();
         let decode = if is_lite { pop_response::decode_lite_pop } else { pop_response::decode_pop };
         let deliveries = decode(&response.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
-            let is_renewed = self.lease_time() == Some(handle.invisible_time);
-            let receipt = Receipt { handle, physical_offset: record.physical_offset, is_auto_renewed: is_renewed };
+            let is_auto_renewed = self.lease_time() == Some(handle.invisible_time);
+            let receipt = Receipt { handle, physical_offset: record.physical_offset, is_auto_renewed };
             let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
             let (group, topic) = (&self.group.config.group_name, &self.topic.name);
             (record, Delivery { group, topic, lite_topic, receipt, requester: &self.caller.requester })
@@ -394,7 +395,7 @@ impl<'a> ReceivePoll<'a> {
             self.release_messages(&deliveries).await;
             return respond_with_error(shared, responses, refusal).await;
         }
-        let deliveries = self.dispose_of_undeliverable(deliveries).await;
+        let deliveries = self.keep_deliverable(deliveries).await;
         let (count, encoded) = self.encode(&deliveries, &body);
         let (encoded_deliveries, excess_deliveries) = deliveries.split_at(count);
         self.release_messages(excess_deliveries).await;
@@ -410,7 +411,7 @@ impl<'a> ReceivePoll<'a> {
 
     /// Returns the messages to deliver. Messages whose tag does not match are acknowledged, and those that have used up
     /// their attempts go to the dead-letter queue.
-    async fn dispose_of_undeliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
+    async fn keep_deliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
         let (shared, mut deliverable) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
         // A dead letter keeps its exhausted attempt count. Ignore the count when a group reads a dead-letter queue, or
         // the message would be dead-lettered again instead of delivered.

@@ -182,9 +182,9 @@ fn is_link_to_other_dir(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
     device_and_inode(&path.join("..")).is_some_and(|parent_id| Some(parent_id) != device_and_inode(root))
 }
 
-/// Moves the files out of a directory that must stay in place. Files that cannot be renamed across disks go to
-/// `from/set-aside` instead of `to`. Subdirectories, which hold consume queues, are not moved; they are deleted when
-/// the store opens without a log.
+/// Moves the files of the directory `from` to `to`, and leaves `from` itself in place. If `to` is on another disk, they
+/// go to a directory under `from/set-aside` instead. Subdirectories, which hold consume queues, are not moved; they are
+/// deleted when the store opens without a log.
 fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
     let same_disk_dir = from.join(DIR_NAME).join(to.parent().and_then(Path::file_name).unwrap_or_default());
     let mut to = to.to_owned();

@@ -169,8 +169,8 @@ impl UserService {
         }
     }
 
-    /// Returns the term in which this broker is the master. A Raft leader's status is published before it can accept a
-    /// message, so no send is served before collecting begins.
+    /// Returns the term in which this broker is the master, or `None` if it is not the master. `raft_status` shows a
+    /// new leader before that leader accepts messages, so even its first sends wait until the users are collected.
     fn leading_term(&self) -> Option<i64> {
         if self.config.dledger.is_some() {
             let status = (*self.role_sources.raft_status.borrow())?;
@@ -178,6 +178,7 @@ impl UserService {
         } else if self.config.controller_mode.is_some() {
             let status = self.role_sources.controller_mode_status.borrow();
             let status = status.as_ref()?;
+            // `Fenced` is a master that currently rejects sends, for example because its lease has expired.
             matches!(status.role, ReplicaRole::Master | ReplicaRole::Fenced).then_some(status.epoch.0.into())
         } else {
             (self.config.role != Role::Slave).then_some(0)
@@ -270,19 +271,19 @@ pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
         HaMode::Controller { sync_state_set, is_fenced: ha.is_fenced(context) }
     } else {
         let may_wait_for_fewer = context.config.group.acting_master && options.auto_in_sync;
-        let replicas = if may_wait_for_fewer { options.min_in_sync } else { options.in_sync } as usize;
+        let required_replicas = if may_wait_for_fewer { options.min_in_sync } else { options.in_sync } as usize;
         let total_replicas = options.total;
         let is_sync = context.role == Role::SyncMaster;
         HaMode::MasterSlave {
-            required_slaves: if is_sync { replicas.saturating_sub(1) } else { 0 },
+            required_slaves: if is_sync { required_replicas.saturating_sub(1) } else { 0 },
             known_slaves: ha.group.slaves.ids().collect(),
-            expects_slave: total_replicas > 1 || is_sync && replicas > 1 || ha.group.is_pre_online(),
+            expects_slave: total_replicas > 1 || is_sync && required_replicas > 1 || ha.group.is_pre_online(),
         }
     };
     let mut links = std::collections::BTreeMap::new();
-    for (_, session) in ha.log.progress.sessions() {
-        let age = Duration::from_millis(u64::try_from(context.time.steady.since(session.opened_at)).unwrap_or(0));
-        links.insert(session.replica, age);
+    for (_, link) in ha.log.progress.sessions() {
+        let age = Duration::from_millis(u64::try_from(context.time.steady.since(link.opened_at)).unwrap_or(0));
+        links.insert(link.replica, age);
     }
     let id = |replica| match replica {
         FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id) => Some(id),

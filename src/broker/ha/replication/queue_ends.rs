@@ -207,7 +207,8 @@ impl QueueEndsFetcher {
         new_epochs: &Epochs,
         effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
-        let is_log_empty = context.view.log_range().1.0 == 0;
+        let (_, log_end) = context.view.log_range();
+        let is_log_empty = log_end.0 == 0;
         if is_log_empty && old_epochs != new_epochs {
             self.is_query_stale = self.is_query_in_flight;
             self.stage = FetchStage::FirstPage;

@@ -26,8 +26,8 @@ pub struct CommitRound {
     pub replay_starts: Vec<RevivePosition>,
     /// The end of the commit log including the round's records. It is known once they are appended.
     end: Option<PhysicalOffset>,
-    /// The value of `OffsetCommits::oldest_retained_offset` when the round began.
-    oldest_retained_offset: Option<PhysicalOffset>,
+    /// The value of `OffsetCommits::retain_log_from` when the round began.
+    retain_log_from: Option<PhysicalOffset>,
 }
 
 /// The commit rounds of a broker. At most one round is in progress.
@@ -37,7 +37,7 @@ pub struct OffsetCommits {
     moved_queues: BTreeSet<GroupQueue>,
     /// The commit log offset of the oldest message that must be kept until the next round has finished, for example
     /// because its copy in a retry topic is not durable yet.
-    oldest_retained_offset: Option<PhysicalOffset>,
+    retain_log_from: Option<PhysicalOffset>,
     round: Option<CommitRound>,
     rounds_started: u64,
     rounds_finished: u64,
@@ -53,6 +53,8 @@ impl OffsetCommits {
         cursor: &mut Cursor,
         offsets: &mut ConsumerOffsets,
     ) {
+        // A pinned lease holds back the committed offset. The offset may pass an unpinned one, whose redelivery then
+        // depends on its checkpoint.
         let can_commit_now = !cursor.has_unpinned_leases() && self.rounds_finished >= cursor.copies_durable_after_round;
         let is_committed = can_commit_now && commit(now, queue, cursor.committable_offset(), cursor, offsets);
         if !is_committed && !self.moved_queues.contains(queue) {
@@ -65,8 +67,8 @@ impl OffsetCommits {
     /// copied to a retry topic is needed until the copy is durable.
     pub fn retain_until_next_commit_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
         cursor.copies_durable_after_round = self.rounds_started + 1;
-        self.oldest_retained_offset =
-            Some(self.oldest_retained_offset.map_or(message_offset, |from| from.min(message_offset)));
+        self.retain_log_from =
+            Some(self.retain_log_from.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
@@ -81,9 +83,9 @@ impl OffsetCommits {
     /// from there on.
     #[must_use]
     pub fn retention_pin(&self) -> Option<PhysicalOffset> {
-        self.oldest_retained_offset
+        self.retain_log_from
             .into_iter()
-            .chain(self.round.as_ref().and_then(|round| round.oldest_retained_offset))
+            .chain(self.round.as_ref().and_then(|round| round.retain_log_from))
             .min()
     }
 
@@ -102,21 +104,21 @@ impl OffsetCommits {
     /// Returns whether there are changes for another round to commit.
     #[must_use]
     pub fn has_changes(&self) -> bool {
-        !self.moved_queues.is_empty() || self.oldest_retained_offset.is_some()
+        !self.moved_queues.is_empty() || self.retain_log_from.is_some()
     }
 
     /// Starts a round with the current offsets of the cursors that moved, plus the offsets of any round in progress,
     /// which it replaces. The caller must append the checkpoints and acks of these cursors before the next
     /// [`OffsetCommits::finish_if_durable`].
     pub fn begin_round(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
-        let oldest_retained_offset = self.retention_pin();
+        let retain_log_from = self.retention_pin();
         let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
         let moved_queues = std::mem::take(&mut self.moved_queues).into_iter();
         offsets.extend(
             moved_queues.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))),
         );
-        self.round = Some(CommitRound { offsets, replay_starts, end: None, oldest_retained_offset });
-        self.oldest_retained_offset = None;
+        self.round = Some(CommitRound { offsets, replay_starts, end: None, retain_log_from });
+        self.retain_log_from = None;
         self.rounds_started += 1;
     }
 

@@ -6,8 +6,7 @@
 //! In expected results, a body is followed by one apostrophe per earlier delivery, so `a'` is the first redelivery of
 //! `a`. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 //!
-//! A slot of the
-//! timer wheel is congested if it has more timers than `timerCongestNumEachSlot` allows.
+//! A slot of the timer wheel is congested if it has more timers than `timerCongestNumEachSlot` allows.
 
 use super::*;
 use crate::broker::testing::send_fields;

@@ -34,13 +34,14 @@ use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
 /// The delay before a failed attempt is retried.
 const RETRY_MILLIS: i64 = 1_000;
+/// A catch-up, in which the master fetches log data from a member, has stalled if it makes no progress for this long.
+const STALL_MILLIS: i64 = LINK_TIMEOUT_MILLIS;
 /// After this many consecutive stalls of the catch-up with a member, the master stops waiting for that member's log.
 const STALLS_MAX: u32 = 3;
 /// The most step-down requests that one slave is sent. Each request pauses the slave, so without a limit a master that
 /// repeatedly fails to come online would keep the slave from serving.
 const STEP_DOWNS_MAX: u32 = 10;
-/// How long a member may take to connect once it knows the HA address (a Java slave tries every 5 s). A catch-up that
-/// makes no progress for this long counts as stalled.
+/// How long a member may take to connect once it knows the HA address (a Java slave tries every 5 s).
 const LINK_TIMEOUT_MILLIS: i64 = 10_000;
 
 /// How long a restarted master waits for its previous slaves. They try to connect once a second.
@@ -269,7 +270,7 @@ impl PreOnline {
         let member_name = describe_member(member, address);
         let stage = match stage {
             Stage::CatchUp { target, previous_end, since }
-                if end > previous_end || now.since(since) < LINK_TIMEOUT_MILLIS =>
+                if end > previous_end || now.since(since) < STALL_MILLIS =>
             {
                 let since = if end > previous_end { now } else { since };
                 if end > previous_end && previous_end.0 >= 0 {
@@ -281,11 +282,11 @@ impl PreOnline {
                 self.current_exchange = Some((member, Stage::CatchUp { target, previous_end: end, since }));
                 let waits_for =
                     format!("the missing part of the commit log from {member_name}, {} bytes", target - end);
-                return self.wait_step(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
+                return self.wait_step(Some(since.plus(STALL_MILLIS)), &waits_for);
             }
             Stage::CatchUp { .. } => {
                 self.on_stall(member);
-                self.record_failure(now, format!("replication made no progress for {} s", LINK_TIMEOUT_MILLIS / 1_000));
+                self.record_failure(now, format!("replication made no progress for {} s", STALL_MILLIS / 1_000));
                 return self.wait_step(Some(self.retry_at), &member_name);
             }
             Stage::AwaitLink { .. } if is_linked => match self.own_id {
