@@ -318,7 +318,7 @@ fn decide_plain(acl: &PlainAcl, command: &Command, source: IpAddr) -> Result<Cal
         Err(PlainRefusal::Authentication(error)) => error.into(),
         Err(refusal) => {
             let mut denial = Denial::new(Cause::Unauthorized, refusal.to_string());
-            if let PlainRefusal::Missing(right) = refusal {
+            if let PlainRefusal::MissingRight(right) = refusal {
                 denial.resource = Some(right.resource.to_string());
             }
             denial

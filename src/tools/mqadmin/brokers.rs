@@ -64,6 +64,6 @@ pub(super) async fn request_each<'a, T>(
         }
     }
     let failure = if values.is_empty() { errors.pop() } else { None };
-    errors.into_iter().for_each(|error| out.warn(error));
+    errors.into_iter().for_each(|error| out.warn_incomplete(error));
     failure.map_or(Ok(values), |error| Err(error.into()))
 }

@@ -48,7 +48,7 @@ async fn print_table(arguments: &Arguments, admin: &AdminClient, out: &mut Outpu
     let results = join_all(brokers.iter().map(|broker| admin.runtime_info(broker))).await;
     out.line(if arguments.shows_counts { counts_header() } else { traffic_header() })?;
     for (broker, result) in brokers.into_iter().zip(results) {
-        let info = result.map_err(|error| out.warn(error)).unwrap_or_default();
+        let info = result.map_err(|error| out.warn_incomplete(error)).unwrap_or_default();
         out.line(if arguments.shows_counts {
             counts_row(broker, &info)
         } else {

@@ -37,7 +37,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
                 Ok(on_broker) => groups.extend(on_broker),
                 Err(error) => {
                     unreachable.extend(matches!(error, admin::Error::Unreachable { .. }).then_some(broker));
-                    out.warn(error);
+                    out.warn_incomplete(error);
                 }
             }
         }
