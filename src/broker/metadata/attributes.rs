@@ -90,7 +90,9 @@ pub fn parse_changes(text: &str) -> Result<Attributes, Error> {
             Some((name, value)) if name.starts_with('+') => (name, value),
             None if part.starts_with('-') => (part, ""),
             _ => {
-                return Err(system_error(format!("attribute format is wrong: {part:?}, expected +name=value or -name")));
+                return Err(system_error(format!(
+                    "attribute format is wrong: {part:?}, expected +name=value or -name"
+                )));
             }
         };
         if changes.insert(name.to_owned(), value.to_owned()).is_some() {

@@ -51,7 +51,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     };
     let receipt = producer.send(&message).await?;
     if !receipt.is_confirmed() {
-        out.warn_incomplete("the message is stored, but not yet flushed or replicated as the broker's configuration requires");
+        out.warn_incomplete(
+            "the message is stored, but not yet flushed or replicated as the broker's configuration requires",
+        );
     }
     let status = if receipt.is_confirmed() { "SEND_OK" } else { receipt.status };
     out.line(row([&"#Broker Name", &"#QID", &"#Send Result", &"#MsgId"]))?;

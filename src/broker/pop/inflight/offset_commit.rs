@@ -67,8 +67,7 @@ impl OffsetCommits {
     /// copied to a retry topic is needed until the copy is durable.
     pub fn retain_until_next_commit_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
         cursor.copies_durable_after_round = self.rounds_started + 1;
-        self.retain_log_from =
-            Some(self.retain_log_from.map_or(message_offset, |from| from.min(message_offset)));
+        self.retain_log_from = Some(self.retain_log_from.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
@@ -83,10 +82,7 @@ impl OffsetCommits {
     /// from there on.
     #[must_use]
     pub fn retention_pin(&self) -> Option<PhysicalOffset> {
-        self.retain_log_from
-            .into_iter()
-            .chain(self.round.as_ref().and_then(|round| round.retain_log_from))
-            .min()
+        self.retain_log_from.into_iter().chain(self.round.as_ref().and_then(|round| round.retain_log_from)).min()
     }
 
     /// Returns the number of offsets that wait for this round or the next.

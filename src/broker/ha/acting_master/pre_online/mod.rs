@@ -269,9 +269,7 @@ impl PreOnline {
     ) -> Step {
         let member_name = describe_member(member, address);
         let stage = match stage {
-            Stage::CatchUp { target, previous_end, since }
-                if end > previous_end || now.since(since) < STALL_MILLIS =>
-            {
+            Stage::CatchUp { target, previous_end, since } if end > previous_end || now.since(since) < STALL_MILLIS => {
                 let since = if end > previous_end { now } else { since };
                 if end > previous_end && previous_end.0 >= 0 {
                     self.stall_counts.remove(&member);
