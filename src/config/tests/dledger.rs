@@ -172,10 +172,10 @@ fn role_keys_are_ignored_and_conflicting_settings_rejected() {
          9\ndLegerGroup = \"x\"",
         &[
             "warning: container.toml:6: brokerRole: ignored with enableDLegerCommitLog: the group elects its leader",
-            "warning: container.toml:7: brokerId: ignored with enableDLegerCommitLog: the number of dLegerSelfId \
-             counts",
-            "warning: container.toml:8: haListenPort: ignored with enableDLegerCommitLog: the port in dLegerPeers \
-             counts",
+            "warning: container.toml:7: brokerId: ignored with enableDLegerCommitLog: the id is derived from \
+             dLegerSelfId",
+            "warning: container.toml:8: haListenPort: ignored with enableDLegerCommitLog: replication uses the port \
+             in dLegerPeers",
             "warning: container.toml:9: dLegerGroup: differs from brokerName, by which clients know the group",
         ],
     );
