@@ -162,21 +162,15 @@ pub async fn start(
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
 
-    let (_, id) = initial_role(&config);
-    let label: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
+    let label = initial_label(&config);
     let (requests, request_receiver) = mailbox::bounded(mailbox_limit(&config));
     let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
     let (task_result_sender, task_results) = mailbox::bounded(RESULTS_LIMIT);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
     let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_LIMIT);
+    let reader_share = (io_share.clone(), weight);
     let resources = ActorResources {
-        readers: Readers::new(
-            store.view(),
-            env.tasks.clone(),
-            (io_share.clone(), weight),
-            task_result_sender.clone(),
-            label.clone(),
-        ),
+        readers: Readers::new(store.view(), env.tasks.clone(), reader_share, task_result_sender.clone(), label.clone()),
         env: env.clone(),
         broker_label: label,
         config_dir: config.store.root.join("config"),
@@ -235,6 +229,12 @@ pub async fn start(
         replication_tasks: replication_env.tasks,
         join_handle: spawn_actor(Machine::new(store, core), resources),
     })
+}
+
+/// Returns the broker's name in logs, which includes the broker id that it has at startup.
+fn initial_label(config: &Broker) -> Arc<str> {
+    let (_, id) = initial_role(config);
+    BrokerIdentity { id, ..config.identity.clone() }.to_string().into()
 }
 
 /// Returns whether a topic counts toward `retained_messages`, the number of unexpired messages in the store. A light

@@ -299,16 +299,14 @@ impl LifecycleTask {
             local_links,
             access: self.shared.access_context(&self.config, &users),
         };
-        let mut started =
-            match start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels)
-                .await
-            {
-                Ok(started) => started,
-                Err(reason) => {
-                    ports.close().await;
-                    return Err(StopReason::Failed(reason));
-                }
-            };
+        let startup = start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels);
+        let mut started = match startup.await {
+            Ok(started) => started,
+            Err(reason) => {
+                ports.close().await;
+                return Err(StopReason::Failed(reason));
+            }
+        };
         // A master with an empty store checks for other brokers with its broker name, because they may hold messages
         // that it lacks. The check is skipped if the only NameServer is the embedded one and has just started, because
         // that NameServer cannot know those brokers yet.

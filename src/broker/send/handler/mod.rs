@@ -31,6 +31,7 @@ use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::enqueue;
+use crate::broker::scheduled::timer::handler::recall;
 use crate::broker::send::unique_ids::UniqueKeyGenerator;
 use crate::broker::send::{light_queues, property_limit};
 use crate::broker::transactions::PreparedHalf;
@@ -158,14 +159,8 @@ impl Core {
         if was_stored_before || topic_name::is_retry(header.topic) {
             property_limit::shrink_to_limit(&mut message);
         }
-        let recall_handle = timer_slot.and_then(|slot| {
-            crate::broker::scheduled::timer::handler::recall::encode_handle(
-                &self.context,
-                header.topic,
-                slot,
-                &unique_key,
-            )
-        });
+        let recall_handle =
+            timer_slot.and_then(|slot| recall::encode_handle(&self.context, header.topic, slot, &unique_key));
         let half = is_half
             .then(|| self.transactions.prepare(&self.context, header.producer_group, &mut message))
             .transpose()?;

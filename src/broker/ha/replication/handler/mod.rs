@@ -93,12 +93,8 @@ impl Core {
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
                 // A follower with an empty log fetches the max offsets of the leader's queues. Discard them if the
                 // epochs have changed, because they may belong to another log.
-                self.ha.queue_ends_fetcher.on_epochs_adopted(
-                    &self.context,
-                    self.ha.log.epoch_log.epochs(),
-                    &epochs,
-                    actions,
-                );
+                let own_epochs = self.ha.log.epoch_log.epochs();
+                self.ha.queue_ends_fetcher.on_epochs_adopted(&self.context, own_epochs, &epochs, actions);
                 self.ha.log.epoch_log.adopt(epochs);
                 self.report_log_match_to_raft(now, term, actions);
             }
