@@ -119,7 +119,7 @@ fn checked_invisible_millis(shared: &Shared, requested: Option<api::Duration>, m
 /// a newer route may have such a master.
 fn no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
     shared.routes.refresh_sooner();
-    Error::Refused(Code::Forbidden, format!("no {queue_kind} queue of {topic} exists on any master"))
+    Error::Refused(Code::Forbidden, format!("no {queue_kind} queue; no master has such a queue of {topic}"))
 }
 
 /// Like `no_queue_error`, but with the exception prefix that the Java Proxy adds for sends and receives.
