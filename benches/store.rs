@@ -1,27 +1,27 @@
 //! Store benchmark: the cost per message of append, dispatch, background jobs and reading.
 //!
 //! Run it with `cargo bench --bench store`. Results are nanoseconds of wall time per 1 KiB message, on one thread, in
-//! the page cache and without fsync. Dispatch (`reput` in the code, "follow" in the output) builds the consume queues
-//! and the index from the commit log. Jobs are the disk work that the store hands to other threads in a broker.
+//! the page cache and without fsync. Reput (dispatch) builds the consume queues and the index from the commit log.
+//! Jobs are the disk work that the store hands to other threads in a broker.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a measurement reads the clock")]
-
-#[path = "../tests/support/mod.rs"]
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use mqcontainer::config::Config;
+use mqcontainer::container;
 use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
+use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::store::{Append, NewMessage, Options, Progress, ReadMode, ReadRequest, Store};
 
 const MESSAGES: usize = 200_000;
 const QUEUES: i32 = 4;
 
 fn main() {
-    println!("{:>6} {:>10} {:>10} {:>10} {:>10}", "batch", "append ns", "follow ns", "jobs ns", "read ns");
+    println!("{:>6} {:>10} {:>10} {:>10} {:>10}", "batch", "append ns", "reput ns", "jobs ns", "read ns");
     for batch in [1, 8, 64] {
         run(batch);
     }
@@ -89,10 +89,31 @@ fn read_all(store: &Store) -> Duration {
 
 fn message(number: usize) -> NewMessage {
     let properties = format!("UNIQ_KEY\u{1}7F0000010001{number:020}\u{2}WAIT\u{1}true\u{2}TAGS\u{1}a\u{2}");
-    support::store::message("BenchmarkTest", i32::try_from(number).unwrap() % QUEUES, properties.into())
+    let host = ([127, 0, 0, 1], 10_911).into();
+    NewMessage {
+        topic: Arc::from("BenchmarkTest"),
+        queue: QueueId(i32::try_from(number).unwrap() % QUEUES),
+        flag: 0,
+        sys_flag: 0,
+        born_timestamp: Millis(1_700_000_000_000),
+        born_host: host,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: PhysicalOffset(0),
+        properties: properties.into(),
+        body: Bytes::from_static(&[b'x'; 1024]),
+    }
 }
 
 /// Returns Java's default store options, adjusted so that no files are deleted.
 fn options(root: &Path) -> Options {
-    support::store::options(root, "mappedFileSizeCommitLog = \"1GiB\"\ndiskMaxUsedSpaceRatio = 95\n").unwrap()
+    let text = format!(
+        "[container]\nnamesrvAddr = \"127.0.0.1:9876\"\n\n[[broker]]\nbrokerName = \"measured\"\nlistenPort = 10911\n\
+         storePathRootDir = \"{}\"\ndiskMaxUsedSpaceRatio = 95\n",
+        root.display()
+    );
+    let (mut config, _warnings) =
+        Config::load(&root.join("container.toml"), text.as_bytes(), &container::host_env()).unwrap();
+    let broker = config.brokers.remove(0);
+    Options::new(broker.store, broker.delay_levels)
 }

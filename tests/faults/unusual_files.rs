@@ -10,7 +10,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
 use crate::disk;
-use crate::namespaces::run_isolated;
+use crate::support::namespaces::run_isolated;
 use crate::support::{TestClient, TestContainer, TestResult, free_port, java_conf};
 
 fn run(program: &str, arguments: &[&str]) -> TestResult<()> {

@@ -6,10 +6,7 @@ use std::process::Command;
 
 use crate::support::process::Process;
 use crate::support::{TestClient, TestResult, java_conf, until};
-use namespaces::{HostsFile, run_isolated, run_script};
-
-#[path = "../faults/namespaces.rs"]
-mod namespaces;
+use crate::support::namespaces::{HostsFile, run_isolated, run_script};
 
 #[test]
 fn a_broker_registers_with_the_replacement() -> TestResult<()> {

@@ -5,7 +5,9 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 
 pub mod consumer;
+pub mod faulty_disk;
 pub mod light_queues;
+pub mod namespaces;
 pub mod ports;
 pub mod process;
 pub mod raw_connection;

@@ -1,5 +1,5 @@
-//! Shared code for tests and benchmarks that use the store without a broker: test messages, and store options derived
-//! from an ordinary broker configuration.
+//! Shared code for tests that use the store without a broker: test messages, and store options derived from an
+//! ordinary broker configuration.
 
 use std::path::Path;
 use std::sync::Arc;

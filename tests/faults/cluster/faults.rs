@@ -22,7 +22,7 @@ use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::cluster::pair::{Pair, PairHosts};
 use crate::journal::Journal;
 use crate::load::Load;
-use crate::namespaces;
+use crate::support::namespaces;
 use crate::rng::SeededRng;
 use crate::support::{TestClient, TestResult, until};
 

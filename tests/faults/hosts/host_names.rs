@@ -8,7 +8,7 @@ use mqcontainer::protocol::json;
 
 use super::{DEFAULTS, start_on};
 use crate::cluster::network::{Host, LinkCondition, Network};
-use crate::namespaces::{HostsFile, run_isolated};
+use crate::support::namespaces::{HostsFile, run_isolated};
 use crate::support::{TestClient, TestResult, until};
 
 /// The name and `listenPort` of each group.

@@ -13,7 +13,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
 
 use super::PROGRAM;
-use crate::namespaces::{run_isolated, run_script};
+use crate::support::namespaces::{run_isolated, run_script};
 use crate::support::process::Process;
 use crate::support::raw_connection::RawConnection;
 use crate::support::{

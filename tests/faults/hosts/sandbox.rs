@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{DEFAULTS, PROGRAM};
 use crate::cluster::network::Network;
-use crate::namespaces::{run_isolated, run_script};
+use crate::support::namespaces::{run_isolated, run_script};
 use crate::support::process::Process;
 use crate::support::shell::Exited;
 use crate::support::{TestClient, TestResult, until};

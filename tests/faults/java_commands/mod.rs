@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use mqcontainer::env::ChildProcess;
 use tempfile::TempDir;
 
-use crate::namespaces::run_isolated;
+use crate::support::namespaces::run_isolated;
 use crate::support::shell::Exited;
 use crate::support::{DEADLINE, TestResult};
 

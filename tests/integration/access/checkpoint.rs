@@ -15,7 +15,7 @@ use mqcontainer::protocol::codes::{request, response};
 use serde_json::json;
 
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, fixture_tables, with_body, with_fields};
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestContainer, TestResult, broker_table, free_port, java_conf, send_command, until};
 
 const REFUSED_METRIC: &str = "mqcontainer_access_refused_total";

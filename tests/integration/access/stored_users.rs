@@ -14,7 +14,7 @@ use mqcontainer::protocol::codes::{own, request};
 use tempfile::TempDir;
 
 use super::user_admin::{SECURITY, UserAdmin, command, create_user, delete_user, grant, revoke, update_user};
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestContainer, TestResult, broker_table, free_port};
 
 const USER_FILES: [&str; 2] = ["a/config/users.json", "a/config/users.json.bak"];

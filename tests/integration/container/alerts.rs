@@ -10,7 +10,7 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::container::promql::ScrapeHistory;
 use crate::container::slaves::slave_table;
 use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf};

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::child::Child;
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables,
     pull_command, send_command, until,

@@ -7,7 +7,7 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, send_command,
 };

@@ -14,7 +14,6 @@ mod dledger;
 mod duplicate_master;
 mod expired_queues;
 mod fault_isolation;
-pub mod faulty_disk;
 mod fleet;
 mod http_endpoints;
 mod large_tables;

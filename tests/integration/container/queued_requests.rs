@@ -15,7 +15,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::remoting::CloseReason;
 use tokio::task::JoinHandle;
 
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, until};
 
 /// Starts a broker whose commit log can be made to hang. Its other files are unaffected and periodic flushes are off,

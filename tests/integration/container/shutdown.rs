@@ -10,7 +10,7 @@ use mqcontainer::env::Env;
 
 use crate::child::Child;
 use crate::container::clock::SkippingClock;
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, until};
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::child::Child;
 use crate::container::controller_mode::group_tables;
-use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, get, member_tables, until,
 };

@@ -1,10 +1,6 @@
 //! The status page in headless Chromium. The test changes the cluster, and `browser.js` checks what the open page
 //! shows. The page is not reloaded between checks, so they also prove that it updates itself.
 
-#[path = "../../integration/container/faulty_disk.rs"]
-#[allow(dead_code, reason = "the integration tests use the other faults")]
-mod faulty_disk;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -23,7 +19,7 @@ use tokio::sync::watch;
 use crate::server::skip_with_java_peer;
 use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
 use crate::toolchain::{build_cached_by_file, is_installed};
-use faulty_disk::{Faults, FaultyDisk};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 
 /// A name that would run a script if the page treated it as markup.
 const MARKUP: &str = "<img src=x onerror=alert(1)><script>alert(2)</script>\"'&amp;";

@@ -33,7 +33,7 @@ use tokio::task::block_in_place;
 
 use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::disk;
-use crate::namespaces;
+use crate::support::namespaces;
 use crate::rng::SeededRng;
 use crate::support::{DEADLINE, TestResult};
 use clients::{Clients, LeaderWatcher};

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{TestResult, skip};
+use super::{TestResult, skip};
 
 /// Environment variable that is set when the test runs inside the namespaces.
 const INSIDE_ENV_VAR: &str = "CLUSTER_WORLD";
