@@ -150,7 +150,8 @@ pub enum Error {
         /// The broker's current status.
         status: String,
     },
-    /// A slave does not accept writes. A broker that does not serve lite topic consumers also returns this error.
+    /// A slave does not accept writes. Lite topic consumers also get this error from a broker that is not currently
+    /// serving lite topics.
     #[error(
         "service not available now: this broker is a slave of {broker}, messages are put to the master; the client \
          retries there"
@@ -159,7 +160,7 @@ pub enum Error {
         /// The broker name.
         broker: String,
     },
-    /// A slave is asked to end a transaction or to recall a timer.
+    /// A slave is asked to end a transaction or to recall a timer message.
     #[error("this broker is a slave of {broker}: transactions are ended and timers recalled at the master")]
     MasterOnlyOperation {
         /// The broker name.
@@ -170,7 +171,7 @@ pub enum Error {
         "service not available now: this broker is still joining its group and waits for {waits_for}; the client retries elsewhere"
     )]
     PreOnline {
-        /// What it waits for.
+        /// What the broker is waiting for.
         waits_for: String,
     },
     /// This broker tried to forward a consumer's send-back to another master (RocketMQ calls this an escape), but no
@@ -307,13 +308,13 @@ pub enum Error {
     /// Timer messages are disabled.
     #[error("accurate timer message is not enabled, timerWheelEnable is false; use a delay level (property DELAY)")]
     TimerDisabled,
-    /// Too many timers are due at the same time.
+    /// Too many timer messages are due at the same time.
     #[error("timer message is under flow control: more than {max} wait for that time (timerCongestNumEachSlot)")]
     TimerCongested {
         /// The limit.
         max: i32,
     },
-    /// Recalls are switched off.
+    /// Recalling timer messages is disabled.
     #[error("recall failed, operation is forbidden: recallMessageEnable is false")]
     RecallDisabled,
     /// Recalls are disabled while the broker is read-only.
@@ -365,13 +366,13 @@ pub enum Error {
     /// Too few replicas are in sync. Nothing was stored.
     #[error(transparent)]
     NotEnoughReplicas(#[from] NotEnoughReplicas),
-    /// The broker is overloaded or stopping.
+    /// The broker cannot serve the request right now, for example because it is overloaded or stopping.
     #[error("[OVERLOAD]{reason}")]
     Busy {
         /// The limit or condition that caused the rejection.
         reason: String,
     },
-    /// A send has waited, or would wait, too long for a stalled commit log write.
+    /// A send has waited, or would wait, too long for a stalled commit log write (Java: `BrokerFastFailure`).
     #[error("{reason}")]
     FastFailure {
         /// The remark, in the Java broker's wording.
@@ -458,7 +459,7 @@ impl Error {
         }
     }
 
-    /// Builds the error response.
+    /// Builds the error response. If a read was forbidden, the header field `forbiddenType` says by which setting.
     #[must_use]
     pub fn to_response(&self) -> Command {
         let mut command = Command { code: self.code(), remark: Some(self.to_string()), ..Command::default() };

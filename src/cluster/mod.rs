@@ -8,8 +8,9 @@
 //! broker -------------------escape-------------> another master
 //! ```
 //!
-//! A broker's lifecycle task is the container's task that starts, supervises and stops that broker. To escape is to
-//! forward a message that an acting master may not store (Java: `EscapeBridge`).
+//! The arrows `registration`, `dledger_transport`, `local_masters` and `escape` are the submodules. A broker's
+//! lifecycle task is the container's task that starts, supervises and stops that broker. To escape is to forward a
+//! message that an acting master may not store (Java: `EscapeBridge`).
 //!
 //! Invariants: an unresponsive NameServer or member does not delay communication with the others. This module only
 //! relays information and makes no decisions for a broker. It does not depend on the container's configuration file,

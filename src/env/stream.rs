@@ -16,7 +16,7 @@ use tokio_util::either::Either;
 /// Buffer space reserved for one lookahead read.
 const LOOKAHEAD_BYTES: usize = 256;
 
-/// Time after which a peer whose kernel acknowledges nothing counts as gone.
+/// Time after which a peer whose kernel acknowledges nothing is considered unreachable and the stream fails.
 const VANISHED_PEER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Idle time before the first TCP keepalive probe, and the interval between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -114,7 +114,7 @@ impl Stream {
     }
 
     /// Copies the next bytes without consuming them. Returns how many were copied into `bytes`, or 0 at end of stream.
-    /// On plain TCP with no buffered lookahead, it may fill only part of `bytes`, like a read. Otherwise this method
+    /// On plain TCP with no buffered lookahead, this method may fill only part of `bytes`, like a read. Otherwise it
     /// waits until it can fill `bytes`, and returns 0 if the stream ends first.
     ///
     /// # Errors

@@ -139,12 +139,12 @@ pub struct ExtFields {
     /// The names and values. After decoding, it also holds the rest of the header text around them.
     text: String,
     spans: Vec<Span>,
-    /// A one-word Bloom filter of the names, see [`name_bit`]. If a name's bit is not set, no field has that name, so
+    /// A 64-bit Bloom filter of the names, see [`name_bit`]. If a name's bit is not set, no field has that name, so
     /// `spans` need not be searched.
     name_bits: u64,
 }
 
-/// The byte ranges of a field's name and value in the text.
+/// The byte ranges, as (start, end), of a field's name and value in `ExtFields::text`.
 #[derive(Clone, Copy)]
 struct Span {
     name: (u32, u32),

@@ -10,6 +10,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 
 impl Raft {
     /// Handles [`Message::Heartbeat`]. `sent` is the time at which the leader sent it, which the response echoes.
+    /// `committed` is the offset up to which the leader has committed the log.
     pub(super) fn on_heartbeat(
         &mut self,
         now: Moment,
@@ -18,7 +19,7 @@ impl Raft {
         membership: Membership,
     ) {
         // A member that lost its saved state may have forgotten that it voted for a newer leader. Its responses could
-        // then let the old leader keep a majority, so it ignores heartbeats for a while after its start.
+        // then let the old leader keep a majority, so the member ignores heartbeats for a while after it starts.
         if self.should_ignore_leader(now, term, &membership) {
             return;
         }
@@ -75,8 +76,8 @@ impl Raft {
         }
     }
 
-    /// Handles the end of a member's process. If it was the leader, its lease is void and an election starts after a
-    /// short random delay.
+    /// Handles the exit of another member's process. If that member was the leader, its lease no longer applies, and an
+    /// election starts after a short random delay.
     pub(super) fn on_process_ended(&mut self, now: Moment, member: MemberId) {
         if self.leader != Some(member) || !matches!(self.state, State::Follower) {
             return;

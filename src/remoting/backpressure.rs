@@ -34,7 +34,7 @@ pub(super) struct ReadThrottle {
 pub(super) struct ReadLimits<'b> {
     /// No further reads start while this many bytes are held for the peer: queued, reserved or charged.
     pub(super) per_peer_bytes: usize,
-    /// The budget that all peers share. A peer that already holds more bytes than this budget has free must wait, which
+    /// The budget that all peers share. A peer must wait if the bytes held for it exceed the budget's free bytes. This
     /// leaves room for the other peers.
     pub(super) shared: &'b Budget,
 }

@@ -11,6 +11,7 @@ const V1_START: &[u8] = b"PROXY ";
 /// Maximum length of a v1 header, including its CRLF, according to the specification.
 const V1_LENGTH_MAX: usize = 107;
 const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+/// Length of the fixed part of a v2 header: `V2_START`, version and command, address family, and length of the rest.
 const V2_FIXED_BYTES: usize = 16;
 /// Maximum accepted length of a v2 header after its fixed part. The specification allows 65535 bytes, but real headers
 /// with TLVs need only a few hundred.
@@ -41,7 +42,7 @@ pub(super) fn detect(input: &[u8]) -> HeaderDetection {
 
 /// Whether the shorter of `input` and `start` is a prefix of the other.
 fn matches_prefix(input: &[u8], start: &[u8]) -> bool {
-    input.iter().zip(start).all(|(have, want)| have == want)
+    input.iter().zip(start).all(|(actual, expected)| actual == expected)
 }
 
 fn detect_v1(input: &[u8]) -> HeaderDetection {

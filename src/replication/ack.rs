@@ -64,7 +64,8 @@ mod tests {
 
     use super::*;
 
-    fn options(in_sync: u32, min: u32, auto: bool) -> Replication {
+    /// Returns options with the given `inSyncReplicas`, `minInSyncReplicas` and `enableAutoInSyncReplicas`.
+    fn options(in_sync: u32, min_in_sync: u32, auto_in_sync: bool) -> Replication {
         Replication {
             master_ha_address: None,
             heartbeat: Duration::from_secs(5),
@@ -74,15 +75,14 @@ mod tests {
             flow_limit: None,
             slave_timeout: Duration::from_secs(3),
             in_sync,
-            min_in_sync: min,
+            min_in_sync,
             total: 3,
-            auto_in_sync: auto,
+            auto_in_sync,
         }
     }
 
     /// Checks the number of acknowledgements that a sync master needs. `group` is (members alive, followers in sync).
-    /// `expected` is the number of acknowledgements, or the error's (replicas in sync, replicas needed). The options
-    /// come from `options(inSyncReplicas, minInSyncReplicas, enableAutoInSyncReplicas)`.
+    /// `expected` is the number of acknowledgements, or the error's (replicas in sync, replicas needed).
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
         let counts = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
         let actual = required_slave_acks(Role::SyncMaster, options, counts, true);

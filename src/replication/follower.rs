@@ -5,7 +5,8 @@
 //! elected leader also sends its term and address. A term is a Raft term or, in Controller mode, a master epoch.
 //!
 //! `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`). A frame is a chunk of the leader's log, and a
-//! report tells the leader how far the follower's log extends.
+//! report tells the leader how far the follower's log extends. In this file, *durable* means that the follower may
+//! acknowledge the bytes (`LogState::acknowledgeable_end`): they are written and, with `SYNC_FLUSH`, also fsynced.
 //!
 //! ```text
 //!  Disconnected --connect--> Handshaking --welcome: compare, truncate--> Following --frame--> append, report
@@ -54,7 +55,7 @@ pub enum Step {
 /// The outcome of the handshake with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HandshakeResult {
-    /// The offset to which the local log must be truncated before anything is appended.
+    /// The offset to which the local log must be truncated before anything is appended, or `None` to keep all of it.
     pub truncate_to: Option<PhysicalOffset>,
 }
 
@@ -224,6 +225,7 @@ impl Follower {
         if let Some(expected) = self.next_frame_offset
             && header.at != expected
         {
+            // If an elected leader's first frame starts too late, that leader has deleted the bytes in between.
             if self.term.is_some() && !self.has_received_frame && header.at > expected {
                 return Err(LinkCloseReason::FollowerMustResync { end: expected, first: header.at });
             }
@@ -258,6 +260,7 @@ impl Follower {
             State::Disconnected { .. } if log.acknowledgeable_end < log.end => {
                 return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MAX_MILLIS) });
             }
+            // The second condition keeps the wait within the maximum delay even if `now` has moved backwards.
             State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MAX_MILLIS => {
                 return Ok(Step::Connect);
             }
@@ -313,7 +316,7 @@ impl Follower {
 }
 
 /// Returns the close reason for logs without a common epoch. If the elected leader's epochs start later than the local
-/// ones, the leader has deleted the common part, which is a log gap.
+/// ones, the leader has deleted the common part, so the follower must resync.
 fn close_reason_without_common_epoch(log: &LogState, leader_epochs: &Epochs) -> LinkCloseReason {
     match (log.epochs.list().first(), leader_epochs.list().first()) {
         (Some(own_oldest), Some(leader_oldest)) if own_oldest.start < leader_oldest.start => {

@@ -80,7 +80,7 @@ pub enum Error {
         /// The number of quarantined logs.
         kept: usize,
     },
-    /// The commit log's files are not one unbroken sequence.
+    /// A file is missing from the middle of the commit log.
     #[error(
         "{} is missing between the files of the commit log; restore it from a backup, or move all older files away \
          to continue without their messages", path.display()

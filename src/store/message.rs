@@ -18,7 +18,7 @@ pub struct NewMessage {
     pub topic: Arc<str>,
     /// The queue id, which must not be negative.
     pub queue: QueueId,
-    /// The user's flag.
+    /// The application-defined flag (Java: `Message.flag`), which the store does not interpret.
     pub flag: i32,
     /// Bits of `protocol::sys_flag`. The IPv6 bits are set when the record is encoded.
     pub sys_flag: i32,
@@ -112,7 +112,7 @@ pub enum AppendItem<'a> {
 }
 
 impl AppendItem<'_> {
-    /// Calls `visit` for each record of the entry.
+    /// Calls `visit` for each record of this item.
     pub(super) fn for_each_record(&self, mut visit: impl FnMut(&NewRecord<'_>)) {
         match self {
             AppendItem::Messages(append) | AppendItem::Copies(append) => {
@@ -134,7 +134,7 @@ pub struct Appended {
     pub physical_offsets: SmallVec<[PhysicalOffset; 1]>,
     /// End of the last record. The messages are durable once the log is flushed up to here.
     pub end: PhysicalOffset,
-    /// Store time of all its records.
+    /// The store timestamp, which is the same for all records of the append.
     pub store_time: Millis,
 }
 

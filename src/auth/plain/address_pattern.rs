@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AddressPattern {
+    /// The pattern as it was written.
     pub(super) text: String,
     /// The addresses that match. All IPv4 addresses sort before all IPv6 addresses, so the one range of `*` covers both
     /// families.
@@ -13,6 +14,7 @@ pub(super) struct AddressPattern {
 }
 
 impl AddressPattern {
+    /// Returns `None` if the pattern is invalid.
     pub(super) fn parse(text: &str) -> Option<AddressPattern> {
         let parse_single_address =
             |text: &str| text.trim().parse::<IpAddr>().ok().map(|ip| ip.to_canonical()..=ip.to_canonical());
@@ -67,12 +69,12 @@ fn ipv4_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
 /// Parses an IPv6 pattern: `prefix:*`, `prefix:1-ff` or `prefix:1-ff:*`, where the prefix may contain `::`.
 fn ipv6_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
     // `prefix:1-ff:*` covers the addresses from `prefix:1:0` to `prefix:ff:ffff`.
-    let (rest, tail) = match text.strip_suffix(":*").filter(|rest| rest.contains('-')) {
+    let (rest, [low_tail, high_tail]) = match text.strip_suffix(":*").filter(|rest| rest.contains('-')) {
         Some(rest) => (rest, [":0", ":ffff"]),
         None => (text, ["", ""]),
     };
     let (prefix, part) = rest.rsplit_once(':')?;
     let (low, high) = part_range(part, 16, u16::MAX)?;
     let address = |part: u16, tail: &str| format!("{prefix}:{part:x}{tail}").parse::<Ipv6Addr>().ok().map(IpAddr::V6);
-    Some(address(low, tail[0])?..=address(high, tail[1])?)
+    Some(address(low, low_tail)?..=address(high, high_tail)?)
 }

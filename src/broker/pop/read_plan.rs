@@ -56,6 +56,7 @@ pub(super) fn is_over_in_flight_limit(cursor: &Cursor, options: &config::Pop) ->
 }
 
 impl PopService {
+    /// Returns whether the limits allow another read to start.
     pub fn may_read(&self) -> bool {
         self.polls.reads_in_progress < READS_MAX && self.write_buffer.waiting_bytes < WAITING_RESPONSE_BYTES_MAX
     }
@@ -73,6 +74,7 @@ impl PopService {
         }
     }
 
+    /// Plans and starts one read for the polls of a topic and group, or fails them all if the group may not read.
     fn serve(&mut self, topic_group: &TopicGroup, cx: &mut Context<'_>) {
         let (_, topic, group) = match check_readable(&topic_group.topic, &topic_group.group, cx) {
             Ok(found) => found,
@@ -184,6 +186,8 @@ impl PopService {
         backlogs
     }
 
+    /// Returns the backlog of one queue, if it has any, and first creates the group's cursor if a pop reads the queue.
+    /// `topic_group` has the subscribed topic, whereas `queue` may belong to one of its retry topics.
     fn prepare_backlog(
         &mut self,
         topic_group: &TopicGroup,
@@ -241,6 +245,7 @@ impl PopService {
     /// no messages.
     fn plan_polls(&mut self, read: &mut PopRead, priority_order_percent: usize, cx: &mut Context<'_>) {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
+        // The backlogs up to this count are shared by all pops. Copies for notifications and peeks are appended later.
         let shared_backlog_count = read.backlogs.len();
         let mut unassigned_messages: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
         let mut timed_out = BTreeSet::new();
@@ -368,6 +373,7 @@ impl QueueOrder {
         }
     }
 
+    /// Reorders `backlog_indexes`, in which the topic's own queues must come before the retry queues.
     fn arrange(&self, backlog_indexes: &mut [usize], backlogs: &[QueueBacklog]) {
         let topic_queue_count = backlog_indexes.partition_point(|backlog_index| !backlogs[*backlog_index].is_retry);
         let (topic, retries) = backlog_indexes.split_at_mut(topic_queue_count);

@@ -51,19 +51,23 @@ pub(super) struct MessageToCopy {
     id: CheckpointId,
     queue: GroupQueue,
     lease: Lease,
+    /// The stored message. It is `None` before the read, and afterwards if the message has expired or is corrupt.
     record: Option<Bytes>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ReviveState {
+    /// Whether a scan for messages to copy is running.
     is_reading: bool,
+    /// The earliest time of the next scan. A failed read or copy postpones it.
     next_read_at: Moment,
+    /// Messages that have been read and whose copies are not appended yet.
     to_copy: Vec<MessageToCopy>,
     /// The lease table reflects all acks whose timers were due by this time.
     pub acks_complete_until: Millis,
     /// The next value of `acks_complete_until`, and the offsets up to which the revive topic's queues must be read
-    /// before it takes effect. They are the queues' max offsets, taken after all timers due by that time had fired, so
-    /// the acks of those timers lie below them.
+    /// before that value takes effect. The offsets are the queues' max offsets, taken after all timers due by that time
+    /// had fired, so the acks of those timers lie below them.
     pending_advance: Option<(Millis, Vec<RevivePosition>)>,
     /// Checkpoints with messages in files that retention is about to delete.
     blocking_deletion: VecDeque<CheckpointId>,
@@ -96,9 +100,9 @@ impl PopService {
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.next_to_expire().filter(|(until, _)| *until <= now) else { break };
             let Some(Checkpoint { acks_due_by, key, .. }) = self.leases.get(id) else { break };
-            // Cap `acks_due_by` at the current wall-clock time. Ack timers fire by the wall clock, so setting that
-            // clock back would otherwise delay the expiry, although the invisible time has ended on the monotonic
-            // clock.
+            // `acks_due_by` is the time by which a replayed checkpoint's ack timers are due. Cap it at the current
+            // wall-clock time. Ack timers fire by the wall clock, so setting that clock back would otherwise delay the
+            // expiry, although the invisible time has ended on the monotonic clock.
             let acks_due_by = acks_due_by.map(|until| until.min(cx.broker.time.wall));
             // A slave that acts as master cannot write to the commit log, so it cannot copy to a retry topic.
             let stays_in_queue = key.is_ordered || !self.can_write;
@@ -151,6 +155,7 @@ impl PopService {
         }
         let deletion_end = self.find_checkpoints_blocking_deletion(cx.broker);
         let mut to_read = Vec::new();
+        // An expired checkpoint has all its messages copied. Any other has only those in the files to be deleted.
         let blocking_deletion = self.revive_state.blocking_deletion.iter().map(|id| (*id, false));
         for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(blocking_deletion)
         {
@@ -323,7 +328,8 @@ fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>
     let (_, original_topic) = cx.metadata.topics.get(Source::popped_topic(&topic_group.topic, &topic_group.group))?;
     let queue_count = if options.separate_retry_queues { original_topic.write_queue_nums.max(1) } else { 1 };
     let is_new = cx.metadata.topics.get(&name).is_none() && cx.broker.view.queue_range(&name, QueueId(0)).max.0 == 0;
-    let (name, config) = cx.metadata.topics.get_or_create(now, &name, queue_count, false, 0)?;
+    let (is_ordered, topic_sys_flag) = (false, 0);
+    let (name, config) = cx.metadata.topics.get_or_create(now, &name, queue_count, is_ordered, topic_sys_flag)?;
     if config.read_queue_nums < queue_count {
         cx.metadata
             .topics

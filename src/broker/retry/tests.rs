@@ -24,7 +24,8 @@ fn send_back(broker: &mut TestBroker, level: &str) -> i32 {
 }
 
 /// Sends a message whose property `v` is `spare_bytes` shorter than the longest that the broker accepts, and returns
-/// that property's value. The limit is derived from the size in the rejection of an oversized message.
+/// that property's value. To find the limit, it first sends a message whose properties are too long and reads their
+/// size from the error remark.
 fn send_with_full_properties(
     broker: &mut TestBroker,
     topic: &str,

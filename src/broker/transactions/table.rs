@@ -19,7 +19,7 @@ const CACHED_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// The half message of a transaction that has not ended.
 #[derive(Debug)]
 pub(super) struct OpenHalf {
-    /// The real topic of the message.
+    /// The topic to which the message goes on commit (its `REAL_TOPIC` property).
     pub(super) topic: Arc<str>,
     /// The half message's queue offset.
     pub(super) offset: QueueOffset,
@@ -104,13 +104,13 @@ impl OpenHalfTable {
         self.with_fingerprint(fingerprint).find(|half| half.is_copy)
     }
 
-    /// Prepares a message for caching, or returns `None` if it does not fit. The body is copied, because a request body
-    /// keeps its whole network read buffer alive.
-    pub(super) fn to_cached(&self, mut pending: Box<ParsedHalf>) -> Option<Box<ParsedHalf>> {
-        let fits = memory_size(&pending) <= CACHED_MESSAGE_BYTES_MAX && self.cached_bytes < CACHE_BYTES_MAX;
+    /// Prepares a message for caching, or returns `None` if it is too large or the cache is full. The body is copied,
+    /// because a request body keeps its whole network read buffer alive.
+    pub(super) fn to_cached(&self, mut parsed: Box<ParsedHalf>) -> Option<Box<ParsedHalf>> {
+        let fits = memory_size(&parsed) <= CACHED_MESSAGE_BYTES_MAX && self.cached_bytes < CACHE_BYTES_MAX;
         fits.then(|| {
-            pending.message.body = Bytes::copy_from_slice(&pending.message.body);
-            pending
+            parsed.message.body = Bytes::copy_from_slice(&parsed.message.body);
+            parsed
         })
     }
 
@@ -121,6 +121,7 @@ impl OpenHalfTable {
         Some(cached)
     }
 
+    /// Adds a half message. Its cached message is dropped if the cache is full.
     pub(super) fn insert(&mut self, mut half: OpenHalf) {
         half.cached.take_if(|_| self.cached_bytes >= CACHE_BYTES_MAX);
         self.cached_bytes += half.cached_bytes();
@@ -141,7 +142,7 @@ impl OpenHalfTable {
         Some(half)
     }
 
-    /// Removes all open half messages but keeps the cumulative counters.
+    /// Removes all open half messages but keeps the cumulative counters in `metrics`.
     pub(super) fn clear(&mut self) {
         self.metrics.clear_open_counts();
         *self = OpenHalfTable { metrics: std::mem::take(&mut self.metrics), ..OpenHalfTable::default() };

@@ -1,6 +1,7 @@
 //! Keys for slave-acting-master mode in a broker group (Java: `BrokerConfig`).
 //!
-//! Each entry has a name, a type, a default and a description.
+//! The arguments of `Key::new` are the name, the type, the default and the description. `millis` takes the minimum and
+//! the maximum value.
 
 use super::{Key, Kind, millis};
 

@@ -3,7 +3,7 @@
 //!
 //! Bodies are read with [`json::from_java`](super::json::from_java) and written with
 //! [`json::to_java`](super::json::to_java). Struct fields are declared in the alphabetical order of their JSON names,
-//! which is the order that fastjson writes. Absent members take Java's defaults, and unknown members are ignored.
+//! which is the order that fastjson writes. Absent fields take Java's defaults, and unknown fields are ignored.
 
 pub mod access;
 pub mod assignment;

@@ -33,7 +33,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CALLS_MAX: u32 = 256;
 
 /// Backpressure applies only to a client with more requests in flight than this: each of its polls then waits for a
-/// read permit. Other clients need none, because a response buffer can hold this many responses of 4 MiB each.
+/// read permit. Other clients need no permit, because a connection can buffer this many responses of 4 MiB each.
 const BACKPRESSURE_THRESHOLD: usize = 8;
 
 /// How long a poll may hold the client's read permit while its broker is slow. The client's polls to other brokers wait
@@ -58,6 +58,7 @@ pub(super) struct Link {
     relay: Arc<Relay>,
     broker_name: String,
     broker_connection: Option<BrokerConnection>,
+    /// Enforces `CALLS_MAX`. Each request in flight, except a long poll, holds one permit.
     call_permits: Arc<Semaphore>,
 }
 
@@ -70,12 +71,11 @@ struct BrokerConnection {
 
 impl Link {
     pub(super) fn new(relay: &Arc<Relay>, broker_name: &str) -> Link {
-        let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
         Link {
             relay: Arc::clone(relay),
             broker_name: broker_name.to_owned(),
             broker_connection: None,
-            call_permits: calls,
+            call_permits: Arc::new(Semaphore::new(CALLS_MAX as usize)),
         }
     }
 
@@ -110,7 +110,7 @@ impl Link {
     }
 
     /// Returns a connection to the current master, after making sure that the client's latest heartbeat was sent over
-    /// it.
+    /// that connection. The error is the response to send to the client.
     async fn ensure_connection(&mut self) -> Result<(Master, Connection), Command> {
         let master = self.relay.shared.routes.master(&self.broker_name).await;
         let master = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
@@ -203,7 +203,7 @@ async fn check_access(shared: &Shared, requester: &Requester, master: &Master) -
 }
 
 /// Sends the client's heartbeat to a broker. Returns `true` if the outcome is final: the heartbeat was accepted, or
-/// denied for lack of permission. Otherwise it should be sent again before the next request.
+/// denied for lack of permission. Otherwise the heartbeat should be sent again before the next request.
 async fn replay_heartbeat(
     relay: &Relay,
     master: &Master,
@@ -218,8 +218,8 @@ async fn replay_heartbeat(
     if heartbeat.is_edited && !signing.allows_changes(&command) {
         // The Proxy has edited the stored heartbeat, which invalidates the client's signature, so remove the signature.
         // An open broker needs none. A broker that requires credentials refuses the heartbeat either way, and registers
-        // the client only on the client's next heartbeat. But it allows only a limited number of wrong signatures per
-        // connection, and an invalid signature would count as one.
+        // the client only on the client's next heartbeat. But such a broker allows only a limited number of wrong
+        // signatures per connection, and the invalidated signature would count toward that limit.
         [ACCESS_KEY_FIELD, SIGNATURE_FIELD].iter().for_each(|name| command.ext.remove(name));
     }
     let response = broker.call(signing.apply(command), RESPONSE_TIMEOUT).await?;

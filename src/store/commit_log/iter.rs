@@ -22,7 +22,8 @@ impl View {
     /// continue. The range must start at a record or before the start of the log.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] for every `ReadMode::CacheOnly` call, or the error of a failed read.
+    /// Always returns [`ReadError::WouldBlock`] if `read_mode` is `ReadMode::CacheOnly`. Otherwise fails if a read
+    /// fails.
     pub fn walk(
         &self,
         range: Range<PhysicalOffset>,

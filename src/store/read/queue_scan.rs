@@ -36,7 +36,7 @@ pub struct ScanEntry {
     pub offset: QueueOffset,
     /// The commit log offset at which its record starts.
     pub physical_offset: PhysicalOffset,
-    /// The tags code from the consume queue entry.
+    /// The `tagsCode` of the consume queue entry: the hash of the tags or, in the delay topic, the message's due time.
     pub tags_code: i64,
     /// The record, or `None` if it has expired or is corrupt. All records of a scan share one buffer.
     pub record: Option<Bytes>,
@@ -86,8 +86,8 @@ impl View {
         Ok(scan)
     }
 
-    /// Reads the records of `entries` until `max_bytes` is reached. Returns them with their lengths, using 0 for a
-    /// record that is not in the log.
+    /// Reads the records of `entries` until `max_bytes` is reached. Returns the concatenated records and the length of
+    /// each, which is 0 for a record that is not in the log.
     fn gather_records(
         &self,
         entries: &[ConsumeQueueEntry],

@@ -12,15 +12,17 @@ use super::selection::Candidate;
 use super::stats::ImportStats;
 use crate::protocol::ids::PhysicalOffset;
 
-/// One line of the members' table. `root` is the member's store directory.
+/// One line of the members' table.
 pub(super) struct MemberLine<'a> {
+    /// The member's store directory.
     pub(super) root: &'a Path,
     pub(super) candidate: Candidate,
     pub(super) current_term: Option<i64>,
+    /// Whether the broker exited without a graceful shutdown.
     pub(super) crashed: bool,
 }
 
-/// Formats the table of members and explains which one is imported.
+/// Formats the table of members and explains why the member at index `chosen` is imported.
 pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
     let width = lines.iter().map(|line| line.root.display().to_string().len()).max().unwrap_or(0).max(5);
     let mut text = format!("{:width$}  LAST TERM  LAST INDEX  COMMITTED  CURRENT TERM  ENDED BY\n", "STORE");
@@ -54,7 +56,7 @@ pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
 fn selection_reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
     let candidate = |line: &MemberLine<'_>| line.candidate;
     let Some(chosen_candidate) = lines.get(chosen).map(candidate) else { return "" };
-    let others = || lines.iter().enumerate().filter(|(number, _)| *number != chosen).map(|(_, line)| line.candidate);
+    let others = || lines.iter().enumerate().filter(|(index, _)| *index != chosen).map(|(_, line)| line.candidate);
     let term = chosen_candidate.last_entry.map(|last| last.term);
     let others_with_equal_log = || others().filter(|other| other.last_entry == chosen_candidate.last_entry);
     if others_with_equal_log().next().is_some() {
@@ -76,6 +78,7 @@ pub(super) struct ImportSummary<'a> {
     pub(super) from: &'a Path,
     pub(super) to: &'a Path,
     pub(super) end: &'a ScanEnd,
+    /// The index of the last DLedger entry that the imported member knew to be committed, or negative if there is none.
     pub(super) committed_index: i64,
     /// Whether the imported member was not the last leader.
     pub(super) was_follower: bool,

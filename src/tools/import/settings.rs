@@ -16,13 +16,14 @@ const PLACEHOLDER_BROKER_NAME: &str = "the-name-it-had";
 pub(super) struct Settings {
     /// The text to add to container.toml.
     pub(super) broker_toml: String,
+    /// The result of parsing `broker_toml`.
     pub(super) broker: config::Broker,
     pub(super) warnings: config::Warnings,
 }
 
 /// The command-line options that affect the settings.
 pub(super) struct SettingsInput<'a> {
-    /// The broker's `.conf`.
+    /// The path of the Java broker's `.conf` file, if the operator gave one.
     pub(super) conf: Option<&'a Path>,
     /// The broker's `messageDelayLevel` setting: the delay of each level.
     pub(super) delay_levels: Option<&'a str>,

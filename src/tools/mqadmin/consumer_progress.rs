@@ -1,4 +1,4 @@
-//! `mqadmin consumerProgress`.
+//! `mqadmin consumerProgress`, which prints the lag of one consumer group by queue, or a summary line for each group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -37,6 +37,7 @@ struct Progress {
     /// Messages delivered per second.
     consume_tps: f64,
     offsets: BTreeMap<MessageQueue, OffsetWrapper>,
+    /// The group's connected consumers, or `None` if it is offline.
     consumers: Option<ConsumerConnection>,
 }
 

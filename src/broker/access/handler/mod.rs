@@ -32,7 +32,7 @@ use crate::remoting::{Client, Request};
 use role::RoleSession;
 pub(crate) use role::{RoleSources, group_view};
 
-/// Maximum number of queued or running I/O pool jobs. Only one job runs at a time, but the limit must be higher because
+/// Maximum number of queued or running I/O pool jobs. Only one job runs at a time, but the limit must exceed 1 because
 /// the next may be submitted just before the previous one ends.
 const POOL_JOBS_MAX: usize = 4;
 /// How long a master holds a slave's request while both have the same users and policies.
@@ -65,13 +65,15 @@ pub(crate) struct UserService {
 }
 
 /// Reads the broker's users on the I/O pool and publishes them to access control through `context.table`. The caller
-/// holds the store's lock.
+/// holds the store's lock. The outer error means that the pool job was rejected or panicked, and the inner one that the
+/// users could not be loaded.
 pub(crate) async fn load(
     config: &Arc<Broker>,
     (env, device): (&Env, &Device),
     context: &AccessContext,
 ) -> Result<Result<Storage, LoadError>, PoolError> {
-    let share = env.pool.create_share(1, POOL_JOBS_MAX);
+    let weight = 1;
+    let share = env.pool.create_share(weight, POOL_JOBS_MAX);
     share.set_device(device);
     let (config, table, now) = (Arc::clone(config), context.table.clone(), env.clock.now_millis());
     let io = (Arc::clone(&env.disk), share.clone());

@@ -94,10 +94,11 @@ impl KnownSlaves {
     }
 
     /// Records the end of a write. A failed write is retried later.
-    pub(in crate::broker) fn on_written(&mut self, now: Moment, ok: bool) {
-        self.save_tracker.on_write_finished(now, ok);
+    pub(in crate::broker) fn on_written(&mut self, now: Moment, succeeded: bool) {
+        self.save_tracker.on_write_finished(now, succeeded);
     }
 
+    /// Returns when a failed write is due to be retried.
     pub(in crate::broker) fn next_deadline(&self) -> Option<Moment> {
         self.save_tracker.next_deadline()
     }

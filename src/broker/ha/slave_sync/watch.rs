@@ -1,8 +1,8 @@
 //! The slave's watch on an mqcontainer master: a long poll that reports which tables have changed since they were
 //! fetched. This module does no I/O.
 //!
-//! A revision is a table's change count. An incarnation is one run of the master, identified by its start time (the
-//! header field `life`).
+//! The tables are the master's topics, consumer groups, consumer offsets and delay offsets. A revision is a table's
+//! change count. An incarnation is one run of the master, identified by its start time (the header field `life`).
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ impl TableWatch {
         }
     }
 
-    /// Returns whether the master reports changes, which makes frequent polling unnecessary.
+    /// Returns whether the watch is working, in which case the slave need not poll the tables frequently.
     pub(super) fn is_active(&self) -> bool {
         self.is_active
     }

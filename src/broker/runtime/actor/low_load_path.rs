@@ -98,6 +98,7 @@ impl LowLoadPath {
 }
 
 impl ActorHost {
+    /// Sends a response. On the low-load path, the socket write is deferred to the end of the turn.
     pub(super) fn respond(&mut self, slot: ReplySlot, response: Command) {
         if !self.low_load.is_active {
             slot.respond(response);
@@ -106,6 +107,7 @@ impl ActorHost {
         }
     }
 
+    /// Serves a pull. On the low-load path, the actor first tries to read the messages itself.
     pub(super) fn pull(&mut self, pull: Box<Pull>, slot: ReplySlot) {
         if !self.low_load.is_active {
             return self.resources.readers.pull(pull, slot);
@@ -130,12 +132,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_write_disables_blocking_in_place_during_cooldown() {
+    fn a_slow_write_forces_a_handoff_during_the_cooldown() {
         let (millis, mut low_load) = (Duration::from_millis, LowLoadPath::default());
         // `write` is the start time and the duration of a commit log write, in milliseconds. `expected` says whether
-        // the actor may block in place at 11 s and at 12 s.
+        // the actor may block without handing the sockets to another thread, at 11 s and at 12 s.
         let mut check = |requests: usize, write: (u64, u64), expected: [bool; 2]| {
-            low_load.begin_turn(requests, true);
+            let has_many_connections = true;
+            low_load.begin_turn(requests, has_many_connections);
             low_load.record_write(millis(write.0), millis(write.1));
             assert_eq!(
                 [11_000, 12_000].map(|now| low_load.may_block_in_place(millis(now))),
