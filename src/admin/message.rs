@@ -28,7 +28,7 @@ pub struct Message {
     pub born_at: i64,
     /// When the broker stored it, in milliseconds since the Unix epoch.
     pub stored_at: i64,
-    /// The number of times that it has been retried.
+    /// The number of times that the message has been redelivered (`reconsumeTimes`).
     pub retries: i32,
     pub(super) commit_log_offset: i64,
     pub(super) flag: i32,
@@ -140,13 +140,13 @@ impl MessageFilter {
         Ok(MessageFilter { sql: Some(sql.into()), ..self })
     }
 
-    /// Requires this key.
+    /// Requires that one of the message's keys is `key`.
     #[must_use]
     pub fn with_key(self, key: &str) -> MessageFilter {
         MessageFilter { key: Some(key.to_owned()), ..self }
     }
 
-    /// Requires this `id` or `offset_id`.
+    /// Requires that `id` equals the message's `id` or its `offset_id`.
     #[must_use]
     pub fn with_id(self, id: &str) -> MessageFilter {
         MessageFilter { id: Some(id.to_owned()), ..self }

@@ -123,12 +123,12 @@ pub enum Error {
         /// The reason that the value is not supported.
         why: &'static str,
     },
-    /// Two settings conflict.
+    /// A setting conflicts with another one or breaks another rule, for example by naming a secret that is empty.
     #[error("{place}: {what}")]
     Contradiction {
-        /// Location of the second setting.
+        /// Location of the offending setting.
         place: SourceLocation,
-        /// Description of both settings and the rule that they break.
+        /// Description of the settings involved and the rule that they break.
         what: String,
     },
     /// Two brokers with one identity.

@@ -1,5 +1,5 @@
-//! Conversion of the `quota` keys of a broker or the Proxy. Each key holds a default rate and the rates of individual
-//! users or topics, as in `1000;orders=50`. A rate of 0 means no limit.
+//! Parsing of the `quota` keys of a broker or the Proxy into rate limits. Each key holds a default rate and the rates
+//! of individual users or topics, as in `1000;orders=50`. A rate of 0 means no limit.
 
 use super::units::parse_bytes;
 use super::values::Values;
@@ -25,14 +25,16 @@ pub(super) fn limits(values: &Values) -> QuotaLimits {
     }
 }
 
-/// Parses `name=rate`, or a rate without a name.
+/// Parses `name=rate`, or a rate without a name, which is the default rate. A rate may have a size unit such as `MiB`.
+/// Returns `None` if the rate is invalid or the name is empty.
 pub(super) fn parse_rate(text: &str) -> Option<(Option<&str>, u64)> {
     let (name, rate) = text.rsplit_once('=').map_or((None, text), |(name, rate)| (Some(name.trim()), rate));
     let rate = u64::try_from(parse_bytes(rate.trim())?).ok()?;
     (name != Some("")).then_some((name, rate))
 }
 
-/// Returns the rate of the user or topic `name`. It falls back to the default rate in `entries`, and then to 0.
+/// Returns the rate of the user or topic `name`, or the default rate if `name` is `None` or has no entry. Returns 0 if
+/// there is no default rate either. Of several entries for one name, the last applies.
 fn rate_of(entries: &[String], name: Option<&str>) -> u64 {
     let find = |wanted| entries.iter().filter_map(|entry| parse_rate(entry)).rfind(|(name, _)| *name == wanted);
     find(name).or_else(|| find(None)).map_or(0, |(_, rate)| rate)

@@ -1,4 +1,5 @@
-//! Secrets that are kept outside the configuration file: `file:PATH` and `env:NAME`.
+//! Secrets that are kept outside the configuration file. The file then holds a *reference* in place of the secret:
+//! `file:PATH` or `env:NAME`.
 
 use std::path::Path;
 
@@ -22,13 +23,14 @@ pub(super) fn is_reference(text: &str) -> bool {
     text.starts_with(FILE_PREFIX) || text.starts_with(ENV_PREFIX)
 }
 
-/// Replaces each reference in `values` with the secret that it names. Returns `None` if one cannot be read.
+/// Replaces each reference in `values` with the secret that it names. If a secret cannot be read, adds an
+/// error to `diagnostics` and returns `None`.
 pub(super) fn load(mut values: Values, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Values> {
     let Diagnostics { errors, warnings } = diagnostics;
     let errors_before = errors.0.len();
     for (key, entry) in &mut values.entries {
         if let (Value::Secret(secret), Some(location)) = (&mut entry.value, &entry.location) {
-            match read(key, secret.expose(), location, host_env) {
+            match resolve_reference(key, secret.expose(), location, host_env) {
                 Ok(Some(loaded)) => *secret = loaded,
                 Ok(None) if resembles_reference(secret.expose(), host_env) => {
                     warnings.push(location, key, MISTYPED_REFERENCE_WARNING)
@@ -41,15 +43,21 @@ pub(super) fn load(mut values: Values, host_env: &HostEnv, diagnostics: &mut Dia
     (errors.0.len() == errors_before).then_some(values)
 }
 
-/// Returns whether a literal secret is probably a mistyped `file:` or `env:` reference. Such a text is used as the
-/// secret itself, and is easy to guess.
+/// Returns whether a literal secret is probably a mistyped `file:` or `env:` reference: its prefix has the
+/// wrong case or leading whitespace, or it is the path of a readable file. Such a text is used as the secret itself,
+/// and is easy to guess.
 fn resembles_reference(text: &str, host_env: &HostEnv) -> bool {
     is_reference(&text.trim().to_ascii_lowercase()) || (text.contains('/') && (host_env.read)(Path::new(text)).is_ok())
 }
 
 /// Reads the secret that `text` names, or returns `None` if `text` is the secret itself. Surrounding whitespace is
 /// removed, because editors and `echo` end a file with a newline.
-fn read(key: &str, text: &str, location: &SourceLocation, host_env: &HostEnv) -> Result<Option<Secret>, Error> {
+fn resolve_reference(
+    key: &str,
+    text: &str,
+    location: &SourceLocation,
+    host_env: &HostEnv,
+) -> Result<Option<Secret>, Error> {
     let invalid = |problem: &str| Error::Contradiction { place: location.clone(), what: format!("{key}: {problem}") };
     let content = if let Some(path) = text.strip_prefix(FILE_PREFIX) {
         let content = (host_env.read)(Path::new(path)).map_err(|error| Error::Unreadable {

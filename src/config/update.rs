@@ -134,7 +134,7 @@ pub(crate) fn rewrite_content(content: &[u8], file: &Path, changes: &[Change]) -
     let text = rewrite(&encoding::decode_properties_text(content), file, changes);
     let bytes: Vec<u8> = match encoding::decode(content) {
         Ok(_) => text.into_bytes(),
-        // Every character fits, because new values are written in ASCII.
+        // The file is in ISO-8859-1. Every character fits in one byte, because new values are written in ASCII.
         Err(_) => text.chars().filter_map(|character| u8::try_from(character).ok()).collect(),
     };
     let mark = encoding::UTF8_BYTE_ORDER_MARK;
@@ -162,6 +162,8 @@ pub(super) fn needs_restart_error(key: &str, file: &Path) -> Error {
     Error::NotReloadable { key: key.to_owned(), file }
 }
 
+/// Applies the properties in `text` to a copy of `values`, and returns the copy and the changes. `conf_file` is the
+/// file in which changes may be saved, if there is one.
 fn update_values(values: &Values, text: &str, conf_file: Option<&Path>) -> Result<(Values, Vec<Change>), Errors> {
     let request = read_properties(&Path::new("request").into(), text).entries;
     if let Some(entry) = request.iter().find(|entry| is_blacklisted(values, &entry.key)) {
@@ -184,7 +186,8 @@ fn update_values(values: &Values, text: &str, conf_file: Option<&Path>) -> Resul
     errors.into_result(Some((new, changes)))
 }
 
-/// Validates one requested change. Returns `None` if the key already has that value.
+/// Validates one requested change, and returns it with the key's new entry. Returns `None` if the key already has that
+/// value.
 fn validate_change(
     values: &Values,
     request: &RawEntry,
@@ -194,7 +197,7 @@ fn validate_change(
     let name = request.key.as_str();
     let Some(key) = section.key(name) else {
         let is_java_key = section.unimplemented_java_keys().any(|known| known == name)
-            || section.fixed_value_keys().iter().any(|refused| refused.name == name);
+            || section.fixed_value_keys().iter().any(|fixed_key| fixed_key.name == name);
         return Err(if is_java_key {
             Error::NotImplemented { key: name.to_owned() }
         } else {
@@ -228,9 +231,9 @@ fn validate_change(
         return Err(needs_restart_error(name, conf_file.unwrap_or(&location.file)));
     }
     let old_location = old.and_then(|old| old.location.clone());
-    // A key that is set in container.toml is not written to the `.conf` file. The order of precedence is `[[broker]]`,
-    // the `.conf` file, `[defaults]`. At the next start, the saved value would therefore either be ignored or silently
-    // override the operator's.
+    // A key that is set in container.toml is not written to the `.conf` file. `[[broker]]` takes precedence over the
+    // `.conf` file, which takes precedence over `[defaults]`. At the next start, the saved value would therefore either
+    // be ignored or silently override the operator's.
     let is_unset_or_set_in_conf =
         |conf_file: &&Path| old_location.as_ref().is_none_or(|location| *location.file == **conf_file);
     let change = Change {

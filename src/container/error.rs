@@ -122,7 +122,7 @@ pub enum Error {
     /// The broker of `REMOVE_BROKER` (903) is not in this container.
     #[error("Broker not exist")]
     NotExist,
-    /// The broker id of `REMOVE_BROKER` (903) matches none of the brokers with that name in this container.
+    /// This container has brokers with the name given in `REMOVE_BROKER` (903), but none with the given broker id.
     #[error(
         "Broker not exist: {wanted} matches none of the brokers with that name in this container, which are {here}"
     )]
@@ -138,7 +138,7 @@ pub enum Error {
     /// Too many admin requests are in progress.
     #[error("{limit} changes of this container are under way, try again later")]
     Busy {
-        /// The maximum number of concurrent changes.
+        /// The maximum number of admin requests that may change the container concurrently.
         limit: usize,
     },
     /// The request header cannot be decoded.

@@ -8,7 +8,7 @@ use std::path::Path;
 pub struct FdUsage {
     /// File descriptors in use.
     pub count: u64,
-    /// The soft limit.
+    /// The soft limit on open file descriptors, or `u64::MAX` if there is none.
     pub limit: u64,
 }
 
@@ -27,6 +27,7 @@ impl FdUsage {
         descriptors().find(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|target| target == file))?;
         let limits = fs::read_to_string(process_dir.join("limits")).ok()?;
         let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+        // The first column is the soft limit. It is not a number if it reads `unlimited`.
         let limit = values.split_whitespace().next()?.parse().unwrap_or(u64::MAX);
         Some(FdUsage { count: descriptors().count() as u64, limit })
     }

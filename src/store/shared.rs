@@ -28,7 +28,7 @@ pub(super) struct Shared {
     /// startup values.
     settings: RwLock<Arc<StoreOptions>>,
     pub(super) files: Arc<OpenFiles>,
-    /// The file system of the store.
+    /// The file system that holds the store's root directory.
     pub(super) volume: Arc<dyn Volume>,
     pub(super) log: CommitLog,
     pub(super) block_cache: BlockCache,
@@ -50,7 +50,7 @@ pub(super) struct Shared {
     pub(super) newest_time: AtomicI64,
     /// Space on the file systems as of the last disk usage check.
     disks: Mutex<Disks>,
-    /// Whether the last write of the log found no space, or the disk is too full for more.
+    /// Whether the last write of the log failed for lack of space, or the disk is too full for further writes.
     pub(super) is_disk_full: AtomicBool,
     /// The log offsets up to which the disk space limits allow writes: one for producers' sends, and one for pending
     /// work, such as the delivery of delayed messages. They are copies of the owning task's
@@ -109,7 +109,7 @@ impl Shared {
         position.0 < self.recovered_end.load(Ordering::Relaxed)
     }
 
-    /// Returns the current settings.
+    /// Returns the store options, including the changes made at run time.
     pub(super) fn settings(&self) -> Arc<StoreOptions> {
         Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner))
     }

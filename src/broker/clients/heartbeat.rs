@@ -30,7 +30,8 @@ impl Heartbeat {
         let data: HeartbeatData = json::from_request(&command.body.to_bytes())
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
         let fingerprint = data.heartbeat_fingerprint;
-        // Only a version 2 heartbeat may omit unchanged subscriptions, which it indicates with `without_sub`.
+        // Only a version 2 heartbeat may omit unchanged subscriptions, which it indicates with `without_sub`. A
+        // fingerprint of 0 means version 1.
         let has_subscriptions = !data.without_sub || fingerprint == 0;
         let to_group_heartbeat = |mut data: ConsumerData| {
             let subscriptions = std::mem::take(&mut data.subscription_data_set);
@@ -86,7 +87,7 @@ pub struct DecodedHeartbeat {
 }
 
 impl OffloadedHeartbeat {
-    /// Returns the computation that decodes the heartbeat.
+    /// Returns the computation that decodes the heartbeat. Nothing is decoded until the computation runs.
     pub(super) fn decode(self) -> Computation<Event> {
         Computation::for_json(self.command.body.len(), move || {
             let content = Heartbeat::decode(&self.command);

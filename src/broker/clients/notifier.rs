@@ -1,8 +1,9 @@
 //! Decides when the members of a consumer group are notified that the group has changed (NOTIFY_CONSUMER_IDS_CHANGED).
 //!
 //! Each notification makes its receiver fetch the list of all members. Notifying everyone of every change, as Java
-//! does, therefore costs n * n notifications and lists when n consumers join. Here a *round* notifies each member once,
-//! and a large group pauses between rounds. All changes during a round or a pause are announced by the next round.
+//! does, therefore costs n * n notifications, and as many fetches, when n consumers join. Here a *round* notifies each
+//! member once, and a large group pauses between rounds. All changes during a round or a pause are announced by the
+//! next round.
 //!
 //! Invariant: after any change, a complete round starts. Every member is therefore notified after the last change.
 
@@ -85,6 +86,7 @@ impl ChangeNotifier {
                 notifications.push((Arc::clone(&group), *member));
                 state.last_notified = Some(*member);
             }
+            // An unfinished round continues as soon as the rate limit allows. A finished one is followed by the pause.
             let due = if remaining.next().is_some() {
                 now
             } else {

@@ -1,4 +1,4 @@
-//! Limits the JSON that one turn (one batch of events in the broker's actor) decodes or encodes for clients.
+//! A budget for the JSON that one turn (one batch of events in the broker's actor) decodes or encodes for clients.
 //!
 //! A client chooses the size of its heartbeats, lock requests and subscription lists, so a limit on the number of
 //! requests does not bound their cost. Once the budget is spent, the remaining requests wait until other tasks have
@@ -7,7 +7,7 @@
 use super::event::Event;
 use crate::protocol::codes::request;
 
-/// The amount of JSON that takes about half a millisecond to decode.
+/// The budget of one turn. This much JSON takes about half a millisecond to decode.
 pub const TURN_JSON_BYTES_MAX: usize = 64 << 10;
 
 /// The amount of JSON that the current turn has handled.

@@ -1,7 +1,7 @@
 //! Tests that SQL92 filtering is divided into short steps. They count reads and turns (batches of requests) instead of
 //! measuring time. The filter budget limits how much filtering one store read may do.
 //!
-//! Each message has a property `shop`, and the filters compare it with `SHOPS` different values.
+//! Each message has a property `shop`, and the filters compare it with `SHOP_COUNT` different values.
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::filter::budget::FilterBudget;
@@ -14,15 +14,17 @@ use crate::protocol::sql92::Filter;
 use crate::store::{ReadError, ReadMode};
 
 const SUBSCRIPTION_PARSE_FAILED: i32 = 23;
-const ALLOW_FAST_PATH: bool = true;
-const SHOPS: usize = 3_000;
+/// The `use_fast_path` argument of `TestBroker::send_together`: sends need not go through the general send handler.
+const USE_FAST_PATH: bool = true;
+const SHOP_COUNT: usize = 3_000;
 const NON_MATCHING_MESSAGES: usize = 200;
 /// The limit on the average number of comparisons per store read.
 const READ_COMPARISONS_MAX: usize = 25_000;
 
-/// Builds an expression of about 48 KB: an OR of `SHOPS` comparisons such as `shop='s0007'`, numbered from `first`.
+/// Builds an expression of about 48 KB: an OR of `SHOP_COUNT` comparisons such as `shop='s0007'`, numbered from
+/// `first`.
 fn shops_expression(first: usize) -> String {
-    (first..first + SHOPS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
+    (first..first + SHOP_COUNT).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
 }
 
 fn broker_with_sql_enabled() -> TestBroker {
@@ -35,7 +37,7 @@ fn broker_with_sql_enabled() -> TestBroker {
 /// Stores one message for each name, with that name as its `shop` property, all in a single turn.
 fn produce<'s>(broker: &mut TestBroker, shop_names: impl Iterator<Item = &'s str>) {
     let send = |shop| command(SEND_MESSAGE_V2, &send_fields("t", "0", &format!("shop\u{1}{shop}\u{2}")), "m");
-    broker.send_together(&shop_names.map(send).collect::<Vec<_>>(), ALLOW_FAST_PATH);
+    broker.send_together(&shop_names.map(send).collect::<Vec<_>>(), USE_FAST_PATH);
     assert!(broker.replies.iter().all(|(_, response)| response.code == 0));
 }
 
@@ -47,6 +49,7 @@ fn consume_request(code: i32, from: i64, expression: &str) -> Command {
     let specific: &[_] = match code {
         PULL_MESSAGE => &[
             ("queueOffset", &*from),
+            // The pull may be suspended (2) and carries its subscription (4).
             ("sysFlag", "6"),
             ("commitOffset", "0"),
             ("suspendTimeoutMillis", "15000"),
@@ -65,7 +68,7 @@ fn consume_request(code: i32, from: i64, expression: &str) -> Command {
     command(code, &[&common[..], specific].concat(), "")
 }
 
-fn offsets(response: &Command) -> Vec<i64> {
+fn queue_offsets(response: &Command) -> Vec<i64> {
     records(&response.body.to_bytes(), BodyCrc::Check).map(|record| record.unwrap().queue_offset.0).collect()
 }
 
@@ -78,17 +81,17 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
             let held_request: Option<RequestId> =
                 is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
             let reads_before = broker.reads;
-            produce(&mut broker, std::iter::repeat_n("other", NON_MATCHING_MESSAGES).chain(["s2999"]));
+            store_messages(&mut broker, std::iter::repeat_n("other", NON_MATCHING_MESSAGES).chain(["s2999"]));
             let id = held_request.unwrap_or_else(|| broker.send(consume_request(code, 0, &shops_expression(0))));
 
             let response = broker.take_response(id).expect("the last message matches");
             match code {
                 NOTIFICATION => assert_eq!(response.ext.get("hasMsg"), Some("true")),
-                _ => assert_eq!(offsets(&response), [NON_MATCHING_MESSAGES as i64]),
+                _ => assert_eq!(queue_offsets(&response), [NON_MATCHING_MESSAGES as i64]),
             }
             let reads = broker.reads - reads_before;
             assert!(
-                NON_MATCHING_MESSAGES * SHOPS / reads <= READ_COMPARISONS_MAX,
+                NON_MATCHING_MESSAGES * SHOP_COUNT / reads <= READ_COMPARISONS_MAX,
                 "code {code}, held {is_held}: {reads} reads"
             );
         }
@@ -99,12 +102,12 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
 fn no_message_is_skipped_or_repeated_when_a_read_exhausts_its_filter_budget() {
     for code in [PULL_MESSAGE, POP_MESSAGE] {
         let mut broker = broker_with_sql_enabled();
-        produce(&mut broker, ["s0001", "other", "s0002"].into_iter().cycle().take(60));
+        store_messages(&mut broker, ["s0001", "other", "s0002"].into_iter().cycle().take(60));
         let (mut received, mut from) = (Vec::new(), 0);
         loop {
             let id = broker.send(consume_request(code, from, &shops_expression(0)));
             let Some(response) = broker.take_response(id) else { break };
-            received.extend(offsets(&response));
+            received.extend(queue_offsets(&response));
             from = response.ext.get("nextBeginOffset").map_or(0, |next| next.parse().unwrap());
         }
         assert_eq!(received, (0..60).filter(|offset| offset % 3 != 1).collect::<Vec<_>>(), "code {code}");
@@ -114,7 +117,7 @@ fn no_message_is_skipped_or_repeated_when_a_read_exhausts_its_filter_budget() {
 #[test]
 fn a_single_message_that_exceeds_the_filter_budget_is_evaluated_on_the_io_pool() {
     let mut broker = broker_with_sql_enabled();
-    produce(&mut broker, [&*"x".repeat(30_000)].into_iter());
+    store_messages(&mut broker, [&*"x".repeat(30_000)].into_iter());
     let bytes = broker.machine.store.view().record_at(PhysicalOffset(0), ReadMode::Blocking).unwrap().unwrap();
     let record = RecordView::parse(&bytes, BodyCrc::Check).unwrap();
     let filter = Filter::parse(&["shop CONTAINS 'y'"; 100].join(" OR ")).unwrap();
@@ -136,7 +139,7 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
         // An invalid expression is never cached, and is rejected in the turn that parses it.
         let invalid: Vec<_> =
             (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
-        broker.send_together(&invalid, ALLOW_FAST_PATH);
+        broker.send_together(&invalid, USE_FAST_PATH);
         assert_eq!(broker.yields, REQUESTS, "the actor yields to other tasks after parsing each expression");
         assert_eq!(
             broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(),
@@ -144,7 +147,7 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
         );
         assert!(broker.replies.is_sorted_by_key(|(id, _)| *id));
 
-        broker.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], ALLOW_FAST_PATH);
+        broker.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], USE_FAST_PATH);
         assert_eq!(broker.yields, REQUESTS + 1, "a cached expression is not parsed again");
     }
 }

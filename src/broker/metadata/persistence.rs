@@ -22,7 +22,7 @@ const RETRY_MILLIS: i64 = 1_000;
 #[derive(Debug, Default)]
 pub struct MetadataWrites {
     files: BTreeMap<MetadataFile, WriteState>,
-    /// When the last write of the consumer offsets started.
+    /// When the last write of the consumer offsets started. `make_offsets_due` backdates it to force a write.
     pub offsets_write_started_at: Moment,
     /// When the last write of the delay level offsets started.
     pub delays_write_started_at: Moment,
@@ -118,6 +118,7 @@ impl MetadataWrites {
     }
 
     /// Returns the next time at which a write is due: an offsets flush, a write that a request waits for, or a retry.
+    /// `offsets_dirty` and `delays_dirty` say whether the consumer offsets and the delay level offsets have changed.
     #[must_use]
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
         // A write that cannot start must have no deadline, or the actor would busy-loop once that deadline has passed.
@@ -139,7 +140,7 @@ impl MetadataWrites {
     }
 
     /// Marks a write of the file as started if one is needed and none is in progress, and returns whether it did.
-    /// `dirty` says whether the table has changed.
+    /// `dirty` says whether the file's content has changes that no write includes yet.
     pub fn try_start_write(&mut self, file: MetadataFile, dirty: bool) -> bool {
         let state = self.files.entry(file).or_default();
         if state.in_progress || !(dirty || state.needs_retry || !state.waiting_for_next_write.is_empty()) {

@@ -26,6 +26,7 @@ pub(crate) struct TopicEntry {
     pub(crate) name: Arc<str>,
     pub(crate) config: Arc<TopicConfig>,
     pub(crate) is_system: bool,
+    /// The number of messages that the topic's queues currently hold.
     pub(crate) retained_messages: i64,
     pub(crate) messages_per_second: f64,
     pub(crate) bytes_per_second: f64,
@@ -82,8 +83,8 @@ impl Handle {
         let mut start: (Arc<str>, ConnectionId) = ("".into(), ConnectionId(0));
         loop {
             let read_chunk = move |core: &Core| match role {
-                ClientRole::Producer => memberships(core.clients.producers.members_from(&start.0), &start),
-                ClientRole::Consumer => memberships(core.clients.consumers.members_from(&start.0), &start),
+                ClientRole::Producer => membership_chunk(core.clients.producers.members_from(&start.0), &start),
+                ClientRole::Consumer => membership_chunk(core.clients.consumers.members_from(&start.0), &start),
             };
             let mut chunk = self.inspect(env, read_chunk).await?;
             let next = if chunk.len() > CHUNK_SIZE_MAX { chunk.pop() } else { None };
@@ -125,9 +126,9 @@ fn topic_entries(core: &Core, names: Vec<Arc<str>>) -> Vec<TopicEntry> {
     names.into_iter().filter_map(entry).collect()
 }
 
-/// Returns one chunk of memberships from the given group and connection on, plus one extra membership if more remain.
-/// The caller uses the extra one as the start of the next chunk.
-fn memberships<'a>(
+/// Returns one chunk of memberships, starting at the given group and connection, plus one extra membership if more
+/// remain. The caller uses the extra membership as the start of the next chunk.
+fn membership_chunk<'a>(
     groups: impl Iterator<Item = (&'a str, &'a ClientsByConnection)>,
     (first_group, first_connection): &(Arc<str>, ConnectionId),
 ) -> Vec<Membership> {

@@ -46,19 +46,19 @@ impl StoreOptions {
         self.root.join("consumequeue")
     }
 
-    /// `<root>/index`.
+    /// `<root>/index`: the directory of the index by message key.
     #[must_use]
     pub fn index_dir(&self) -> PathBuf {
         self.root.join("index")
     }
 
-    /// `<root>/config`: topics, subscription groups, offsets.
+    /// `<root>/config`: the directory of the JSON files for topics, subscription groups and offsets.
     #[must_use]
     pub fn config_dir(&self) -> PathBuf {
         self.root.join("config")
     }
 
-    /// `<root>/checkpoint`.
+    /// `<root>/checkpoint`: the file that records how far the store has been flushed (Java: `StoreCheckpoint`).
     #[must_use]
     pub fn checkpoint(&self) -> PathBuf {
         self.root.join("checkpoint")
@@ -183,7 +183,7 @@ pub struct Flush {
     /// `flushCommitLogLeastPages`: minimum number of dirty 4 KiB pages for a periodic flush. With fewer, the flush
     /// waits until `commit_log_thorough_interval` has passed.
     pub commit_log_least_pages: u32,
-    /// `flushCommitLogThoroughInterval`: interval at which the commit log is flushed however few pages are dirty.
+    /// `flushCommitLogThoroughInterval`: interval at which the commit log is flushed even if few pages are dirty.
     pub commit_log_thorough_interval: Duration,
     /// `flushIntervalConsumeQueue`. It has no effect in mqcontainer.
     pub consume_queue_interval: Duration,
@@ -233,7 +233,7 @@ pub struct Retention {
     pub disk_max_used_percent: u8,
     /// `diskSpaceCleanForciblyRatio`: disk usage in percent above which files are deleted before they expire.
     pub disk_clean_forcibly_percent: u8,
-    /// `diskSpaceWarningLevelRatio` in percent: above it writes are refused.
+    /// `diskSpaceWarningLevelRatio`: disk usage in percent above which writes are refused.
     pub disk_warning_percent: u8,
     /// `cleanFileForciblyEnable`: whether files may be deleted before they expire.
     pub clean_forcibly: bool,

@@ -24,8 +24,8 @@ pub(crate) struct DledgerMember {
     /// The group's name and this member's id, which identify the member in the transport.
     group_member: GroupMemberKey,
     /// The listener of the member's DLedger port, and a channel to the broker. The transport accepts the port's
-    /// connections and sends those for replication through the channel. `None` once `register` has passed both to the
-    /// transport.
+    /// connections and hands the replication connections to the broker through the channel. `None` once `register` has
+    /// passed the listener and the channel to the transport.
     listener_and_handoff: Option<(TcpListener, HandoffSender)>,
     /// Sends the broker its in-process replication links to the other members that run in this container.
     local_links: watch::Sender<LocalLinks>,
@@ -35,7 +35,7 @@ pub(crate) struct DledgerMember {
 impl DledgerMember {
     /// Prepares a broker's membership before the broker starts. Returns the source of its incoming replication
     /// connections, its replication links to members in this process, and the membership. The membership is `None`
-    /// without DLedger.
+    /// without DLedger, in which case the broker accepts replication connections on `port` itself.
     pub(crate) fn prepare(
         transport: &DledgerTransport,
         config: &config::Broker,

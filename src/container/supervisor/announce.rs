@@ -1,5 +1,5 @@
-//! Builds a broker's NameServer registration. Also provides the not-ready reason for a master that started with an
-//! empty store.
+//! A broker's NameServer registration: its content, and address changes at run time. This module also explains why a
+//! master that started with an empty store is not ready yet.
 
 use std::sync::Arc;
 
@@ -42,6 +42,7 @@ pub(crate) fn registration(
         network_addresses: config.network_addresses(),
         zone: None,
         acting_master: config.group.acting_master.then_some(acting_master_options),
+        // A master that started with an empty store asks the NameServers for the other brokers with its name.
         queries_members: started.must_check_for_replicas,
         period: config.registration.period,
         timeout: config.registration.timeout,

@@ -22,6 +22,7 @@ pub const HEALTHY_UPTIME: Duration = Duration::from_secs(60);
 /// The backoff state of one broker. Times are monotonic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestartBackoff {
+    /// The number of failures since the backoff was last reset.
     failures: u32,
     serving_since: Option<Duration>,
 }
@@ -57,6 +58,7 @@ impl RestartBackoff {
                 if uptime.is_some_and(|uptime| uptime >= HEALTHY_UPTIME) {
                     self.failures = 0;
                 }
+                // Six doublings already exceed `BACKOFF_MAX`, and capping the exponent prevents an overflow.
                 let delay = BACKOFF_MIN.saturating_mul(1 << self.failures.min(6)).min(BACKOFF_MAX);
                 self.failures = self.failures.saturating_add(1);
                 Action::StartAt(now + delay)
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
 
     /// Applies `events`, each given as (time in seconds, event), and checks the resulting restart delays, in seconds.
-    fn check(events: &[(u64, Event)], expected: &[u64]) {
+    fn assert_restart_delays(events: &[(u64, Event)], expected: &[u64]) {
         let mut backoff = RestartBackoff::default();
         let mut delays = Vec::new();
         for &(second, event) in events {
@@ -84,19 +86,19 @@ mod tests {
 
     #[test]
     fn backoff_grows_to_one_minute() {
-        check(&[(0, Event::Failed); 9], &[1, 2, 4, 8, 16, 32, 60, 60, 60]);
+        assert_restart_delays(&[(0, Event::Failed); 9], &[1, 2, 4, 8, 16, 32, 60, 60, 60]);
     }
 
     #[test]
     fn only_a_healthy_uptime_resets_the_backoff() {
         use Event::{Failed, Started};
-        check(&[(0, Failed), (1, Started), (60, Failed)], &[1, 2]);
-        check(&[(0, Failed), (1, Failed), (3, Started), (63, Failed)], &[1, 2, 1]);
+        assert_restart_delays(&[(0, Failed), (1, Started), (60, Failed)], &[1, 2]);
+        assert_restart_delays(&[(0, Failed), (1, Failed), (3, Started), (63, Failed)], &[1, 2, 1]);
     }
 
     #[test]
     fn a_healthy_run_resets_the_backoff_only_once() {
         use Event::{Failed, Started};
-        check(&[(0, Started), (100, Failed), (101, Failed), (200, Failed)], &[1, 2, 4]);
+        assert_restart_delays(&[(0, Started), (100, Failed), (101, Failed), (200, Failed)], &[1, 2, 4]);
     }
 }

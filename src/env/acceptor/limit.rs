@@ -69,7 +69,7 @@ impl ConnectionLimit {
         }
         state.in_use += 1;
         // Log the end of a streak of refusals only once an eighth of the permits are free. Otherwise a server that
-        // hovers at the limit would log it whenever a single permit is free.
+        // hovers at the limit would log the end of a streak whenever a single permit is free.
         let has_capacity = state.in_use <= state.limit - state.limit / 8;
         let ended_streak = if has_capacity { state.refusal_streak.take_if_ended(self.clock.monotonic()) } else { None };
         let limit = state.limit;
@@ -80,8 +80,8 @@ impl ConnectionLimit {
         Some(Permit(Arc::clone(self)))
     }
 
-    /// Takes a permit for a connection from the network or from within the process. `owner` names the server in the log
-    /// line.
+    /// Takes a permit for a new connection, which may come from the network or from within the process. `owner` (the
+    /// server's name) and `remote` (the peer's address) are used only to log a refusal.
     ///
     /// # Errors
     /// [`AcceptError::Refused`] if no permit is free. Only the first refusal of a streak is logged.
@@ -100,8 +100,8 @@ impl ConnectionLimit {
         Err(AcceptError::Refused)
     }
 
-    /// With `WhenFull::Wait`, waits for a permit before `accept`. Otherwise returns `None`, and the permit is taken
-    /// after `accept`.
+    /// With `WhenFull::Wait`, waits for a permit, so that the caller accepts a connection only when a permit is free.
+    /// Otherwise returns `None` at once, and the caller must take a permit after `accept`.
     pub(super) async fn acquire_before_accept(self: &Arc<Self>) -> Option<Permit> {
         if self.when_full != WhenFull::Wait {
             return None;

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn sample() -> NewRecord<'static> {
+fn sample_record() -> NewRecord<'static> {
     NewRecord {
         topic: "orders",
         queue_id: QueueId(3),
@@ -20,7 +20,8 @@ fn sample() -> NewRecord<'static> {
     }
 }
 
-fn encoded(record: &NewRecord<'_>) -> BytesMut {
+/// Encodes `record` and fills in the fields that the store assigns: both offsets and the store time.
+fn encode_as_stored(record: &NewRecord<'_>) -> BytesMut {
     let mut bytes = BytesMut::new();
     assert_eq!(encode(record, &mut bytes), Ok(size_of(record)));
     assert_eq!(bytes.len(), size_of(record));
@@ -31,7 +32,7 @@ fn encoded(record: &NewRecord<'_>) -> BytesMut {
 /// Checks that `record` is unchanged by encoding and parsing, with both the full parser (`RecordView`) and the minimal
 /// one (`RecordFrame`).
 fn assert_round_trip(record: &NewRecord<'_>) {
-    let bytes = encoded(record);
+    let bytes = encode_as_stored(record);
     let view = RecordView::parse(&bytes, BodyCrc::Check).unwrap();
     let read = NewRecord { sys_flag: view.sys_flag & !(BORN_HOST_V6 | STORE_HOST_V6), ..view.to_new() };
     assert_eq!(&read, record);
@@ -50,20 +51,23 @@ fn assert_round_trip(record: &NewRecord<'_>) {
 #[test]
 fn records_of_every_shape_round_trip() {
     let v6: SocketAddr = "[::1]:1".parse().unwrap();
-    assert_round_trip(&sample());
-    assert_round_trip(&NewRecord { born_host: v6, ..sample() });
-    assert_round_trip(&NewRecord { store_host: v6, ..sample() });
-    assert_round_trip(&NewRecord { born_host: v6, store_host: v6, ..sample() });
-    assert_round_trip(&NewRecord { body: b"", properties: b"", ..sample() });
-    assert_round_trip(&NewRecord { topic: &"t".repeat(127), ..sample() });
-    assert_round_trip(&NewRecord { topic: &"t".repeat(128), ..sample() });
-    assert_round_trip(&NewRecord { topic: &"t".repeat(255), ..sample() });
+    assert_round_trip(&sample_record());
+    assert_round_trip(&NewRecord { born_host: v6, ..sample_record() });
+    assert_round_trip(&NewRecord { store_host: v6, ..sample_record() });
+    assert_round_trip(&NewRecord { born_host: v6, store_host: v6, ..sample_record() });
+    assert_round_trip(&NewRecord { body: b"", properties: b"", ..sample_record() });
+    assert_round_trip(&NewRecord { topic: &"t".repeat(127), ..sample_record() });
+    assert_round_trip(&NewRecord { topic: &"t".repeat(128), ..sample_record() });
+    assert_round_trip(&NewRecord { topic: &"t".repeat(255), ..sample_record() });
 }
 
 #[test]
 fn the_layout_matches_java() {
-    let bytes = encoded(&sample());
+    let bytes = encode_as_stored(&sample_record());
+    // The body has 5 bytes, the topic 6 and the properties 18.
     assert_eq!(bytes.len(), RECORD_SIZE_MIN + 5 + 6 + 18);
+    // In order: the magic code, the body CRC, the queue offset, the physical offset, the store time, and the body with
+    // its length.
     assert_eq!(bytes[4..8], [0xDA, 0xA3, 0x20, 0xA7]);
     assert_eq!(bytes[8..12], body_crc(b"hello").to_be_bytes());
     assert_eq!(bytes[20..28], 9_i64.to_be_bytes());
@@ -81,7 +85,7 @@ fn assert_parse_error(bytes: &[u8], expected: RecordError) {
 
 #[test]
 fn malformed_records_give_specific_errors() {
-    let good = encoded(&sample());
+    let good = encode_as_stored(&sample_record());
     // The sample has 120 bytes. Its total size is at byte 0, the born host's port at 52, the body length at 84, the
     // body at 88, the topic length at 93, the topic at 94 and the properties length at 100.
     let corrupted = |at: usize, value: &[u8]| {
@@ -110,7 +114,7 @@ fn malformed_records_give_specific_errors() {
 #[test]
 fn v1_record_with_a_topic_longer_than_127_bytes_is_parsed() {
     let topic = "t".repeat(200);
-    let long = encoded(&NewRecord { topic: &topic, ..sample() });
+    let long = encode_as_stored(&NewRecord { topic: &topic, ..sample_record() });
     let size = long.len() as i32 - 1;
     // Turn the V2 record into a V1 record by dropping byte 93, the high byte of the topic length.
     let bytes = [&size.to_be_bytes(), &MAGIC_V1.to_be_bytes(), &long[8..93], &long[94..]].concat();
@@ -121,18 +125,18 @@ fn v1_record_with_a_topic_longer_than_127_bytes_is_parsed() {
 fn oversized_fields_are_not_encoded() {
     let mut out = BytesMut::new();
     let long = vec![b'x'; 32768];
-    let properties = NewRecord { properties: &long, ..sample() };
+    let properties = NewRecord { properties: &long, ..sample_record() };
     assert_eq!(encode(&properties, &mut out), Err(EncodeError::PropertiesTooLong { length: 32768 }));
     let long = "t".repeat(32768);
-    let topic = NewRecord { topic: &long, ..sample() };
+    let topic = NewRecord { topic: &long, ..sample_record() };
     assert_eq!(encode(&topic, &mut out), Err(EncodeError::TopicTooLong { length: 32768 }));
     assert!(out.is_empty());
 }
 
 #[test]
 fn consecutive_records_are_iterated() {
-    let mut bytes = encoded(&sample());
-    bytes.unsplit(encoded(&NewRecord { body: b"second", ..sample() }));
+    let mut bytes = encode_as_stored(&sample_record());
+    bytes.unsplit(encode_as_stored(&NewRecord { body: b"second", ..sample_record() }));
     let bodies: Vec<_> = records(&bytes, BodyCrc::Check).map(|record| record.map(|view| view.body)).collect();
     assert_eq!(bodies, [Ok(&b"hello"[..]), Ok(b"second")]);
     let error_count = records(&bytes[..bytes.len() - 1], BodyCrc::Check).filter(Result::is_err).count();
@@ -159,7 +163,7 @@ proptest! {
             reconsume_times,
             body: &body,
             properties: &properties,
-            ..sample()
+            ..sample_record()
         });
     }
 

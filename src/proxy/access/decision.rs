@@ -1,8 +1,8 @@
 //! Decides whether a client's request to the Proxy is allowed, given the users and policies of one broker. This module
 //! does no I/O.
 //!
-//! A `Right` is an action on a resource. "Plain" refers to ACL 1.0 (`plain_acl.yml`). A whitelist names the requests
-//! that are exempt from authentication or authorization.
+//! A `Right` is an action on a resource. "Plain" refers to ACL 1.0 (`plain_acl.yml`). In ACL 2.0, a whitelist names
+//! the requests that are exempt from authentication or authorization. In ACL 1.0, it names client addresses.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -103,7 +103,9 @@ pub(super) fn decide(
         Users::AclV2(table) => table,
         Users::AclV1(acl) => return decide_plain(acl, identity, rights),
     };
-    let rights = if settings.authorizes && !request.is_in(&settings.authorization_whitelist) { rights } else { &[] };
+    let needs_authorization = settings.authorizes && !request.is_in(&settings.authorization_whitelist);
+    let rights = if needs_authorization { rights } else { &[] };
+    // Rights belong to a user, so a request that needs any is authenticated even if the whitelist exempts it.
     if rights.is_empty() && request.is_in(&settings.authentication_whitelist) {
         return Ok(());
     }

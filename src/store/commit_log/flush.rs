@@ -58,6 +58,7 @@ pub(crate) struct FlushState {
     zero_sector_end: PhysicalOffset,
     /// The offset last saved in the `durable` file.
     saved_durable_offset: PhysicalOffset,
+    /// `None` outside DLedger and Controller mode.
     commit_state: Option<CommitState>,
 }
 
@@ -135,6 +136,7 @@ impl FlushState {
         self.commit_state.map_or(local, |commit_state| commit_state.visible.min(local))
     }
 
+    /// Returns the confirmed offset that the flush policy alone allows, regardless of what the group has committed.
     fn locally_confirmed(&self) -> PhysicalOffset {
         match self.policy.disk {
             FlushDiskType::Sync => self.flushed.max(self.confirmed_at_flush_type_change),
@@ -149,6 +151,7 @@ impl FlushState {
 
     /// Notes the end of a record whose topic or properties are all zeros within one disk sector, so that the fsync
     /// covering it also updates the `durable` file. Without that, recovery would take the record for a torn write.
+    /// Does nothing if `end` is `None`.
     pub(crate) fn note_zero_sector(&mut self, end: Option<PhysicalOffset>) {
         self.zero_sector_end = self.zero_sector_end.max(end.unwrap_or_default());
     }
@@ -264,7 +267,7 @@ mod tests {
     }
 
     /// Asserts which range of the log is due for an fsync at `now`, if any.
-    fn check(flush: &FlushState, now: i64, due: Option<(i64, i64)>) {
+    fn assert_due_range(flush: &FlushState, now: i64, due: Option<(i64, i64)>) {
         let expected = due.map(|(from, to)| (PhysicalOffset(from), PhysicalOffset(to)));
         assert_eq!(flush.due_range(Moment(now)), expected, "at {now}");
     }
@@ -272,17 +275,17 @@ mod tests {
     #[test]
     fn sync_flush_starts_immediately_and_batches_concurrent_appends() {
         let mut flush = flush_state(FlushDiskType::Sync);
-        check(&flush, 1_000, None);
+        assert_due_range(&flush, 1_000, None);
         flush.on_appended(PhysicalOffset(200));
         assert_eq!(flush.confirmed(), PhysicalOffset(100));
-        check(&flush, 1_000, Some((100, 200)));
+        assert_due_range(&flush, 1_000, Some((100, 200)));
         flush.on_sync_started(PhysicalOffset(200), Moment(1_000));
         flush.on_appended(PhysicalOffset(300));
         flush.on_appended(PhysicalOffset(400));
-        check(&flush, 1_001, None);
+        assert_due_range(&flush, 1_001, None);
         assert_eq!(flush.on_synced(), PhysicalOffset(200));
         assert_eq!(flush.confirmed(), PhysicalOffset(200));
-        check(&flush, 1_001, Some((200, 400)));
+        assert_due_range(&flush, 1_001, Some((200, 400)));
     }
 
     #[test]
@@ -297,7 +300,7 @@ mod tests {
         assert_eq!(flush.confirmed(), PhysicalOffset(150));
         flush.reconfigure(Policy { disk: FlushDiskType::Async, ..flush.policy.clone() });
         assert_eq!(flush.confirmed(), PhysicalOffset(300));
-        check(&flush, 1_000, Some((100, 300)));
+        assert_due_range(&flush, 1_000, Some((100, 300)));
     }
 
     #[test]
@@ -306,36 +309,36 @@ mod tests {
         flush.on_appended(PhysicalOffset(200));
         assert_eq!(flush.confirmed(), PhysicalOffset(200));
         assert_eq!(flush.deadline(), Some(Moment(11_000)));
-        check(&flush, 1_500, None);
-        check(&flush, 11_000, Some((100, 200)));
+        assert_due_range(&flush, 1_500, None);
+        assert_due_range(&flush, 11_000, Some((100, 200)));
         flush.on_appended(PhysicalOffset(100 + 4 * 4096));
         assert_eq!(flush.deadline(), Some(Moment(1_500)));
-        check(&flush, 1_499, None);
-        check(&flush, 1_500, Some((100, 100 + 4 * 4096)));
+        assert_due_range(&flush, 1_499, None);
+        assert_due_range(&flush, 1_500, Some((100, 100 + 4 * 4096)));
         flush.on_appended(PhysicalOffset(99 + DIRTY_BYTES_MAX));
-        check(&flush, 1_000, None);
+        assert_due_range(&flush, 1_000, None);
         flush.on_appended(PhysicalOffset(100 + DIRTY_BYTES_MAX));
-        check(&flush, 1_000, Some((100, 100 + DIRTY_BYTES_MAX)));
+        assert_due_range(&flush, 1_000, Some((100, 100 + DIRTY_BYTES_MAX)));
     }
 
     #[test]
     fn confirmed_covers_committed_and_previously_visible_data() {
-        let check = |flush: &FlushState, committed: i64, confirmed: i64| {
+        let assert_offsets = |flush: &FlushState, committed: i64, confirmed: i64| {
             assert_eq!((flush.committed().0, flush.confirmed().0), (committed, confirmed));
         };
         let mut flush = flush_state(FlushDiskType::Async);
         flush.enable_commit_tracking(PhysicalOffset(40), PhysicalOffset(60));
-        check(&flush, 40, 60);
+        assert_offsets(&flush, 40, 60);
         flush.on_appended(PhysicalOffset(300));
         flush.commit(PhysicalOffset(50));
-        check(&flush, 50, 60);
+        assert_offsets(&flush, 50, 60);
         flush.commit(PhysicalOffset(200));
-        check(&flush, 200, 200);
+        assert_offsets(&flush, 200, 200);
         flush.commit(PhysicalOffset(100));
-        check(&flush, 200, 200);
+        assert_offsets(&flush, 200, 200);
         flush.truncate(PhysicalOffset(250));
         flush.commit(PhysicalOffset(900));
-        check(&flush, 250, 250);
+        assert_offsets(&flush, 250, 250);
     }
 
     #[test]
@@ -350,9 +353,9 @@ mod tests {
     fn a_requested_flush_is_due_immediately() {
         let mut flush = flush_state(FlushDiskType::Async);
         flush.request_sync();
-        check(&flush, 1_000, None);
+        assert_due_range(&flush, 1_000, None);
         flush.on_appended(PhysicalOffset(200));
         flush.request_sync();
-        check(&flush, 1_000, Some((100, 200)));
+        assert_due_range(&flush, 1_000, Some((100, 200)));
     }
 }

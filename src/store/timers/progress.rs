@@ -5,8 +5,8 @@
 //! each tick, the progress holds the queue offset in the timer topic below which that tick's timers are done:
 //!
 //! ```text
-//! queue offset  |#########   #######                 # marks timers that are done
-//!               |###################                 the gap above: the burst's undelivered timers
+//! queue offset  |#########   #######                 # = done; the gap in this row is a burst's undelivered timers
+//!               |###################                 ticks up to now have been delivered
 //!               |############################        low offsets are done in every tick (copied forward)
 //!               '---------^burst----^now------> tick
 //! ```
@@ -29,6 +29,7 @@ pub(super) struct Tick(i64);
 impl Tick {
     pub(super) const ALL: Range<Tick> = Tick(0)..Tick(i64::MAX);
 
+    /// Returns one half of the slot that starts at the time `slot`. The time is clamped to prevent an overflow.
     pub(super) fn new(slot: Millis, is_second_half: bool) -> Tick {
         Tick(slot.0.clamp(0, i64::MAX / 4) * 2 + i64::from(is_second_half))
     }
@@ -45,7 +46,7 @@ impl Tick {
         Tick(self.0 + 1)
     }
 
-    /// Returns the time at which all timers of the tick are due.
+    /// Returns the time at which all timers of the tick are due. `precision_millis` is the length of a slot.
     pub(super) fn due_time(self, precision_millis: i64) -> Millis {
         self.slot_time().plus(if self.is_second_half() { precision_millis } else { precision_millis / 2 })
     }

@@ -22,7 +22,7 @@ pub(super) struct StoredMessageCounter {
 }
 
 impl StoredMessageCounter {
-    /// Takes the initial counts. Must be called before the load starts.
+    /// Records the sum of each broker's max offsets. Must be called before the load starts.
     pub(super) async fn take_baseline(
         cluster: &Cluster,
         queues_by_broker: &[Vec<TargetQueue>],
@@ -38,6 +38,7 @@ impl StoredMessageCounter {
     /// growing.
     pub(super) async fn wait_for_pending_messages(&self, cluster: &Cluster) {
         for targets in &self.queues_by_broker {
+            // No sum reaches `u64::MAX`, so the wait ends only when the sum stops changing.
             if let Err(error) = wait_until_settled(cluster, targets, u64::MAX).await {
                 tracing::debug!(%error, "cannot fetch the max offsets of the queues");
             }
@@ -71,11 +72,11 @@ async fn wait_until_settled(cluster: &Cluster, targets: &[TargetQueue], expected
 }
 
 async fn fetch_max_offset_sum(cluster: &Cluster, targets: &[TargetQueue]) -> Result<u64, Error> {
-    let max_offsets = cluster.map_concurrently(targets, async |target| max_offset(cluster, target).await).await?;
+    let max_offsets = cluster.map_concurrently(targets, async |target| fetch_max_offset(cluster, target).await).await?;
     Ok(max_offsets.iter().sum())
 }
 
-async fn max_offset(cluster: &Cluster, target: &TargetQueue) -> Result<u64, Error> {
+async fn fetch_max_offset(cluster: &Cluster, target: &TargetQueue) -> Result<u64, Error> {
     let operation = "max offset";
     let mut command = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
     MaxOffsetRequest { topic: &target.topic, queue_id: target.queue, ..MaxOffsetRequest::default() }

@@ -8,7 +8,7 @@ use crate::protocol::record::RecordView;
 use crate::protocol::sys_flag;
 use crate::protocol::topic_name;
 
-/// Counts over all records.
+/// Statistics of all the records that an import has read.
 #[derive(Debug, Default)]
 pub(super) struct ImportStats {
     /// Number of messages, including those that the broker stored before it switched to DLedger.
@@ -17,7 +17,7 @@ pub(super) struct ImportStats {
     pub(super) bytes: u64,
     /// Number of DLedger-internal entries, which carry no message and are not imported.
     pub(super) skipped_entries: u64,
-    /// Number of queue offsets that are missing within queues.
+    /// Number of queue offsets that were skipped between consecutive messages of a queue.
     pub(super) missing_offsets: u64,
     /// Number of times that a queue offset went backwards because its topic was deleted and recreated.
     pub(super) offset_restarts: u64,

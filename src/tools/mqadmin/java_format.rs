@@ -1,4 +1,4 @@
-//! Text forms that Java's tool uses for maps and times.
+//! Formatting of maps and times as Java's `mqadmin` prints them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

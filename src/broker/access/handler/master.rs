@@ -34,7 +34,7 @@ impl UserService {
         reply: &mut ReplySlot,
     ) -> Result<Command, Error> {
         let request = SyncUsersRequest::decode(&command.ext)?;
-        let credentials = self.replica_credentials(command)?;
+        let credentials = self.authenticate_super_user(command)?;
         let identity = &self.config.identity;
         if (request.cluster_name, request.broker_name) != (identity.cluster.as_str(), identity.name.as_str()) {
             return Err(Error::Failed { reason: format!("this is {identity}, which belongs to another group") });
@@ -71,7 +71,8 @@ impl UserService {
         }
         let snapshot = self.storage.snapshot();
         // The change that ended the wait may have revoked the credentials that signed this request.
-        self.replica_credentials(command)?;
+        self.authenticate_super_user(command)?;
+        // This broker's role may also have changed during the wait.
         self.session_id_if_serving()?;
         let mut response = ok();
         SyncUsersResponse { session, revision: snapshot.revision, digest: &snapshot.digest }.encode(&mut response.ext);
@@ -84,7 +85,7 @@ impl UserService {
     }
 
     /// Returns the credentials that signed the request, which must be those of a super user.
-    fn replica_credentials(&self, command: &Command) -> Result<Credentials, Error> {
+    fn authenticate_super_user(&self, command: &Command) -> Result<Credentials, Error> {
         match Caller::identify(command, &self.storage.snapshot().table, &self.context.container_credentials) {
             Caller::Super(credentials) => Ok(credentials),
             Caller::Normal | Caller::Anonymous => Err(Error::SuperUserRequired),

@@ -57,15 +57,18 @@ struct MasterState {
     digest: String,
 }
 
+/// The reason why a request to the master failed.
 enum Failure {
-    /// The master may be available soon.
+    /// A temporary failure: the master is unreachable or busy, or this slave could not merge or save its ledger.
     Unavailable(String),
     /// The master has rejected the request, or its response is unusable. The fields are a response code and a reason.
+    /// The code is `SUCCESS` if a successful response has no valid signature.
     Rejected(i32, String),
 }
 
 impl UserService {
-    /// Replicates users from the master at the address `upstream` until the future is dropped.
+    /// Replicates users from the master at the address `upstream` until the future is dropped. `id` is this slave's
+    /// id. Returns at once if there is no master or this slave has no credentials.
     pub(super) async fn replicate(&self, id: BrokerId, upstream: Option<&str>) {
         let Some(credentials) = &self.context.credentials else {
             return self.publish_sync_state(UserSyncState::Unsupported, upstream);
@@ -73,7 +76,7 @@ impl UserService {
         let Some(master) = upstream else { return self.publish_sync_state(UserSyncState::Down, upstream) };
         let (mut master_state, mut last_failure) = (None, None);
         loop {
-            let (reason, delay) = match self.sync_once(id, (master, credentials), master_state.take()).await {
+            let (reason_to_log, delay) = match self.sync_once(id, (master, credentials), master_state.take()).await {
                 Ok(state) => {
                     (master_state, last_failure) = (state, None);
                     self.publish_sync_state(UserSyncState::Synced, upstream);
@@ -89,9 +92,9 @@ impl UserService {
                 }
             };
             self.publish_sync_state(UserSyncState::Down, upstream);
-            if reason.is_some() && reason != last_failure {
-                tracing::warn!(broker = %self.broker_label, master, reason = reason.as_deref().map(tracing::field::debug), "users are not replicated; this broker's credentials must be a super user of its master");
-                last_failure = reason;
+            if reason_to_log.is_some() && reason_to_log != last_failure {
+                tracing::warn!(broker = %self.broker_label, master, reason = reason_to_log.as_deref().map(tracing::field::debug), "users are not replicated; this broker's credentials must be a super user of its master");
+                last_failure = reason_to_log;
             }
             tokio::time::sleep(delay).await;
         }
@@ -196,6 +199,7 @@ impl UserService {
             }
             match self.adopt_java_users(master, credentials).await {
                 Ok(true) => is_unsupported = true,
+                // `Ok(false)` means that the master is not a Java broker.
                 Ok(false) | Err(Failure::Unavailable(_)) => break,
                 Err(Failure::Rejected(..)) if !is_unsupported => break,
                 Err(Failure::Rejected(response::NO_PERMISSION, reason)) if poll == 0 => {

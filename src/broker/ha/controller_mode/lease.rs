@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::ids::{BrokerId, Moment};
 
-/// How long a replica refrains from leading after it gives a promise, even if it is elected.
+/// How long after giving a promise a replica does not act as master, even if it is elected.
 pub(super) const PROMISE_MILLIS: i64 = 1_000;
 
 /// How long before the lease expires the master starts to request promises.
@@ -28,6 +28,7 @@ pub(super) struct MasterLease {
     /// guarantee nothing.
     allows_unclean_election: bool,
     promise_expiries: BTreeMap<BrokerId, Moment>,
+    /// When the last round of promise requests started.
     last_request_at: Option<Moment>,
     /// The slaves with a promise request in flight.
     pending_requests: BTreeSet<BrokerId>,
@@ -40,12 +41,13 @@ impl MasterLease {
         self.allows_unclean_election = allows_unclean_election;
     }
 
+    /// Records the promise that `slave` gave in response to a request sent at `sent_at`.
     pub fn record_promise(&mut self, slave: BrokerId, sent_at: Moment) {
         let expires_at = self.promise_expiries.entry(slave).or_default();
         *expires_at = safe_expiry(sent_at, PROMISE_MILLIS).max(*expires_at);
     }
 
-    /// Returns whether it is certain that none of the `electable` slaves leads at the time `now`.
+    /// Returns whether it is certain that none of the `electable` slaves acts as master at the time `now`.
     pub fn is_valid(&self, now: Moment, mut electable: impl Iterator<Item = BrokerId>) -> bool {
         let has_promised = |slave| self.promise_expiries.get(&slave).is_some_and(|expires_at| now < *expires_at);
         now < self.expires_at || !self.allows_unclean_election && electable.all(has_promised)

@@ -14,7 +14,8 @@
 //!    '--acknowledged--> removed
 //! ```
 //!
-//! Replaying the revive topic (`records.rs`) from any offset before the oldest checkpoint rebuilds the `LeaseTable`.
+//! The revive topic stores checkpoints and acknowledgements (`records.rs`). Replaying it from any offset before the
+//! oldest checkpoint rebuilds the `LeaseTable`.
 //!
 //! Invariants:
 //! - A message has at most one lease, and no checkpoint is empty.

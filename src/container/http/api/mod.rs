@@ -48,6 +48,9 @@ use cache::{Cache, Collected};
 use list::{ListQuery, Row};
 use sample::MetricsSample;
 
+/// The `is_complete` argument of `Api::page` for a list that is never reported as partial.
+const ALWAYS_COMPLETE: bool = true;
+
 /// The parts of the container that the API describes.
 struct Components {
     supervisor: Supervisor,
@@ -62,6 +65,7 @@ struct Components {
 /// The handlers of the API and the data that they have collected.
 pub(crate) struct Api {
     components: Components,
+    /// The monotonic time at which the API was created, from which the uptime is measured.
     started_at: Duration,
     sample: Cache<MetricsSample>,
     topics: Cache<list::Rows<topics::TopicRow>>,
@@ -107,11 +111,11 @@ impl Api {
             "brokers" => {
                 let sample = self.sample().await;
                 let rows = brokers::rows(&components.supervisor.brokers(), &sample.value, self.now());
-                self.page(query, &rows, true, sample.collected_at)
+                self.page(query, &rows, ALWAYS_COMPLETE, sample.collected_at)
             }
             "replication" => {
                 let sample = self.sample().await;
-                self.page(query, &replication::rows(components, &sample.value), true, sample.collected_at)
+                self.page(query, &replication::rows(components, &sample.value), ALWAYS_COMPLETE, sample.collected_at)
             }
             "groups" => {
                 let sample = self.sample().await;
@@ -178,7 +182,7 @@ fn round_rate(per_second: f64) -> f64 {
     (per_second * 100.0).round() / 100.0
 }
 
-/// Maximum length in bytes of a name that a client has chosen freely, such as its id.
+/// The length in bytes beyond which a response truncates a name that a client has chosen freely, such as its id.
 const NAME_BYTES_MAX: usize = 255;
 
 /// Truncates a name to `NAME_BYTES_MAX` and marks the truncation with an ellipsis.

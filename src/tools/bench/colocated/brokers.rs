@@ -25,8 +25,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(240);
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Commit log file size for all deployments. The log is allocated one file at a time, so smaller files use less disk
-/// space.
+/// The `.conf` line that sets the commit log file size to 256 MiB in all deployments. The log is allocated one file at
+/// a time, so smaller files use less disk space.
 const FILE_SIZE_CONF: &str = "mappedFileSizeCommitLog=268435456\n";
 
 /// How brokers are deployed: all in one mqcontainer process, each in its own mqcontainer process, or all in Java's
@@ -181,11 +181,12 @@ impl Brokers {
         Ok(deployment::java(class_path, deployment::JAVA_CONTAINER_CLASS, &file, &home))
     }
 
+    /// Returns the ids of the processes that host brokers, which excludes the NameServer.
     pub(super) fn pids(&self) -> Vec<u32> {
         self.servers.iter().map(|server| server.process.pid()).collect()
     }
 
-    /// Kills the first process and restarts it immediately. Returns the number of brokers that it hosts.
+    /// Kills the first server process and restarts it immediately. Returns the number of brokers that it hosts.
     pub(super) fn kill_and_restart_first(&mut self) -> Result<usize, Error> {
         let Some(server) = self.servers.first_mut() else { return Ok(0) };
         server.process.kill();

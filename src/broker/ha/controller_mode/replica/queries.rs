@@ -1,7 +1,8 @@
 //! Read-only queries about a replica in Controller mode, for the rest of the broker.
 //!
 //! A `Term` is a master epoch here. The assignment is the Controller's current choice of master and SyncStateSet. A
-//! promotion switches an elected replica's store from replicating to accepting appends.
+//! promotion switches an elected replica's store from replicating to accepting appends. A master *leads* once its
+//! promotion has finished.
 
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ impl Replica {
         self.assignment.as_ref().map_or(Term(0), |assignment| assignment.epoch)
     }
 
+    /// Returns the id and the address of the master in the latest assignment.
     pub(super) fn assigned_master(&self) -> Option<&(BrokerId, Arc<str>)> {
         self.assignment.as_ref()?.master.as_ref()
     }
@@ -89,6 +91,7 @@ impl Replica {
             confirmed: self.confirm_offset,
             is_learner: self.mode.is_learner,
             knows_master: matches!(self.role_state, RoleState::Slave(Slave { master_ha_endpoint: Some(_), .. })),
+            // The second element of `master_ha_endpoint` says whether the master is a Java broker.
             master_is_java: matches!(
                 self.role_state,
                 RoleState::Slave(Slave { master_ha_endpoint: Some((_, true)), .. })
@@ -117,11 +120,12 @@ impl Replica {
     /// Returns the offset up to which the log is replicated to at least `slave_count` slaves of the SyncStateSet, or
     /// `None` if this replica is not the master.
     pub(in crate::broker) fn offset_replicated_to(&self, slave_count: usize) -> Option<PhysicalOffset> {
-        let set = &self.as_master()?.sync_state;
+        let sync_state = &self.as_master()?.sync_state;
         Some(match slave_count {
+            // No slave is required, so every offset qualifies.
             0 => PhysicalOffset(i64::MAX),
-            ALL_IN_SYNC_STATE_SET => set.confirm_offset(),
-            slave_count => set.offset_replicated_to(slave_count),
+            ALL_IN_SYNC_STATE_SET => sync_state.confirm_offset(),
+            slave_count => sync_state.offset_replicated_to(slave_count),
         })
     }
 

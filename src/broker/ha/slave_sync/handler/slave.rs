@@ -111,7 +111,8 @@ impl Core {
     }
 }
 
-/// Runs a computation that drops a table: at once if the table is small, and otherwise outside the broker's actor.
+/// Runs a computation that frees a table's memory: at once if the table is small, and otherwise on the compute pool, so
+/// that freeing many entries does not stall the broker's actor.
 fn run_or_offload_drop(drop_table: Computation<()>, actions: &mut Vec<Action>) {
     match drop_table.is_short() {
         true => drop_table.run(),
@@ -119,9 +120,9 @@ fn run_or_offload_drop(drop_table: Computation<()>, actions: &mut Vec<Action>) {
     }
 }
 
-/// Returns whether, in Controller mode, the master of `epoch` may lack a topic because it never learned of it, rather
-/// than because it was deleted. A deletion is certain only if the master is an mqcontainer broker and the local table
-/// was copied from it in this same epoch, which proves that the master once had the topic.
+/// Returns whether, in Controller mode, the master of `epoch` may lack a topic because it never learned of the topic,
+/// rather than because the topic was deleted. A deletion is certain only if the master is an mqcontainer broker and the
+/// local table was copied from that master in this same epoch, which proves that the master once had the topic.
 fn master_may_have_missed_topics(metadata: &Metadata, ha: &HaState, epoch: i64) -> bool {
     let is_new_epoch = epoch != metadata.topics.version().state_version;
     ha.controller_replica().is_some_and(|replica| is_new_epoch || replica.replication_state().master_is_java)
