@@ -58,7 +58,8 @@ pub fn is_local_mode(table: &RawTable) -> bool {
     text_value(table, "proxyMode").is_some_and(|mode| mode.eq_ignore_ascii_case("local"))
 }
 
-/// Adds the contents of a Proxy's JSON file to `document`.
+/// Adds the contents of a Proxy's JSON file to `document`. The file's security keys go to the `security` table, and all
+/// other keys become the `proxy` table.
 pub fn add_to_document(mut document: Document, mut table: RawTable) -> Document {
     match (&mut document.security, security::take_security_keys(&mut table)) {
         (Some(from_conf), Some(from_json)) => from_conf.entries.extend(from_json.entries),
@@ -141,6 +142,7 @@ pub fn build(
     Some(proxy)
 }
 
+/// Reads the JSON file that the `include` key of the table at `location` names.
 fn read_include(location: &SourceLocation, path: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
     let path = resolve_relative_to(location, path);
     match (host_env.read)(&path) {

@@ -109,6 +109,8 @@ impl LeaderHandler<'_> {
         response
     }
 
+    /// Grants a broker the replica id that it applies for. The request's check code is a token that identifies the
+    /// applicant, so a repeated request with the same id and check code succeeds too.
     fn apply_broker_id(&mut self, request: &ApplyBrokerIdRequest<'_>, is_reapplying: bool) -> Result<Command, Error> {
         let ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: BrokerId(id), check_code } = *request;
         let mut response = Command::default();
@@ -147,8 +149,9 @@ impl LeaderHandler<'_> {
         let replica = group.replicas.iter_mut().find(|replica| replica.id == broker_id.0);
         let replica = replica.ok_or_else(|| Error::Unregistered(broker_name.to_owned()))?;
         replica.address = validated_text("brokerAddress", broker_address)?;
-        let has_master = group.master_id().is_some_and(|master| liveness.live_heartbeat(master, context.now).is_some());
-        let mut response = if has_master { group.master_response() } else { group.sync_state_set_response() };
+        let has_live_master =
+            group.master_id().is_some_and(|master| liveness.live_heartbeat(master, context.now).is_some());
+        let mut response = if has_live_master { group.master_response() } else { group.sync_state_set_response() };
         GroupName { cluster_name, broker_name }.encode(&mut response.ext);
         Ok(response)
     }
@@ -198,6 +201,7 @@ impl LeaderHandler<'_> {
     /// for the current master to hand over.
     fn elect(&mut self, request: &ElectMasterRequest<'_>) -> Result<Option<Command>, Error> {
         let mut election = self.election(request.broker_name)?;
+        // `id` is the replica that asks for the election or, with `designate`, the one that an operator has chosen.
         let (id, epoch_before) = (request.broker_id.map(|id| id.0).filter(|id| *id >= 0), election.group.master_epoch);
         if let Some(id) = id {
             election.elect_first_requester(id);
@@ -223,9 +227,9 @@ impl LeaderHandler<'_> {
         Ok(Some(Command { body: to_java(&body).into(), ..response }))
     }
 
-    fn sync_state_data(&self, names: Vec<String>) -> Command {
+    fn sync_state_data(&self, broker_names: Vec<String>) -> Command {
         let mut replicas_info = BrokerReplicasInfo::default();
-        for group in names.iter().filter_map(|name| self.groups.get(name)) {
+        for group in broker_names.iter().filter_map(|name| self.groups.get(name)) {
             let replicas = group.replicas.iter().map(|replica| ReplicaIdentity {
                 alive: self.liveness.is_alive(&group.name, replica.id, self.context.now),
                 broker_address: replica.address.clone(),
@@ -260,9 +264,9 @@ impl LeaderHandler<'_> {
                 ids.map_err(|_| Error::NotCleaned("name the replicas by their ids, such as 1;2".to_owned()))?
             }
         };
-        let is_alive =
+        let is_alive_or_master =
             |id: &&i64| liveness.live_heartbeat(**id, context.now).is_some() || group.master_id() == Some(**id);
-        if let Some(id) = ids.iter().find(is_alive).filter(|_| !request.clean_living) {
+        if let Some(id) = ids.iter().find(is_alive_or_master).filter(|_| !request.clean_living) {
             return Err(Error::NotCleaned(format!("replica {id} of {name} is still alive; stop it first")));
         }
         tracing::info!(broker = name, ?ids, "replicas cleaned");

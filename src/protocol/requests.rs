@@ -27,9 +27,9 @@ pub enum Port {
 /// administration, and held long polls never starve sends. Java separates them by thread pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Sending, in all its forms (Java: `sendMessageExecutor` and similar executors).
+    /// Requests that send messages (Java: `sendMessageExecutor` and similar executors).
     Send,
-    /// Fetching, including held long polls (Java: `pullMessageExecutor` and similar executors).
+    /// Pulls and pops, including held long polls (Java: `pullMessageExecutor` and similar executors).
     Fetch,
     /// Everything else: heartbeats, offsets, locks, queries, administration.
     Control,
@@ -67,7 +67,7 @@ impl Lane {
 /// Position   no                yes                          if it has the consumer offset or the queue bounds
 /// Ends       yes               yes                          if it knows the queue bounds; otherwise the request waits
 /// Online     no                yes                          yes
-/// Source     not as a master   yes                          yes
+/// Source     unless a master   yes                          yes
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -115,8 +115,8 @@ impl Budget {
     }
 }
 
-/// A port may hold at most 7 times as many bytes as it leaves available, which is 7/8 of what other ports are not
-/// using. `try_acquire` exempts a port that holds nothing, which may take all available bytes at once.
+/// A port may hold at most 7 times as many bytes as it leaves available. Its share is therefore at most 7/8 of what
+/// other ports are not using. As an exception, a port that holds nothing may take all available bytes at once.
 const PORT_SHARE_RATIO: usize = 7;
 
 /// One port's access to a budget. It limits the port's share, to keep the port's connections from starving those of

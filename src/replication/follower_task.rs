@@ -27,14 +27,15 @@ use crate::protocol::raft::Term;
 /// master responds only with its first heartbeat, after 5 s by default.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The location of the leader.
+/// How to reach the leader, and its term.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEndpoint {
     /// `host:port` of the leader's HA port.
     pub address: Option<String>,
     /// In-process link, if the leader is a broker of this process. Takes precedence over the address.
     pub local_link: Option<LocalLink>,
-    /// The leader's term (in Controller mode, the master epoch); `None` for a static master.
+    /// The leader's term (in Controller mode, the master epoch); `None` for a static master, which is configured
+    /// instead of elected.
     pub term: Option<Term>,
 }
 
@@ -180,6 +181,7 @@ impl<T> FollowerTask<T> {
         Ok(())
     }
 
+    /// Opens one link to the leader and replicates over it. The error is the reason why the link has ended.
     async fn follow(
         &mut self,
         follower: &mut Follower,
@@ -286,6 +288,7 @@ impl<T> FollowerTask<T> {
         self.finish_handshake(epochs, welcome).await
     }
 
+    /// Saves the leader's epochs. If the leader has a term, also tells the broker that the two logs have been compared.
     async fn finish_handshake(&mut self, epochs: Epochs, welcome: &Welcome) -> Result<(), DisconnectReason> {
         let term = welcome.reign.map(|leader_info| leader_info.term);
         self.adopt_epochs(epochs, term).await?;
@@ -304,6 +307,7 @@ impl<T> FollowerTask<T> {
         Ok(check_term(term, &log)?)
     }
 
+    /// Passes the leader's frames to the broker and reports the broker's offset to the leader, until the link ends.
     async fn receive(
         &mut self,
         follower: &mut Follower,

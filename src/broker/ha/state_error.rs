@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use crate::raft::HardStateFileError;
 
-/// The reason why a broker cannot load or save its election state.
+/// The reason why a broker cannot load or save its election state or replica identity.
 #[derive(Debug, thiserror::Error)]
 pub enum StateFileError {
-    /// The file cannot be read or written.
+    /// The file cannot be read or written, or a replica's identity file is malformed or belongs to another broker.
     #[error("{}: {reason}", path.display())]
     Io {
         /// The path of the file.
@@ -15,7 +15,7 @@ pub enum StateFileError {
         /// The text of the error.
         reason: String,
     },
-    /// The file is corrupt.
+    /// The file with a DLedger member's Raft term and vote is corrupt.
     #[error("{}: {reason}; without it this member could vote twice in a term: take it out of the group, empty its \
          store, and add it again", path.display())]
     Corrupt {

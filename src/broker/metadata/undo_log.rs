@@ -1,5 +1,5 @@
-//! Undo log of the table changes that the DLedger group has not committed yet. It is used to revert them and to
-//! reconstruct the committed table.
+//! Undo log of the changes to a metadata table (topics or subscription groups) that the DLedger group has not committed
+//! yet. It is used to revert them and to reconstruct the committed table.
 //!
 //! The leader's table equals the committed table plus the changes in the undo log, oldest first. A change is
 //! "unwritten" from the time it is recorded here until the caller takes it with `take_unwritten` and appends it to the

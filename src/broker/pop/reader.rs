@@ -70,7 +70,8 @@ impl QueueBacklog {
         self.len() > 0 && poll.reads_queue(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
     }
 
-    /// Returns the part of the backlog that a poll has not scanned yet, or `None` if that is empty.
+    /// Returns the part of the backlog that a poll has not scanned yet, or `None` if that is empty. `scanned_to` has
+    /// the offset up to which the poll has scanned each queue.
     pub fn remaining_after(&self, scanned_to: &BTreeMap<GroupQueue, QueueOffset>) -> Option<QueueBacklog> {
         let start = self.unread.start.max(scanned_to.get(&self.queue).copied().unwrap_or_default());
         Some(QueueBacklog { unread: start..self.unread.end, ..self.clone() }).filter(|backlog| backlog.len() > 0)
@@ -126,6 +127,7 @@ pub(super) struct ReadResult {
 }
 
 impl ReadResult {
+    /// Returns the size of the messages that will be sent to `connection`.
     pub fn bytes_for(&self, connection: ConnectionId) -> usize {
         let batches = self.batches.iter().flatten().filter(|batch| batch.poll.recipient() == Some(connection));
         let messages = batches.flat_map(|batch| &batch.queue_batches).flat_map(|queue_batch| &queue_batch.messages);
@@ -133,7 +135,8 @@ impl ReadResult {
     }
 }
 
-/// A queue that a group pops for the first time, with its offset range at that moment.
+/// A queue that a group pops for the first time, with its offset range at that moment. The group has no cursor (next
+/// offset to pop) in it yet, so the read determines an initial offset.
 #[derive(Debug)]
 pub(super) struct QueueWithoutCursor {
     pub queue: GroupQueue,
@@ -242,6 +245,7 @@ impl Scan for PopRead {
     }
 }
 
+/// A `PopRead` in progress, with its counts against the limits of the read and of the current poll.
 struct Reader<'a> {
     view: &'a View,
     read_mode: ReadMode,
@@ -251,6 +255,7 @@ struct Reader<'a> {
     scanned_messages: i64,
     /// The number of messages that the current poll may still take.
     messages_left: usize,
+    /// The size of the messages that the current poll has taken.
     response_bytes: usize,
 }
 
@@ -342,6 +347,7 @@ impl Reader<'_> {
         Ok(read.next)
     }
 
+    /// Counts `message` against the current poll's limits and inserts it into `messages` in queue offset order.
     fn add_message(&mut self, message: PoppedMessage, messages: &mut Vec<PoppedMessage>) {
         self.messages_left -= 1;
         self.response_bytes += message.record.len();

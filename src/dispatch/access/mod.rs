@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A guard checks every request on its ports. It runs in the connection's task, so a refused request counts against no
-//! admission limit and never enters a broker's queue. A port with neither access control nor quotas has no guard.
+//! admission limit and never enters a broker's mailbox. A port with neither access control nor quotas has no guard.
 //!
 //! Invariants:
 //! - An in-process connection is checked like a socket connection.
@@ -133,7 +133,7 @@ impl Access {
         &self.audit
     }
 
-    /// Writes the audit log's pending lines, for a shutdown.
+    /// Writes the audit log's pending lines. Called at shutdown.
     pub async fn flush_audit_log(&self) {
         self.audit.flush(&self.env).await;
     }

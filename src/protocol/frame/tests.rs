@@ -138,6 +138,7 @@ fn malformed_headers_give_specific_errors() {
     assert!(matches!(decode(&mut frame(0, nested.as_bytes())), Err(FrameError::Json(_))));
 
     let valid_frame = encode_to_bytes(&sample_command(Serialization::Binary));
+    // Cut off the 8-byte frame prefix and the 4-byte body.
     let header = &valid_frame[8..valid_frame.len() - 4];
     // In the binary header, the remark's length is at byte 13, its text at 17, and the length of the first field name
     // at 28.
@@ -197,6 +198,7 @@ fn the_frame_length_covers_all_body_pieces() {
     let mut head = BytesMut::from(&b"before"[..]);
     encode_head(&pieces, &mut head);
     let whole = encode_to_bytes(&sample_command(Serialization::Binary));
+    // Leave out "before" on the left and the 4-byte body on the right.
     assert_eq!(head[6..], whole[..whole.len() - 4]);
     check_round_trip(&pieces);
 }

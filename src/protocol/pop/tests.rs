@@ -6,7 +6,7 @@ use super::*;
 use crate::protocol::headers::pop::PopResponse;
 use crate::protocol::ids::{Millis, QueueOffset};
 
-fn response(infos: &OffsetInfos) -> PopResponse<'_> {
+fn pop_response(infos: &OffsetInfos) -> PopResponse<'_> {
     PopResponse {
         pop_time: Millis(1_700_000_000_000),
         invisible_time: 60_000,
@@ -31,7 +31,8 @@ fn handles_are_built_from_the_response() {
         ["0 2 10;2 0 5", "0 2 11,14;2 0 5", "0 qo2%11 2;0 2 0"]
     );
 
-    let receipts = Receipts::read(&response(&infos), "a").unwrap();
+    // "a" is the broker name.
+    let receipts = Receipts::read(&pop_response(&infos), "a").unwrap();
     let handle = |topic, queue, offset| receipts.handle(topic, QueueId(queue), QueueOffset(offset));
     // A handle lists: start offset, pop time, invisible time, revive queue, retry flag, broker, queue and offset.
     assert_eq!(handle("t", 2, 14).unwrap().to_string(), "10 1700000000000 60000 3 0 a 2 14");
@@ -66,7 +67,7 @@ proptest! {
     fn offsets_round_trip(queue: i32, start: i64, offsets in proptest::collection::vec(any::<i64>().prop_map(QueueOffset), 1..33)) {
         let mut infos = OffsetInfos::default();
         infos.add(Source::Topic, QueueId(queue), QueueOffset(start), &offsets);
-        let receipts = Receipts::read(&response(&infos), "a").unwrap();
+        let receipts = Receipts::read(&pop_response(&infos), "a").unwrap();
         prop_assert_eq!(receipts.offsets(Source::Topic, QueueId(queue)), &offsets[..]);
         prop_assert_eq!(receipts.handle("t", QueueId(queue), offsets[0]).unwrap().start, QueueOffset(start));
     }

@@ -156,7 +156,7 @@ impl Access {
         self.quotas.add_metrics(out, owner);
     }
 
-    /// Returns the broker if it runs in this process.
+    /// Returns the broker that `master` names, if that broker runs in this process.
     fn local_broker(&self, master: &Master) -> Option<Arc<LocalBroker>> {
         self.local_brokers.find(&master.name, &master.address)
     }
@@ -204,7 +204,8 @@ fn users_unavailable() -> Error {
     Error::Unreachable("the Proxy cannot get the users from the brokers; try again, or see the Proxy's log".to_owned())
 }
 
-/// Returns the users of a broker in this process, or `None` while it is loading them.
+/// Returns the users of a broker in this process, or `None` while it is loading them. For a broker that authenticates
+/// no one itself, the result is its ACL 2.0 user table.
 fn users_of(broker: &LocalBroker) -> Option<Users> {
     match broker.enforced_policy().map_or(Rules::Disabled, |policy| policy.rules()) {
         Rules::AclV2(table) => Some(Users::AclV2(table)),

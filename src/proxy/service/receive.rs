@@ -62,6 +62,9 @@ const UNREAD_BYTES_MAX: usize = 16 << 20;
 /// stop polling at 1,024.
 const LEASES_MAX: usize = 65_536;
 
+/// The queue id with which a request addresses all queues of a topic on a broker.
+const ALL_QUEUES: QueueId = QueueId(-1);
+
 /// A validated ReceiveMessage request.
 struct ReceivePoll<'a> {
     caller: &'a Caller,
@@ -76,11 +79,13 @@ struct ReceivePoll<'a> {
     /// Set once the call has ended early (see `abandon`), after which no further pop is started.
     is_abandoned: AtomicBool,
     poll_time: Duration,
+    /// In milliseconds.
     invisible_time: i64,
     batch_size: i32,
     /// Whether the Proxy renews the invisible time. Push consumers request this, and simple consumers do not.
     auto_renew: bool,
     attempt_id: Option<String>,
+    /// Held until the call ends, so that it counts against the long-poll limits (see `acquire_permits`).
     _permits: [SemaphorePermit<'a>; 2],
 }
 
@@ -226,7 +231,7 @@ impl<'a> ReceivePoll<'a> {
         let header = NotificationRequest {
             consumer_group: &self.group.config.group_name,
             topic: &self.topic.name,
-            queue_id: QueueId(-1),
+            queue_id: ALL_QUEUES,
             order: self.group.config.consume_message_orderly,
             exp_type: Some(&self.subscription.expression_type),
             exp: Some(&self.subscription.sub_string),
@@ -293,11 +298,12 @@ impl<'a> ReceivePoll<'a> {
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
     }
 
+    /// Builds the POP request. `born_time` is the Unix time in milliseconds from which the broker counts `poll_time`.
     fn pop_request(&self, poll_time: Duration, born_time: i64) -> Command {
         let pop = PopRequest {
             consumer_group: &self.group.config.group_name,
             topic: &self.topic.name,
-            queue_id: QueueId(-1),
+            queue_id: ALL_QUEUES,
             max_msg_nums: self.batch_size.min(BATCH_MAX as i32),
             invisible_time: self.invisible_time,
             poll_time: millis(poll_time),
@@ -347,7 +353,8 @@ impl<'a> ReceivePoll<'a> {
     }
 
     /// Ends the call after the client has cancelled it or lost an access right, or the Proxy has begun to shut down.
-    /// The broker still holds the poll and may yet respond with messages. Those are made visible again.
+    /// `refusal` is the error for a lost right. The broker still holds the poll and may yet respond with messages.
+    /// Those are made visible again.
     async fn abandon<'p>(
         &'p self,
         mut pop: impl Future<Output = Result<PopResult<'p>, Error>> + Unpin,

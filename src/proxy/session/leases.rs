@@ -41,6 +41,8 @@ pub(super) struct Lease {
     delivered_via: SocketAddr,
     /// Whether the consumer may never have received the message. Renewing it would then hide it from all consumers.
     may_be_lost: bool,
+    /// When the message was delivered. Renewals do not change this time, so it distinguishes the lease from that of a
+    /// later redelivery.
     started_at: Duration,
     /// When the broker makes the message visible again.
     expires_at: Duration,
@@ -134,11 +136,11 @@ impl Leases {
         })
     }
 
-    /// Marks the leases selected by `is_chosen` as having a change of invisible time in progress, and returns copies of
-    /// them. They are grouped by broker, so that a hung broker does not delay the others.
-    pub(super) fn begin_visibility_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
+    /// Marks the leases that match `is_selected` as having a change of invisible time in progress, and returns copies
+    /// of them. They are grouped by broker, so that a hung broker does not delay the others.
+    pub(super) fn begin_visibility_changes(&mut self, is_selected: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
         let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
-        for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {
+        for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_selected(lease)) {
             lease.is_changing_visibility = true;
             by_broker.entry(broker).or_default().push(lease.clone());
         }

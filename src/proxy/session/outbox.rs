@@ -22,6 +22,7 @@ const QUEUED_COMMANDS_MAX: usize = 4_096;
 pub(in crate::proxy) struct TelemetryOutbox {
     frames: Mutex<VecDeque<Bytes>>,
     account: Arc<MemoryAccount>,
+    /// Wakes `next` when a frame is queued or the session ends.
     pub(super) notify: Notify,
 }
 

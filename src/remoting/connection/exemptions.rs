@@ -12,7 +12,7 @@ use crate::remoting::CloseReason;
 #[derive(Debug, Default)]
 pub(super) struct Exemptions {
     /// The number of requests in flight that may be held as long polls.
-    polls: AtomicU32,
+    long_polls: AtomicU32,
     /// Whether memory has been reserved for the frame that is being received.
     has_reservation: AtomicBool,
     is_on_probation: AtomicBool,
@@ -24,19 +24,19 @@ impl Connection {
     /// Returns the number of requests in flight that may be held as long polls. They do not count against
     /// `Limits::inflight_per_connection`.
     pub(crate) fn long_polls_in_flight(&self) -> usize {
-        self.shared.exemptions.polls.load(Ordering::SeqCst) as usize
+        self.shared.exemptions.long_polls.load(Ordering::SeqCst) as usize
     }
 
-    /// Counts a request in flight as a poll, and charges `overhead_bytes` to the process's budget for requests.
+    /// Counts a request in flight as a long poll, and charges `overhead_bytes` to the process's budget for requests.
     pub(in crate::remoting) fn begin_poll(&self, overhead_bytes: usize) {
-        self.shared.exemptions.polls.fetch_add(1, Ordering::SeqCst);
+        self.shared.exemptions.long_polls.fetch_add(1, Ordering::SeqCst);
         self.shared.transport.request_budget.acquire(overhead_bytes);
     }
 
     /// Reverses `begin_poll`. Call it only once the request no longer counts as in flight. Otherwise the request would
     /// briefly count against `Limits::inflight_per_connection`.
     pub(in crate::remoting) fn end_poll(&self, overhead_bytes: usize) {
-        self.shared.exemptions.polls.fetch_sub(1, Ordering::SeqCst);
+        self.shared.exemptions.long_polls.fetch_sub(1, Ordering::SeqCst);
         self.shared.transport.request_budget.release(overhead_bytes);
     }
 

@@ -101,8 +101,10 @@ pub(crate) struct Queue {
 /// The mutable state of a queue. Kept small, because ten thousand topics have forty thousand queues.
 #[derive(Debug)]
 struct State {
+    /// The min offset: the queue offset of the oldest readable message.
     min: i64,
-    /// Physical offset of the record at `min`. Shows whether retention may have deleted that record.
+    /// Commit log offset of the record at `min`, which shows whether retention may have deleted that record. It is 0 if
+    /// the offset is unknown (see `set_min`).
     min_physical: i64,
     /// Queue offset after the last entry that is in a file.
     written_end: i64,
@@ -301,7 +303,7 @@ impl Queue {
     pub(crate) fn push(
         &self,
         offset: QueueOffset,
-        unit: ConsumeQueueEntry,
+        entry: ConsumeQueueEntry,
         offset_source: OffsetSource,
         slabs: &Slabs,
     ) -> PushResult {
@@ -312,10 +314,10 @@ impl Queue {
             return PushResult { outcome, write_lists: WriteLists::default(), tail_growth: 0 };
         }
         if state.min == state.max() {
-            state.min_physical = unit.physical_offset.0;
+            state.min_physical = entry.physical_offset.0;
         }
         let has_high_traffic = state.has_high_traffic;
-        state.tail.push(unit, slabs, has_high_traffic);
+        state.tail.push(entry, slabs, has_high_traffic);
         match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => state.next_offset = state.max(),
             OffsetSource::Local => {
@@ -332,13 +334,14 @@ impl Queue {
         PushResult { outcome, write_lists: state.mark_for_write_lists(), tail_growth }
     }
 
-    /// Starts assigning at `offset`. The records with lower offsets are in the log, but may not all be dispatched.
+    /// Makes `offset` the next queue offset to assign. The records with lower offsets are in the log, but may not all
+    /// be dispatched.
     pub(super) fn preset_next_offset(&self, offset: QueueOffset) {
         let mut state = self.lock();
         (state.next_offset, state.is_next_offset_preset) = (offset.0, true);
     }
 
-    /// Starts assigning at the max offset, for a queue whose records are all dispatched.
+    /// Makes the max offset the next queue offset to assign, for a queue whose records are all dispatched.
     pub(super) fn reset_next_offset_to_max(&self) {
         let mut state = self.lock();
         (state.next_offset, state.is_next_offset_preset) = (state.max(), false);
@@ -431,7 +434,7 @@ impl Queue {
     /// write list, so that a later push adds it again.
     pub(crate) fn prepare_write(self: &Arc<Self>, selection: TailSelection) -> Option<QueueWrite> {
         let mut state = self.lock();
-        let min_units = match selection {
+        let min_entries = match selection {
             TailSelection::All => {
                 state.is_on_dirty_list = false;
                 1
@@ -441,7 +444,7 @@ impl Queue {
                 TAIL_UNITS_LONG
             }
         };
-        if state.tail.len() < min_units {
+        if state.tail.len() < min_entries {
             return None;
         }
         state.has_high_traffic = selection == TailSelection::Long;
@@ -533,8 +536,8 @@ impl Queue {
         self.lock().first_file_start
     }
 
-    /// Sets the oldest file before retention deletes the earlier ones. Returns `false` and does nothing if the
-    /// truncation count is no longer `truncations`.
+    /// Records the queue offset at which the oldest remaining file starts, before retention deletes the earlier files.
+    /// Returns `false` and does nothing if the truncation count is no longer `truncations`.
     pub(super) fn set_first_file_start(&self, file_start: i64, truncations: u32) -> bool {
         let mut state = self.lock();
         if state.truncations == truncations {
@@ -586,9 +589,9 @@ impl State {
         }
         if offset > expected && self.min == expected {
             // An empty queue may continue at any later offset, since the messages before it were deleted.
-            let had_units = self.first_file_start.is_some() || !self.tail.is_empty();
+            let had_entries = self.first_file_start.is_some() || !self.tail.is_empty();
             self.restart(offset);
-            return if had_units { PushOutcome::Restarted } else { PushOutcome::Appended };
+            return if had_entries { PushOutcome::Restarted } else { PushOutcome::Appended };
         }
         match offset_source {
             OffsetSource::Local => return PushOutcome::Gap { expected },

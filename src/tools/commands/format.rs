@@ -31,7 +31,7 @@ pub(super) fn duration(millis: i64) -> String {
     }
 }
 
-/// Formats a number of messages per second.
+/// Formats a number of messages per second, with one decimal place if it is between 0 and 10.
 pub(super) fn rate(per_second: f64) -> String {
     if per_second > 0.0 && per_second < 10.0 { format!("{per_second:.1}") } else { format!("{:.0}", per_second.abs()) }
 }

@@ -20,7 +20,7 @@ fn sync_master(config: &str) -> TestBroker {
     broker
 }
 
-fn send(broker: &mut TestBroker, properties: &str) -> RequestId {
+fn send_message(broker: &mut TestBroker, properties: &str) -> RequestId {
     broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", properties), "x"))
 }
 
@@ -58,7 +58,8 @@ fn a_send_waits_for_the_configured_number_of_replicas() {
     let mut broker = sync_master("inSyncReplicas = 3");
     open_link(&mut broker, 1, 1);
     open_link(&mut broker, 2, 2);
-    let (waiting_send, no_wait_send) = (send(&mut broker, ""), send(&mut broker, "WAIT\u{1}false\u{2}"));
+    let waiting_send = send_message(&mut broker, "");
+    let no_wait_send = send_message(&mut broker, "WAIT\u{1}false\u{2}");
     let log_end = current_log_end(&broker);
     assert_eq!(
         (take_response_code(&mut broker, waiting_send), take_response_code(&mut broker, no_wait_send)),
@@ -77,9 +78,9 @@ fn a_send_waits_for_the_configured_number_of_replicas() {
 #[test]
 fn a_slave_timeout_leaves_the_message_stored_and_visible() {
     let mut broker = sync_master("inSyncReplicas = 2\nslaveTimeout = 3000");
-    let first_send = send(&mut broker, "");
+    let first_send = send_message(&mut broker, "");
     broker.advance_millis(2_000);
-    let second_send = send(&mut broker, "");
+    let second_send = send_message(&mut broker, "");
     broker.advance_millis(999);
     assert_eq!(take_response_code(&mut broker, first_send), None);
     broker.advance_millis(1);
@@ -99,7 +100,7 @@ fn a_slave_timeout_leaves_the_message_stored_and_visible() {
 #[test]
 fn by_default_a_send_waits_for_no_slave() {
     let mut broker = sync_master("");
-    let id = send(&mut broker, "");
+    let id = send_message(&mut broker, "");
     assert_eq!(take_response_code(&mut broker, id), Some(0));
 }
 
@@ -109,7 +110,7 @@ fn a_replicated_send_also_waits_for_the_flush() {
     open_link(&mut broker, 1, 1);
     // Flushes are store jobs, so this holds back the flush.
     broker.store_jobs_enabled = false;
-    let id = send(&mut broker, "");
+    let id = send_message(&mut broker, "");
     let log_end = current_log_end(&broker);
     report_offset(&mut broker, 1, log_end);
     assert_eq!(take_response_code(&mut broker, id), None);
@@ -123,8 +124,10 @@ fn ha_status_and_metrics_report_slave_progress() {
     let mut broker = sync_master("inSyncReplicas = 2\nhaMaxGapNotInSync = 100");
     open_link(&mut broker, 1, 1);
     let initial_end = current_log_end(&broker);
-    send(&mut broker, "");
+    send_message(&mut broker, "");
     let log_end = current_log_end(&broker);
+    // Returns the master's log end, the number of in-sync slaves, the slave's acknowledged offset, and whether the
+    // slave is in sync.
     let ha_status = |broker: &mut TestBroker| {
         let response = broker.call(GET_BROKER_HA_STATUS, &[], "");
         let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).unwrap();
@@ -138,7 +141,7 @@ fn ha_status_and_metrics_report_slave_progress() {
     assert_eq!((snapshot.replicas_in_sync, snapshot.replica_lags), (1, [("1".to_owned(), 0)].into()));
 }
 
-/// Returns the expected number of followers and the lag of each.
+/// Returns the expected number of followers, and each follower's broker id with its lag in bytes.
 fn replica_lags(broker: &mut TestBroker) -> (usize, Vec<(String, i64)>) {
     let snapshot = broker.metrics_snapshot();
     (snapshot.replicas_expected, snapshot.replica_lags.into_iter().collect())
@@ -151,7 +154,7 @@ fn the_lag_of_a_disconnected_follower_keeps_growing() {
     open_link(&mut broker, 1, 1);
     let initial_end = current_log_end(&broker);
     broker.handle_event(Event::Replication(LinkEvent::FollowerClosed { session: SessionId(1) }));
-    send(&mut broker, "");
+    send_message(&mut broker, "");
     let lag = current_log_end(&broker) - initial_end;
     assert_eq!(replica_lags(&mut broker), (2, vec![("1".to_owned(), lag)]));
     open_link(&mut broker, 2, 1);
@@ -198,15 +201,16 @@ fn a_metadata_change_succeeds_even_if_a_slow_slave_does_not_confirm_it() {
 fn a_stopping_master_waits_briefly_for_in_sync_slaves() {
     let mut broker = sync_master("");
     open_link(&mut broker, 1, 1);
-    send(&mut broker, "");
+    send_message(&mut broker, "");
     let end = current_log_end(&broker);
     broker.machine.core.begin_ha_shutdown(broker.now);
     assert!(!broker.machine.core.may_stop(), "the slave may become master, so it must catch up first");
     report_offset(&mut broker, 1, end);
     assert!(broker.machine.core.may_stop());
 
-    send(&mut broker, "");
+    send_message(&mut broker, "");
     assert!(!broker.machine.core.may_stop());
+    // The slave does not acknowledge this message, so the master stops only when its wait times out.
     broker.advance_millis(2_000);
     assert!(broker.machine.core.may_stop());
 }

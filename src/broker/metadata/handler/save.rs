@@ -46,6 +46,7 @@ impl Core {
         }
     }
 
+    /// Starts writing the topics, groups and request modes that have changed. These files have no flush interval.
     fn persist_tables(&mut self, actions: &mut Vec<Action>) {
         if self.responses.metadata_writes.try_start_write(MetadataFile::Topics, self.metadata.topics.is_dirty()) {
             let content = self.metadata.topics.begin_persist();
@@ -69,7 +70,7 @@ impl Core {
         }
     }
 
-    /// Handles the end of a file's write.
+    /// Handles the result of writing a metadata file.
     pub(crate) fn on_persisted(&mut self, file: MetadataFile, result: Result<(), String>, actions: &mut Vec<Action>) {
         if file == MetadataFile::Topics && result.is_ok() {
             self.metadata.topics.on_saved();

@@ -59,7 +59,7 @@ pub mod name {
 }
 
 const MINUTE_MILLIS: i64 = 60_000;
-/// The windows of `putTps` and the other rates.
+/// The periods over which `putTps` and the other rates of `brokerStatus` are averaged.
 const RATE_WINDOWS_MILLIS: [i64; 3] = [10_000, 60_000, 600_000];
 /// Number of samples, taken every 10 s, needed to cover ten minutes.
 const RECENT_SAMPLES_MAX: usize = 62;
@@ -130,13 +130,15 @@ pub struct Stats {
     topics: HashMap<Arc<str>, Box<TopicStats>>,
     /// The keys of `topics` in order, so that sampling can pause and resume.
     topic_names: BTreeSet<Arc<str>>,
+    /// The counts of each topic-group pair.
     pairs: BTreeMap<TopicGroup, GroupStats>,
     /// The keys of `pairs` as (group, topic), so that deleting a group visits only its own pairs.
     pairs_by_group: BTreeSet<(Arc<str>, Arc<str>)>,
-    /// The pass that samples the windowed counters of all keys, if one is in progress. It may take several turns.
+    /// The round that samples the windowed counters of all keys, if one is in progress. It may take several turns.
     sampling: Option<SamplingRound>,
     /// The topics that have their own series.
     topic_slots: BTreeSet<Arc<str>>,
+    /// The number of pairs that have their own series.
     pair_slots_used: usize,
     /// Combined counts of the topics without their own series.
     other_topics: [KindCounts; MessageKind::ALL.len()],
@@ -525,6 +527,7 @@ impl Stats {
         self.sampling = Some(SamplingRound::new(due));
     }
 
+    /// Once a minute has passed, keeps its put latencies as those of the last minute and starts a new histogram.
     fn roll_minute(&mut self, now: Moment) {
         let began = *self.minute_started_at.get_or_insert(now);
         if now.since(began) >= MINUTE_MILLIS {
@@ -533,6 +536,7 @@ impl Stats {
         }
     }
 
+    /// When the calendar day has changed, records the current totals as those at the start of today.
     fn roll_day(&mut self, day: i64) {
         if self.daily_totals.day == 0 {
             self.daily_totals.day = day;
@@ -576,10 +580,11 @@ mod tests {
     use super::*;
     use crate::protocol::body::stats::BrokerStatsItem;
 
-    fn put(stats: &mut Stats, at: i64, topic: &str, messages: u64) {
+    fn record_put(stats: &mut Stats, at: i64, topic: &str, messages: u64) {
         stats.record_put(Moment(at), &topic.into(), Some(MessageKind::Normal), messages, messages);
     }
 
+    /// Takes the samples that are due at `at` milliseconds on calendar day `day`, as if no topic or group existed.
     fn run_maintenance(stats: &mut Stats, at: i64, day: i64) {
         stats.run_maintenance(Moment(at), day, |_, _| false);
     }
@@ -587,13 +592,15 @@ mod tests {
     #[test]
     fn a_window_reports_the_difference_between_its_newest_and_oldest_sample() {
         let mut stats = Stats::default();
-        put(&mut stats, 10_000_000, "t", 50);
+        record_put(&mut stats, 10_000_000, "t", 50);
         run_maintenance(&mut stats, 10_000_000, 1);
         for sample in 1..=7 {
-            put(&mut stats, 10_000_000, "t", 10);
+            record_put(&mut stats, 10_000_000, "t", 10);
             run_maintenance(&mut stats, 10_000_000 + sample * 10_000, 1);
         }
         let read = stats.find(name::TOPIC_PUT_NUMS, "t").unwrap().read();
+        // The minute window keeps seven samples, which span the last six puts. The day window is sampled once an hour,
+        // so it covers only the first put.
         let expected = BrokerStatsItem { sum: 60, tps: 1.0, avgpt: 10.0 };
         assert_eq!(read.stats_minute, expected);
         assert_eq!(read.stats_day, BrokerStatsItem { sum: 50, tps: 50.0 / 3600.0, avgpt: 50.0 });
@@ -605,6 +612,7 @@ mod tests {
         let mut stats = Stats::default();
         run_maintenance(&mut stats, 10_000_000, 1);
         stats.record_put_latency(Duration::from_micros(12_900));
+        // Returns the number of puts in the bucket from 10 to 50 ms, and the sum of all latencies.
         let counts =
             |stats: &Stats| (stats.put_latency_last_minute().buckets[2], stats.put_latency_last_minute().sum_millis);
         assert_eq!(counts(&stats), (1, 12), "during the first minute, the puts so far are reported");
@@ -634,7 +642,7 @@ mod tests {
     fn topics_beyond_the_series_limit_are_aggregated() {
         let mut stats = Stats::default();
         for number in 0..=TOPIC_SERIES_MAX {
-            put(&mut stats, 1, &format!("t{number}"), 1);
+            record_put(&mut stats, 1, &format!("t{number}"), 1);
         }
         let aggregated = |stats: &Stats| -> Vec<String> {
             stats.topics().filter(|(_, stats)| !stats.has_own_series()).map(|(topic, _)| topic.to_string()).collect()
@@ -642,13 +650,13 @@ mod tests {
         let others = |stats: &Stats| stats.other_topics()[0].messages;
         assert_eq!((aggregated(&stats), others(&stats)), (vec![format!("t{TOPIC_SERIES_MAX}")], 1));
         stats.remove_topic("t0");
-        put(&mut stats, 2, "new", 1);
+        record_put(&mut stats, 2, "new", 1);
         assert_eq!(
             aggregated(&stats),
             [format!("t{TOPIC_SERIES_MAX}")],
             "existing topics keep their series assignment"
         );
-        put(&mut stats, 2, "newer", 1);
+        record_put(&mut stats, 2, "newer", 1);
         assert_eq!((aggregated(&stats).len(), others(&stats)), (2, 2));
         stats.remove_topic("newer");
         assert_eq!((aggregated(&stats).len(), others(&stats)), (1, 2), "the aggregated total must not decrease");
@@ -673,12 +681,12 @@ mod tests {
     #[test]
     fn idle_stats_expire_but_existing_topics_keep_their_totals() {
         let mut stats = Stats::default();
-        put(&mut stats, 1, "t", 1);
-        put(&mut stats, 1, "gone", 1);
+        record_put(&mut stats, 1, "t", 1);
+        record_put(&mut stats, 1, "gone", 1);
         stats.run_maintenance(Moment(IDLE_EXPIRY_MILLIS + 2), 1, |topic, _| topic == "t");
         assert_eq!(stats.topics().map(|(topic, _)| &**topic).collect::<Vec<_>>(), ["t"]);
         assert!(stats.find(name::TOPIC_PUT_NUMS, "t").is_none());
-        put(&mut stats, IDLE_EXPIRY_MILLIS + 3, "t", 1);
+        record_put(&mut stats, IDLE_EXPIRY_MILLIS + 3, "t", 1);
         assert_eq!(stats.topic("t").unwrap().counts_for(MessageKind::Normal).messages, 2);
     }
 

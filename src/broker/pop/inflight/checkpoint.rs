@@ -105,7 +105,7 @@ pub struct Checkpoint {
     pub is_ack_deferred: bool,
     /// The `attemptId` of the pop request, by which the broker recognizes a retry of that request.
     pub attempt_id: Option<Arc<str>>,
-    /// For a checkpoint replayed from the revive topic, the time by which the timers of all its acks are due. A Java
+    /// For a checkpoint replayed from the revive topic, the time by which all its acks are due to arrive there. A Java
     /// broker writes acks as timer messages, so they reach the revive topic only when their timers fire.
     pub acks_due_by: Option<Millis>,
     /// Whether the group's committed offset must not pass these messages. It is set for ordered messages, and for a

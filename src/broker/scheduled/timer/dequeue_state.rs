@@ -22,7 +22,7 @@ const SUCCESSOR_WAIT_MILLIS: i64 = 10_000;
 /// The interval at which a slave with timers queries its master's delivery progress.
 const MASTER_QUERY_INTERVAL_MILLIS: i64 = 1_000;
 
-/// The delivery of timers at one broker.
+/// The state of timer delivery on one broker.
 #[derive(Debug, Default)]
 pub struct TimerDelivery {
     /// How the broker delivers timers in its current role (by append or by escape), or `None` if it delivers no timers.
@@ -69,7 +69,8 @@ impl TimerDelivery {
         mode.filter(|_| is_idle && context.view.dispatched() >= self.awaited_dispatch_offset.min(end))
     }
 
-    /// Records that the appended part of a batch ends at commit log offset `end`.
+    /// Records that the batch's records appended so far end at commit log offset `end`. The next batch waits until
+    /// dispatch has reached that offset.
     pub fn on_appended(&mut self, end: PhysicalOffset) {
         self.awaited_dispatch_offset = end;
     }
@@ -139,10 +140,11 @@ impl TimerDelivery {
         self.pending_progress.pop()
     }
 
-    /// Returns whether a slave should query its master's progress now, and schedules the next query.
-    pub fn take_due_master_query(&mut self, context: &BrokerContext, is_following: bool) -> bool {
+    /// Returns whether a slave should query its master's progress now, and schedules the next query. `polls_master`
+    /// says whether this broker is a slave that learns the progress by such queries.
+    pub fn take_due_master_query(&mut self, context: &BrokerContext, polls_master: bool) -> bool {
         let now = context.time.steady;
-        let should_query = is_following && context.view.has_timers();
+        let should_query = polls_master && context.view.has_timers();
         let is_query_due = should_query && self.next_master_query.is_none_or(|at| at <= now);
         self.next_master_query = if is_query_due {
             Some(now.plus(MASTER_QUERY_INTERVAL_MILLIS))

@@ -115,10 +115,10 @@ pub(crate) fn maintain_timers(
 ) {
     // In Controller mode and in a DLedger group, the master's checkpoint may count deliveries that a failover then
     // removes from the log. These slaves therefore rely on the progress records, unless the master is a Java broker.
-    let needs_checkpoint = ha
+    let needs_master_checkpoint = ha
         .controller_replica()
         .map_or(ha.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
-    let should_poll_master = context.is_slave() && needs_checkpoint && ha.links.leader_address.is_some();
+    let should_poll_master = context.is_slave() && needs_master_checkpoint && ha.links.leader_address.is_some();
     if schedule.timers.take_due_master_query(context, should_poll_master) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
         actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });
@@ -157,6 +157,7 @@ pub(crate) fn on_timer_appended(
         (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
             tracing::error!(%broker, %topic, %error, "a timer is lost: the commit log rejects its message as illegal");
         }
+        // After a failed write, the batch's closing progress record fails too, which makes the broker retry the batch.
         (_, Err(_)) => {}
     }
 }
@@ -239,6 +240,7 @@ mod tests {
 
     #[test]
     fn a_corrupt_timer_pauses_a_dledger_leader_but_is_skipped_by_a_lone_broker() {
+        // The DLedger leader delivers nothing. The lone broker delivers the intact timer and records its progress.
         assert_eq!([true, false].map(deliver_after_corruption), [(0, false), (1, true)]);
     }
 }
