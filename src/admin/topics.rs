@@ -141,17 +141,17 @@ impl Applied {
     }
 }
 
-/// A change of a topic or group.
+/// What an operation did to a topic, group, user or ACL entry on one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// It did not exist before.
+    /// The item was created.
     Created,
-    /// Its settings were changed.
+    /// The item's settings were changed.
     Updated,
-    /// It already had the requested settings.
+    /// The item was already in the requested state.
     Unchanged,
-    /// It was deleted.
+    /// The item was deleted.
     Deleted,
 }
 
@@ -395,6 +395,7 @@ impl AdminClient {
         self.call(broker, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext))).await.map(drop)
     }
 
+    /// Waits until the topic's route shows `settings` for every broker in `applied`.
     async fn wait_for_settings(&self, topic: &str, settings: &TopicSettings, applied: &[Applied]) -> Result<(), Error> {
         let is_visible = |route: &TopicRouteData| {
             applied.iter().all(|applied| {

@@ -64,7 +64,7 @@ pub struct UserSettings {
     pub is_enabled: Option<bool>,
 }
 
-/// A broker's decision about one right of a user.
+/// A broker's decision on whether a user has a right, that is, may perform an action on a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Explanation {
@@ -89,7 +89,7 @@ struct UsersOnBroker {
 /// A broker on which a change must take effect, and the user as that broker currently has it.
 struct Target {
     broker: Broker,
-    /// Whether it is a slave that can copy the users of its master.
+    /// Whether the broker is a slave that can copy the users of its master.
     copies_from_master: bool,
     user: Option<User>,
     password: Option<Secret>,
@@ -126,7 +126,8 @@ impl Target {
         Target { broker: user_list.broker.clone(), copies_from_master: false, user, password: password.flatten() }
     }
 
-    /// Returns whether the user is known to have these settings.
+    /// Returns whether the user exists and has these settings. A password that the broker does not reveal counts as
+    /// different.
     fn has_settings(&self, settings: &UserSettings) -> bool {
         self.user.as_ref().is_some_and(|user| {
             settings.is_super.is_none_or(|is_super| is_super == user.is_super)
@@ -307,6 +308,7 @@ impl AdminClient {
         Partial { value: outcomes, errors }
     }
 
+    /// Sends `request` to `broker`, unless `planned_change` is an error or `Change::Unchanged`.
     async fn apply_to(
         &self,
         broker: &Broker,

@@ -1,7 +1,8 @@
-//! Membership changes, made one at a time and without records in the log.
+//! Raft membership changes, made one at a time. Unlike in standard Raft, a change is not a record in the log. The
+//! membership is saved in the hard state, with the term and vote, and the leader sends it with its heartbeats.
 //!
-//! `hard_state.membership` is the newest membership, and `saved_hard_state.membership` is the one on disk, which is in
-//! effect.
+//! `hard_state.membership` is the newest membership, which may not be saved yet. `saved_hard_state.membership` is the
+//! membership on disk, and only that one is in effect.
 
 use super::core::State;
 use super::{MEMBERS_MAX, MemberChange, MemberId, Membership, Raft};
@@ -85,7 +86,7 @@ impl Raft {
         if leader_state.transfer.is_some() {
             return Err(ChangeRefused::Transferring);
         }
-        // The marker is the first record of the leader's term.
+        // `marker_end` is the end of the term marker, the first record that the leader appends in its term.
         let has_committed_in_term =
             leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
         let majority_has_committed_data = self.majority_matched_offset(leader_state) >= self.committed;

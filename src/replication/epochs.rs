@@ -105,14 +105,14 @@ impl Epochs {
         next_index.checked_sub(1).and_then(|index| self.list.get(index)).map(|epoch| epoch.number)
     }
 
-    /// Returns the end of the epoch that contains `position`, or `None` if no later epoch exists.
+    /// Returns the end of the epoch that contains `position`, or `None` if that is the newest epoch, which has no end.
     #[must_use]
     pub fn epoch_end_at(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let next_index = self.list.partition_point(|epoch| epoch.start <= position);
         self.list.get(next_index).map(|epoch| epoch.start)
     }
 
-    /// Returns a number for the next epoch that is greater than all existing ones.
+    /// Returns the number for the next epoch. It is greater than the numbers of all existing epochs.
     #[must_use]
     pub fn next_number(&self, seed: EpochSeed) -> i32 {
         match self.newest() {
@@ -314,13 +314,16 @@ mod tests {
 
     #[test]
     fn empty_logs_started_in_the_same_second_get_distinct_epochs() {
-        let first = |random| {
+        let first_number = |random| {
             Epochs::default().next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + 300_000_000) * 1_000), random))
         };
-        assert_eq!([first(0), first(1_000), first(FIRST_EPOCH_NUMBER_MAX - 1)], [1, 1_001, 200_000_000]);
+        assert_eq!(
+            [first_number(0), first_number(1_000), first_number(FIRST_EPOCH_NUMBER_MAX - 1)],
+            [1, 1_001, 200_000_000]
+        );
         // The slave has data from the master's previous run, and the master has restarted with an empty disk. Whichever
         // has the higher epoch number, no part of the two logs may count as matching.
-        let (slave, master) = (epochs(&[(first(7), 0)]), epochs(&[(first(3_000_007), 0)]));
+        let (slave, master) = (epochs(&[(first_number(7), 0)]), epochs(&[(first_number(3_000_007), 0)]));
         let consistent_point =
             |own: &Epochs, other: &Epochs| own.consistent_point(PhysicalOffset(900), other, PhysicalOffset(80));
         assert_eq!(

@@ -31,6 +31,7 @@ fn successful_body(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) 
     body
 }
 
+/// Returns the header fields of a request that creates `topic`, with `changes` replacing or adding fields.
 fn topic_fields_with<'a>(topic: &'a str, changes: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
     let mut fields = topic_fields(topic);
     fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
@@ -105,13 +106,15 @@ fn creation_latency_includes_the_wait_for_the_file_write() {
     broker.advance_millis(1_001);
     assert_eq!(broker.take_response(delayed_request).unwrap().code, 0);
     // Each expected row is (what was created, whether it succeeded, latency histogram). `immediate` builds the
-    // histogram of creations that took no time.
+    // histogram of creations that took no time. The buckets end at 10, 100, 1,000, 3,000 and 5,000 ms, and the last
+    // bucket is unbounded.
     let immediate = |buckets| CreationHistogram { buckets, sum_millis: 0 };
-    let topic = |is_system| CreationKind::Topic { is_system };
+    let user_topic = CreationKind::Topic { is_system: false };
+    let system_topic = CreationKind::Topic { is_system: true };
     let expected = [
-        (topic(false), false, immediate([1, 0, 0, 0, 0, 0])),
-        (topic(false), true, CreationHistogram { buckets: [1, 0, 0, 1, 0, 0], sum_millis: 1_001 }),
-        (topic(true), false, immediate([1, 0, 0, 0, 0, 0])),
+        (user_topic, false, immediate([1, 0, 0, 0, 0, 0])),
+        (user_topic, true, CreationHistogram { buckets: [1, 0, 0, 1, 0, 0], sum_millis: 1_001 }),
+        (system_topic, false, immediate([1, 0, 0, 0, 0, 0])),
         (CreationKind::Group, false, immediate([1, 0, 0, 0, 0, 0])),
         (CreationKind::Group, true, immediate([1, 0, 0, 0, 0, 0])),
     ];
@@ -573,7 +576,7 @@ fn offsets_are_reset_on_the_broker_side() {
 }
 
 #[test]
-fn connections_are_listed() {
+fn connected_clients_and_their_subscriptions_are_listed() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     check(

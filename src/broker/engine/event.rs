@@ -67,12 +67,12 @@ pub enum Event {
     TransactionsRead(Box<crate::broker::transactions::TransactionReadResult>),
     /// The index lookup for a timer message that is being recalled finished.
     RecallLookedUp {
-        /// The request.
+        /// The recall request.
         recall: Box<crate::broker::scheduled::timer::handler::recall::Recall>,
         /// The timer's status according to the index.
         status: crate::broker::scheduled::timer::handler::recall::TimerStatus,
     },
-    /// Queues of lite topics were read.
+    /// A store read of the queues of lite topics finished.
     LiteRead(Box<crate::broker::lite::LiteReadResult>),
     /// The push of a reply message to the requesting client finished.
     ReplyPushed {
@@ -137,7 +137,7 @@ pub enum Event {
     },
     /// An input for the Raft state machine of a DLedger member, such as a peer's message or a finished state write.
     Raft(crate::raft::Event),
-    /// The store will take no more messages.
+    /// The store has failed and accepts no more messages.
     StoreFailed {
         /// The cause of the failure.
         reason: String,
@@ -146,7 +146,7 @@ pub enum Event {
     MetadataFetched(FetchedTable),
     /// Like `MetadataFetched`, for a large topic or group table that has already been compared with the local one.
     MetadataCompared(FetchedTable, Differences),
-    /// This slave learned its master's progress, or that the master is unreachable.
+    /// This slave learned the max offset of its master's commit log, or that the master is unreachable.
     MasterStatus(UpstreamStatus),
     /// The NameServers reported the members of the broker group.
     MembersUpdated(Members),
@@ -157,7 +157,7 @@ pub enum Event {
         /// The response, or the error.
         response: Result<Command, String>,
     },
-    /// An attempt to store a message on another master finished.
+    /// An escape finished: a slave's attempt to store a message on another master (Java: `EscapeBridge`).
     Escaped {
         /// The operation that continues with the result.
         then: AfterEscape,

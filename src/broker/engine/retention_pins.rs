@@ -3,7 +3,7 @@
 //! Open transactions and delayed messages in a file that is about to expire are copied forward, that is, appended to
 //! the log again. This module also decides which appends are still accepted when the disk is nearly full.
 //!
-//! `AfterAppend` says what an append is for.
+//! Each append carries an `AfterAppend`, the operation that continues once it is done, which determines its priority.
 
 use super::action::AfterAppend;
 use super::consumption::ConsumerState;
@@ -25,6 +25,7 @@ pub(super) fn retention_backlog(
     context: &BrokerContext,
 ) -> OldestPendingMessages {
     OldestPendingMessages {
+        // The system group `CHECKPOINT_GROUP` stores, as its consumer offset, the oldest half message that may be open.
         oldest_half_offset: Some(
             consumer_state.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
         ),
@@ -53,7 +54,7 @@ impl HaState {
 impl AfterAppend {
     /// Returns the priority, which determines how full the disk may be for the append to be accepted. New sends
     /// (`Send`) are rejected first, and then the records that complete work already accepted, such as a transaction's
-    /// commit (`Pending`). The disk usage limits never reject `Essential` records.
+    /// commit (`PendingWork`). The disk usage limits never reject `Essential` records.
     pub(crate) fn priority(&self) -> Priority {
         match self {
             // Due timer messages are exempt from the limits, because `Core::on_timers_due` has already checked the

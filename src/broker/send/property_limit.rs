@@ -34,13 +34,14 @@ const INFORMATIONAL_PROPERTIES: [&str; 17] = [
 /// Properties that a message needs only while it waits in the schedule topic or the timer topic.
 const DELAY_PROPERTIES: [&str; 3] = [key::DELAY_TIME_LEVEL, key::REAL_QUEUE_ID, key::REAL_TOPIC];
 
-/// Space for the property in which the store records a message's offset in its lite topic: the property's name, two
-/// separators and at most 15 digits.
+/// Space reserved for the property that the store adds later to record a message's offset in its lite topic: the
+/// property's name, two separators and at most 15 digits.
 const LITE_OFFSET_BYTES: usize = key::INNER_MULTI_QUEUE_OFFSET.len() + 17;
 
 /// Removes dispensable properties until the message is within the limit. Returns whether it now fits.
 ///
-/// A retry whose delay properties do not fit goes to its retry topic without a delay.
+/// If a retry does not fit together with its delay properties, this function redirects it from the schedule topic to
+/// its retry topic, so that it is delivered without a delay.
 pub(crate) fn shrink_to_limit(message: &mut NewMessage) -> bool {
     if message.properties.len() + LITE_OFFSET_BYTES <= properties::LENGTH_MAX {
         return true;

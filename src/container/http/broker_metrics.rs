@@ -1,4 +1,4 @@
-//! Conversion of a broker's metrics snapshot to series, with the names that a Java 5.5.0 broker exports.
+//! Conversion of a broker's metrics snapshot to Prometheus series, with the names that a Java 5.5.0 broker exports.
 //!
 //! A `MetricsSource` is a callback that adds samples to the `/metrics` response. It is called once for each family
 //! (metric name). In each call, its argument `out` collects only the current family and ignores other samples.
@@ -64,6 +64,7 @@ pub(super) fn sources(owner: &OwnerLabels, snapshot: &Arc<Snapshot>) -> Vec<Metr
     broker_sources.into_iter().chain((0..longest).step_by(SLICE_LEN).map(slice_source)).collect()
 }
 
+/// Returns up to `SLICE_LEN` items from index `start` on, or none if `start` is beyond the end of `list`.
 fn slice_at<T>(list: &[T], start: usize) -> &[T] {
     let rest = list.get(start..).unwrap_or_default();
     &rest[..rest.len().min(SLICE_LEN)]

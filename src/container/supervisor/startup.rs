@@ -16,6 +16,11 @@ use crate::store::Progress;
 
 use super::store_dirs::check_for_overlooked_store;
 
+// A blocking job reaches the I/O pool through a share, which has a scheduling weight and a limit on its jobs. Each job
+// in this module gets a share of its own.
+const POOL_SHARE_WEIGHT: usize = 1;
+const POOL_SHARE_JOBS_MAX: usize = 1;
+
 /// Starts the broker in a separate task, so that a panic during startup fails the broker and not the task that
 /// supervises and restarts it. `owner` is the broker's name in logs, and `other_roots` are the store directories of the
 /// container's other brokers. `progress` receives the progress of the store's recovery.
@@ -30,8 +35,8 @@ pub(super) async fn start_broker(
         (Arc::clone(config), Arc::clone(other_roots), Arc::clone(progress), env.clone());
     let task = async move {
         let (job_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
-        // Jobs reach the I/O pool through a share. This one has the scheduling weight 1 and accepts one job.
-        let pool_share = task_env.pool.create_share(1, 1);
+        // Check that the broker's messages are not in some unused directory, which suggests a wrong store path.
+        let pool_share = task_env.pool.create_share(POOL_SHARE_WEIGHT, POOL_SHARE_JOBS_MAX);
         let check_result = pool_share.run(move || check_for_overlooked_store(&*disk, &job_config, &other_roots)).await;
         check_result.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;
         let started = broker::start(Arc::clone(&config), &task_env, progress, peer_channels).await;
@@ -51,7 +56,7 @@ pub(super) async fn start_broker(
 async fn explain_failure(env: &Env, config: &Arc<config::Broker>, error: String) -> String {
     let (config, reason) = (Arc::clone(config), error.clone());
     let explain = move || with_write_access_hint(reason, &[&config.store.root, &config.store.commit_log]);
-    env.pool.create_share(1, 1).run(explain).await.unwrap_or(error)
+    env.pool.create_share(POOL_SHARE_WEIGHT, POOL_SHARE_JOBS_MAX).run(explain).await.unwrap_or(error)
 }
 
 /// Returns the broker's configuration with its host names resolved to their current addresses. `bind` is the address

@@ -101,6 +101,7 @@ pub(super) struct Session {
 
 #[derive(Default)]
 struct Grants {
+    /// Each caller (an identity under which requests were allowed), with the rights that it relies on.
     by_caller: Vec<(Caller, BTreeSet<Right<'static>>)>,
     /// The estimated memory that `by_caller` uses.
     bytes: usize,
@@ -109,6 +110,7 @@ struct Grants {
     valid_under: Option<Rules>,
     /// The rules that were in force when `GRANT_BYTES_MAX` first kept a grant from being recorded.
     rules_at_overflow: Option<Rules>,
+    /// Whether a grant was found to be revoked, so that the connection has been closed.
     is_revoked: bool,
 }
 
@@ -154,6 +156,8 @@ impl Grants {
         true
     }
 
+    /// Returns the first grant that does not hold under `rules`. If some grants could not be recorded, any change of
+    /// the rules counts as a revocation.
     fn find_revoked(&self, rules: &Rules, client_ip: IpAddr) -> Option<Revocation> {
         let revoked = self.by_caller.iter().find_map(|(caller, rights)| {
             let (resource, reason) = if BrokerPolicy::is_still_authenticated(rules, caller, client_ip) {

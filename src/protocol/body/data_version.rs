@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::ids::Millis;
 
-/// Java: `DataVersion`. Versions are ordered by state version, then counter, then time.
+/// Java: `DataVersion`. Versions are ordered by `state_version`, then `counter`, then `timestamp`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataVersion {

@@ -1,4 +1,5 @@
-//! Bodies for static (logical queue) topics. mqcontainer passes their mappings on but does not serve such topics.
+//! Bodies for static (logical queue) topics. mqcontainer's NameServer includes the mappings that Java brokers register
+//! in its routes, but an mqcontainer broker does not serve such topics.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use super::header;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
 header! {
-    /// Delete a group (207 DELETE_SUBSCRIPTIONGROUP).
+    /// Deletes a group (207 DELETE_SUBSCRIPTIONGROUP).
     DeleteGroupRequest<'a> = "DeleteSubscriptionGroupRequestHeader" {
         /// Consumer group.
         group_name: &'a str => "groupName",
@@ -66,7 +66,7 @@ header! {
 }
 
 header! {
-    /// Producers of a group (204 GET_PRODUCER_CONNECTION_LIST).
+    /// Lists the connected producers of a group (204 GET_PRODUCER_CONNECTION_LIST).
     ProducerGroupRequest<'a> = "GetProducerConnectionListRequestHeader" {
         /// Producer group.
         producer_group: &'a str => "producerGroup",
@@ -93,7 +93,7 @@ header! {
 }
 
 header! {
-    /// Subscription of a group to a topic (345 QUERY_SUBSCRIPTION_BY_CONSUMER).
+    /// Queries the subscription of a group to a topic (345 QUERY_SUBSCRIPTION_BY_CONSUMER).
     QuerySubscriptionRequest<'a> = "QuerySubscriptionByConsumerRequestHeader" {
         /// Consumer group.
         group: &'a str => "group",
@@ -107,8 +107,8 @@ header! {
     CorrectionOffsetRequest<'a> = "QueryCorrectionOffsetHeader" {
         /// The groups to leave out, separated by `,`.
         filter_groups: Option<&'a str> => "filterGroups",
-        /// The group to compare with, which may be one of those left out. If it is behind a queue's smallest offset,
-        /// the response has `Long.MAX_VALUE` for that queue.
+        /// The group to compare with, which may be one of those left out. If its consumer offset in a queue is below
+        /// that queue's smallest offset, the response has `Long.MAX_VALUE` for that queue.
         compare_group: &'a str => "compareGroup" or "",
         /// Topic.
         topic: &'a str => "topic",
@@ -130,7 +130,7 @@ header! {
 }
 
 header! {
-    /// Forbid or allow a group to read a topic (353 UPDATE_AND_GET_GROUP_FORBIDDEN).
+    /// Forbids or allows a group to read a topic (353 UPDATE_AND_GET_GROUP_FORBIDDEN).
     GroupForbiddenRequest<'a> = "UpdateGroupForbiddenRequestHeader" {
         /// Consumer group.
         group: &'a str => "group",

@@ -55,9 +55,11 @@ pub(super) fn write_standard(content: &[u8], invalid_text: InvalidText, out: &mu
 fn write_escape(text: &[u8], out: &mut Vec<u8>) -> usize {
     let next_unit = || text.get(UNICODE_ESCAPE_BYTES..).and_then(code_unit);
     let (replacement, consumed): (&[u8], usize) = match code_unit(text) {
+        // A high surrogate followed by a low surrogate is a valid pair.
         Some(0xd800..0xdc00) if matches!(next_unit(), Some(0xdc00..0xe000)) => {
             (&text[..2 * UNICODE_ESCAPE_BYTES], 2 * UNICODE_ESCAPE_BYTES)
         }
+        // Any other surrogate is unpaired.
         Some(0xd800..0xe000) => (b"?", UNICODE_ESCAPE_BYTES),
         _ if text.starts_with(b"\\'") => (b"'", 2),
         _ => (&text[..text.len().min(2)], text.len().min(2)),

@@ -18,7 +18,7 @@ pub struct Directives<'p> {
     pub waits_for_store: bool,
     /// `UNIQ_KEY`, the message id that the client generated.
     pub unique_key: Option<&'p str>,
-    /// Whether a property is present that only brokers set, see [`Directives::BROKER_PROPERTIES`] and
+    /// Whether a property is present that a producer should not set: one of [`Directives::BROKER_PROPERTIES`] or
     /// [`Directives::DELIVERY_PROPERTIES`].
     pub has_broker_properties: bool,
 }
@@ -75,6 +75,7 @@ impl<'p> Directives<'p> {
                 key::DELAY_TIME_LEVEL => directives.delay_level = value.parse().unwrap_or(0),
                 key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => directives.timed = true,
                 key::SHARDING_KEY => directives.ordered = true,
+                // These two common properties are matched here to skip the list searches below.
                 key::KEYS | key::TAGS => {}
                 name => {
                     directives.has_broker_properties |= Directives::BROKER_PROPERTIES.contains(&name)

@@ -38,6 +38,8 @@ pub const RECORD_SIZE_MIN: usize = 91;
 const HEADER_SIZE: usize = 8;
 
 // The byte offsets of fields within a record.
+const MAGIC_AT: usize = 4;
+const BODY_CRC_AT: usize = 8;
 const QUEUE_OFFSET_AT: usize = 20;
 const PHYSICAL_OFFSET_AT: usize = 28;
 const SYS_FLAG_AT: usize = 36;
@@ -51,12 +53,12 @@ pub enum RecordError {
     /// The record extends beyond the available bytes.
     #[error("the record needs {needed} bytes, but only {available} are available")]
     NeedMore {
-        /// The record's size, or 8 if even its header is incomplete.
+        /// The record's size, or the header's size (8) if even the header is incomplete.
         needed: usize,
         /// The number of bytes available.
         available: usize,
     },
-    /// The filler at the end of a file.
+    /// The bytes are the filler at the end of a file.
     #[error("end of the file, {remaining} bytes remain in it")]
     Blank {
         /// Bytes from the filler's start to the file's end.
@@ -170,7 +172,7 @@ impl<'a> RecordFrame<'a> {
         let Some([high, low]) = record.get(topic_length_at..).and_then(<[u8]>::first_chunk).copied() else {
             return Vec::new();
         };
-        let is_v1 = i32_at(4) == Some(MAGIC_V1);
+        let is_v1 = i32_at(MAGIC_AT) == Some(MAGIC_V1);
         let topic_size = if is_v1 { 1 + usize::from(high) } else { 2 + usize::from(u16::from_be_bytes([high, low])) };
         vec![topic_length_at, topic_length_at + topic_size]
     }
@@ -207,7 +209,7 @@ impl<'a> RecordFrame<'a> {
         (has_valid_ports && rest.len() == topic_size + 2 + properties_len).then_some(RecordFrame {
             physical_offset: PhysicalOffset(physical_offset),
             sys_flag,
-            body_crc: i32_at(8)?.cast_unsigned(),
+            body_crc: i32_at(BODY_CRC_AT)?.cast_unsigned(),
             body: &record[body_at..body_end],
         })
     }
@@ -263,7 +265,7 @@ impl<'a> RecordView<'a> {
         let bytes = bytes
             .get(..header.total_size)
             .ok_or(RecordError::NeedMore { needed: header.total_size, available: bytes.len() })?;
-        let mut reader = Reader { record: bytes, at: 8 };
+        let mut reader = Reader { record: bytes, at: HEADER_SIZE };
         let stored_crc = u32::from_be_bytes(reader.read_array()?);
         let queue_id = QueueId(i32::from_be_bytes(reader.read_array()?));
         let flag = i32::from_be_bytes(reader.read_array()?);
@@ -410,6 +412,7 @@ impl<'a> Reader<'a> {
         Ok(SocketAddr::new(ip, port))
     }
 
+    /// Returns the error for a record whose parts need `extra_bytes` more than the bytes read so far.
     fn length_mismatch(&self, extra_bytes: i64) -> RecordError {
         RecordError::LengthMismatch {
             stated: i32::try_from(self.record.len()).unwrap_or(i32::MAX),
@@ -510,10 +513,12 @@ pub(crate) fn encode_with_crc(record: &NewRecord<'_>, crc: u32, out: &mut BytesM
     out.put_u32(crc);
     out.put_i32(record.queue_id.0);
     out.put_i32(record.flag);
+    // Placeholders for the queue offset and the commit log offset.
     out.put_slice(&[0; SYS_FLAG_AT - QUEUE_OFFSET_AT]);
     out.put_i32(sys_flag_with_host_bits(record));
     out.put_i64(record.born_timestamp.0);
     put_host(&record.born_host, out);
+    // Placeholder for the store timestamp.
     out.put_i64(0);
     put_host(&record.store_host, out);
     out.put_i32(record.reconsume_times);

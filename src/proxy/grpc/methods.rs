@@ -32,7 +32,8 @@ const REFLECTION_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
 type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Code, GrpcFailure>> + Send + 'c>>;
 
 /// Reads a request, checks that the caller is authorized and has sent a client id, and serves the request. An error is
-/// sent as the response's status, and a response without a status gets OK.
+/// sent as the response's status, and a response without a status gets OK. `$read` is the future that reads the
+/// request, and `$serve` is the function that serves it.
 macro_rules! serve_unary {
     ($serve:path, $call:ident, $read:expr) => {{
         let request = $read.await?;
@@ -54,6 +55,8 @@ macro_rules! unary {
     };
 }
 
+/// Sends the encoded response in `result`, or a response that holds only the status of the error. Returns the RocketMQ
+/// status code that was sent.
 async fn respond(responses: &mut Responses, result: Result<(Code, Vec<u8>), Error>) -> Result<Code, GrpcFailure> {
     // All response types have their status in the same protobuf field, so any type can carry the error.
     let error_response =
@@ -124,6 +127,7 @@ async fn send(call: &mut Call) -> Result<Code, GrpcFailure> {
 /// Reads a `SendMessage` request. Before decoding it, checks the number of messages and the total size of all fields
 /// other than the message bodies. Once decoded, those fields take many times their encoded size in memory.
 async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, GrpcFailure> {
+    // The protobuf field numbers of `SendMessageRequest.messages` and `Message.body`.
     const MESSAGES_FIELD: u32 = 1;
     const BODY_FIELD: u32 = 4;
     let send_bytes_max = call.caller.shared().options.send_bytes;

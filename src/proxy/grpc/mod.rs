@@ -8,7 +8,7 @@
 //! call             the headers, messages and trailers of one call
 //! frames           converts between bytes and messages, without I/O
 //! gzip             decompresses a request
-//! authority        overwrites the :authority header, whose value the h2 crate might reject
+//! authority        overwrites the :authority header, because the h2 crate might reject the client's value
 //! header_filter    removes headers that h2 need not decode
 //! metadata         the headers that the Proxy uses
 //! buffered_socket  batches reads and writes

@@ -31,7 +31,8 @@ use crate::store::shared::Shared;
 const DIR_NAME: &str = "set-aside";
 /// Name of the subdirectory for a copy in progress. It is renamed when the copy is complete.
 const UNFINISHED_DIR_NAME: &str = "unfinished";
-/// Maximum number of quarantined logs. At this limit, no further log tail is discarded until an operator removes some.
+/// Maximum number of quarantined logs. At this limit, the replica cannot truncate its log until an operator removes
+/// some of the quarantined logs.
 const QUARANTINED_LOGS_MAX: usize = 16;
 /// The log is copied in pieces of this many bytes.
 const COPY_CHUNK_BYTES: usize = 1 << 20;
@@ -142,6 +143,7 @@ pub(crate) fn quarantine_store_if_requested(
     for path in paths.filter(|path| !kept_paths.contains(path) && !log_dir.starts_with(path)) {
         let to = quarantine_dir.join(path.file_name().unwrap_or_default());
         let cross_device = io::ErrorKind::CrossesDevices;
+        // A link to a directory elsewhere is not renamed, but treated like a rename that failed across devices.
         match if is_link_to_other_dir(disk, root, &path) { Err(cross_device.into()) } else { disk.rename(&path, &to) } {
             // For a mount point or a link to another disk, move only the contents, so that new data goes to the same
             // disk.
@@ -182,9 +184,9 @@ fn is_link_to_other_dir(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
     device_and_inode(&path.join("..")).is_some_and(|parent_id| Some(parent_id) != device_and_inode(root))
 }
 
-/// Moves the files of the directory `from` to `to`, and leaves `from` itself in place. If `to` is on another disk, they
-/// go to a directory under `from/set-aside` instead. Subdirectories, which hold consume queues, are not moved; they are
-/// deleted when the store opens without a log.
+/// Moves the files of the directory `from` to `to`, and leaves `from` itself in place. If `to` is on another disk, the
+/// files go to a directory under `from/set-aside` instead. Subdirectories, which hold consume queues, are not moved;
+/// they are deleted when the store opens without a log.
 fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
     let same_disk_dir = from.join(DIR_NAME).join(to.parent().and_then(Path::file_name).unwrap_or_default());
     let mut to = to.to_owned();

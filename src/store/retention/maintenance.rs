@@ -15,7 +15,10 @@
 //! - The *checkpoint* records the log position up to which the queues and the index are durable.
 //! - *Pending work* is work that the broker has accepted but not finished, such as a timer message or an open
 //!   transaction. It *pins* its log file, so that retention does not delete the file.
-//! - The broker releases a pin by *copying the work forward*: it appends the record again at the end of the log.
+//! - The broker releases a pin by *copying the work forward*: it appends the record again at the end of the log. The
+//!   *headroom* is the disk space that is kept free for such copies.
+//! - *Forced cleaning* deletes unexpired log files, because disk usage is above `diskSpaceCleanForciblyRatio`.
+//! - A *leader* is the store of a master or DLedger leader, and a *follower* is the store of any other replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,10 +82,12 @@ pub(crate) struct Maintenance {
     last_checkpoint: Moment,
     pub(super) last_disk_check: Option<Moment>,
     pub(crate) clock_jumps: policy::ClockJumps,
+    /// Decides which pinned log files are kept, and tracks the copying of their pending work.
     pins: RetentionPins,
     /// Position of the oldest record that the broker or the timer wheel needs, apart from the half and delayed messages
     /// in `oldest_pending`.
     pinned_from: Option<PhysicalOffset>,
+    /// The queue offsets of the oldest half and delayed messages that retention must keep.
     oldest_pending: OldestPendingMessages,
     /// How many of the queues loaded or created since the store was opened have files on disk. The rest of them get
     /// their files at the next checkpoint.
@@ -188,7 +193,7 @@ impl Maintenance {
             is_scanning_offsets: false,
             last_preallocated_segment: None,
         };
-        maintenance.note_unsynced(unsynced_files.into_iter());
+        maintenance.track_unsynced(unsynced_files.into_iter());
         maintenance
     }
 
@@ -225,7 +230,7 @@ impl Maintenance {
     }
 
     /// Records written files that need an fsync. A file stays marked as new until its directory has been fsynced.
-    fn note_unsynced(&mut self, files: impl Iterator<Item = QueueFile>) {
+    fn track_unsynced(&mut self, files: impl Iterator<Item = QueueFile>) {
         for written in files {
             let entry = self.unsynced_files.entry((written.queue.serial, written.file.file_start));
             let file = entry.or_insert_with(|| written.clone());
@@ -242,8 +247,8 @@ impl Store {
         self.maintenance.last_disk_check = None;
     }
 
-    /// Sets the oldest record that the broker still needs. Retention keeps it until it is copied forward
-    /// ([`crate::store::View::pending_deletion_end`]).
+    /// Sets the position of the oldest record that the broker still needs. Retention keeps that record until it is
+    /// copied forward ([`crate::store::View::pending_deletion_end`]).
     pub fn pin_pending_work_from(&mut self, position: Option<PhysicalOffset>) {
         self.maintenance.pinned_from = position.into_iter().chain(self.timer_retention_pin()).min();
     }
@@ -377,7 +382,8 @@ impl Store {
     pub(in crate::store) fn plan_tail_write(&mut self, now: Now, with_checkpoint: bool) -> WriteTails {
         let writes_all_tails = with_checkpoint || self.is_tail_memory_high();
         let queues = Some(if writes_all_tails { TailSelection::All } else { TailSelection::Long });
-        // A checkpoint that leaves keys out would lose them in a crash.
+        // Index keys are written only if `new_index_file_name` is set; the name is used if a new file is needed. A
+        // checkpoint always writes them, because recovery does not rebuild the keys of records that it covers.
         let new_index_file_name =
             (with_checkpoint || self.is_index_write_due(now.steady)).then(|| index_file_name(now.wall));
         if new_index_file_name.is_some() {
@@ -442,6 +448,8 @@ impl Store {
         }
     }
 
+    /// Returns when the next disk usage check is due, or `None` while a check or a deletion of log files is running.
+    /// `Moment(0)` means that the check is due at once.
     pub(crate) fn disk_check_deadline(&self) -> Option<Moment> {
         if self.maintenance.is_checking_disk || self.maintenance.is_deleting_segments {
             return None;
@@ -459,7 +467,7 @@ impl Store {
     pub(in crate::store) fn on_tails_written(&mut self, written: TailsWritten, events: &mut Vec<Event>) {
         self.maintenance.is_job_running = false;
         self.maintenance.tail_units -= written.unit_count;
-        self.maintenance.note_unsynced(written.files.into_iter().filter(|file| !file.queue.is_deleted()));
+        self.maintenance.track_unsynced(written.files.into_iter().filter(|file| !file.queue.is_deleted()));
         if let Some(index) = written.index {
             self.maintenance.unsynced_index_files.extend(index.written_files.iter());
             self.shared.index.complete_write(index);
@@ -509,9 +517,9 @@ impl Store {
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);
         // On an almost full disk, the copies from the next pinned file may fit only after the files in `to_delete` are
         // gone, so copying waits for their deletion.
-        let has_space = !disk.has_only_headroom_left() || decision.to_delete.is_empty();
+        let has_space_for_copies = !disk.has_only_headroom_left() || decision.to_delete.is_empty();
         // Ask the broker to copy the pending work below this position forward.
-        let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space);
+        let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space_for_copies);
         self.shared.pending_deletion_end.store(copy_forward_before.unwrap_or_default().0, Ordering::Relaxed);
         // Decide whether pending messages are still delivered on a disk that is too full for sends. A delivery appends
         // a record, so it helps only if retention can then delete the old record:
@@ -616,8 +624,8 @@ impl Store {
         (self.maintenance.segments_to_delete, self.maintenance.is_deleting_segments) = (segments, true);
     }
 
-    /// Handles the end of a job that deletes the queues of topics. The job's `checkpoint` is the one on disk, even if
-    /// the job failed.
+    /// Handles the end of a job that deletes the queues of topics. The job returns the `checkpoint` that is now on
+    /// disk, whether or not the deletion succeeded.
     pub(crate) fn on_topics_deleted(&mut self, (checkpoint, result): (Checkpoint, Result<(), Error>)) {
         self.maintenance.is_job_running = false;
         self.maintenance.is_checkpoint_requested = true;

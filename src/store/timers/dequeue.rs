@@ -5,7 +5,8 @@
 //! timer. Progress is the set of timers that are done, and a progress record stores it in the commit log.
 //!
 //! A timer is requeued, or copied forward, when its record is appended to the timer topic again. A timer that a Java
-//! broker has requeued is called rolled.
+//! broker has requeued is called rolled. The wheel (Java: `TimerWheel`) holds the slots, and its span is how far into
+//! the future they reach.
 //!
 //! Timers are delivered in tick order, and within a tick in send order. The exception is a burst (a very large slot):
 //! later ticks are delivered ahead of it, and it fills only the remaining capacity of each batch. A timer is done only
@@ -82,6 +83,7 @@ struct BatchBuilder {
     batch: DueBatch,
     /// Whether any unit was consumed, even if it was only skipped, or earlier progress still has to be recorded.
     has_progressed: bool,
+    /// Number of units that may still be added to this batch, including those that are skipped.
     timers_left: usize,
     bytes_left: usize,
     /// Number of timer log units that may still be read for this batch.
@@ -193,6 +195,7 @@ impl Wheel {
             has_progressed: is_appending && self.has_unlogged_progress(),
             timers_left: if is_appending { APPEND_BATCH_TIMERS_MAX } else { ESCAPE_BATCH_TIMERS_MAX },
             // Use only half of the available disk space, since other appends may come before the batch.
+            // If no space is available, only a batch of requeued timers is accepted, and it may have the full size.
             bytes_left: if available_bytes == 0 {
                 BATCH_BYTES_MAX
             } else {
@@ -271,6 +274,7 @@ impl Wheel {
             while !builder.is_full()
                 && let Some(unit) = units.pop()
             {
+                // A recall is never delivered. Like a timer, it is requeued if it is due beyond the wheel's span.
                 let record = if unit.is_recall && !unit.is_beyond_span {
                     None
                 } else {
@@ -355,7 +359,8 @@ impl Wheel {
     /// store does not deliver duplicates. Java expects the slot to have a unit only for the newest record of a rolled
     /// message.
     pub(super) fn mark_superseded_as_done(&mut self, time: Millis, slot: Slot) -> Result<(), Error> {
-        let mut scan = TickScan::new(Tick::new(time, false), slot);
+        let is_second_half = false;
+        let mut scan = TickScan::new(Tick::new(time, is_second_half), slot);
         // The first pass finds the rolled records, and the second marks the records that they supersede. One pass from
         // newest to oldest is not enough, because a superseded record that was copied forward lies after the rolled one
         // in the log.
@@ -399,10 +404,15 @@ impl Wheel {
         }))
     }
 
+    /// Reads a unit's record from the commit log. Returns `None` if the record is corrupt or deleted, and then sets
+    /// `has_lost_timers` unless the timer is already done.
     fn read_record(&mut self, unit: &TimerUnit) -> Result<Option<Bytes>, Error> {
+        let check_body = true;
         let record = match self.view.shared.log.read(unit.physical_offset, unit.size as usize, ReadMode::Blocking) {
             Err(ReadError::Failed(error)) => return Err(error),
-            read => read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical_offset, true)),
+            read => {
+                read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical_offset, check_body))
+            }
         };
         if record.is_none() && !self.done.is_done(unit.tick, unit.queue_offset) {
             tracing::error!(position = %unit.physical_offset, "the record of a timer message is corrupt or deleted; skipping it");

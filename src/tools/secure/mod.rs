@@ -32,7 +32,7 @@ const CA_KEY_FILE: &str = "ca.key";
 const SERVER_CERTIFICATE_FILE: &str = "server.crt";
 const SERVER_KEY_FILE: &str = "server.key";
 
-/// Random bytes in a secret.
+/// The number of random bytes in a secret.
 const SECRET_BYTES: usize = 24;
 
 /// Create random credentials and certificates, and print the settings that use them
@@ -108,6 +108,7 @@ pub fn run(
     log: &mut dyn FnMut(&str),
 ) -> Result<String, Error> {
     let dir = std::path::absolute(&arguments.dir).map_err(file_error(&arguments.dir))?;
+    // The path goes into the printed settings, where `${` would start a placeholder.
     let dir_text = dir.to_str().filter(|text| !text.contains(char::is_control) && !text.contains("${"));
     let instructions = instructions::text(dir_text.ok_or_else(|| Error::Path(dir.clone()))?.trim_end_matches('/'));
     let hosts = certificates::host_names(&arguments.host, local_address)?;

@@ -1,5 +1,5 @@
-//! Fetching of queue ends: the max offsets of queues whose messages expired before a replica began to replicate. This
-//! module does no I/O.
+//! Fetching of queue ends, which are the max offsets of the leader's queues. A new replica needs them for the queues
+//! whose messages all expired before it began to replicate. This module does no I/O.
 //!
 //! 1. The leader (the master or DLedger leader) sends data that starts at a nonzero offset, while the replica's log is
 //!    still empty. The replica refuses the data (`handler/slave.rs`).
@@ -155,7 +155,7 @@ impl QueueEndsFetcher {
     /// Returns whether an empty log may start at `log_start`. `ends_position` is the commit log offset that the leader
     /// had reached when it reported its queue ends. If that offset is before `log_start`, the messages in between are
     /// covered neither by that report nor by replication. Outside DLedger mode, the log may also start once the wait
-    /// has timed out.
+    /// has timed out. `ends_position` is `None` if no queue ends are known.
     pub(super) fn may_start_log_at(
         &self,
         context: &BrokerContext,
@@ -268,6 +268,8 @@ mod tests {
     use crate::broker::testing::{TestBroker, command};
 
     const LOG_START: PhysicalOffset = PhysicalOffset(500);
+    /// The value of the `in_dledger` argument: the brokers of these tests are plain slaves.
+    const NOT_IN_DLEDGER: bool = false;
 
     /// Returns the request that the broker now sends upstream, if any.
     fn take_request(broker: &mut TestBroker) -> Option<Command> {
@@ -305,7 +307,7 @@ mod tests {
             now,
             LOG_START,
             None,
-            false,
+            NOT_IN_DLEDGER,
         );
         assert_eq!(take_request(&mut broker).map(|command| command.code), Some(own::QUEUE_ENDS));
         assert_eq!(take_request(&mut broker), None, "only one query is in flight");
@@ -318,7 +320,7 @@ mod tests {
                     &broker.machine.core.context,
                     LOG_START,
                     None,
-                    false
+                    NOT_IN_DLEDGER
                 )
         );
         broker.advance_millis(WAIT_TIMEOUT_MILLIS);
@@ -326,7 +328,7 @@ mod tests {
             &broker.machine.core.context,
             LOG_START,
             None,
-            false
+            NOT_IN_DLEDGER
         ));
 
         // After a restart, the slave has the log and keeps querying.
@@ -341,14 +343,14 @@ mod tests {
             now,
             LOG_START,
             ends_position(500),
-            false,
+            NOT_IN_DLEDGER,
         );
         assert_eq!(
             [499, 500].map(|end| broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(
                 &broker.machine.core.context,
                 LOG_START,
                 ends_position(end),
-                false
+                NOT_IN_DLEDGER
             )),
             [false, true]
         );
@@ -387,7 +389,7 @@ mod tests {
             now,
             LOG_START,
             None,
-            false,
+            NOT_IN_DLEDGER,
         );
         take_request(&mut broker);
         complete_query(&mut broker, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));

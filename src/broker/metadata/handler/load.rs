@@ -57,8 +57,9 @@ pub(crate) struct UnusableFile {
 /// The result of reading and validating a file.
 enum FileContent {
     Valid(Vec<u8>),
-    /// The file has no content that an operator could repair.
+    /// The file has no content that an operator could repair. The value is `MISSING` or `EMPTY`.
     MissingOrEmpty(&'static str),
+    /// The file is not valid JSON or does not hold the expected table. The value describes the problem.
     Corrupt(String),
 }
 
@@ -122,10 +123,10 @@ fn load_file(
     Ok(content)
 }
 
-/// Returns whether the consumer offsets file with content `one` is newer than the one with content `other`.
-fn is_newer(one: &[u8], other: &[u8]) -> bool {
-    let tables = (ConsumerOffsets::from_json(one), ConsumerOffsets::from_json(other));
-    matches!(tables, (Ok(one), Ok(other)) if one.is_newer_than(&other))
+/// Returns whether the consumer offsets file with content `first` is newer than the file with content `second`.
+fn is_newer(first: &[u8], second: &[u8]) -> bool {
+    let tables = (ConsumerOffsets::from_json(first), ConsumerOffsets::from_json(second));
+    matches!(tables, (Ok(first), Ok(second)) if first.is_newer_than(&second))
 }
 
 fn find_valid_file(disk: &dyn Disk, dir: &Path, file: MetadataFile) -> Result<FileSearch, StartError> {
@@ -154,6 +155,7 @@ fn find_valid_file(disk: &dyn Disk, dir: &Path, file: MetadataFile) -> Result<Fi
     Ok(search)
 }
 
+// The descriptions of a missing and an empty file. They appear in messages, and also distinguish the two cases.
 const MISSING: &str = "it is missing";
 const EMPTY: &str = "it is empty";
 
@@ -165,6 +167,7 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: MetadataFile) -> std::i
     if content.starts_with(BYTE_ORDER_MARK) {
         content.drain(..BYTE_ORDER_MARK.len());
     }
+    // The file is empty if, apart from whitespace and zero bytes, it holds nothing or only `{}`.
     let text = content.iter().filter(|byte| !byte.is_ascii_whitespace() && **byte != 0);
     if matches!(text.take(3).collect::<Vec<_>>()[..], [] | [b'{', b'}']) {
         return Ok(FileContent::MissingOrEmpty(EMPTY));

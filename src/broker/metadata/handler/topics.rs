@@ -242,7 +242,8 @@ pub(crate) fn all_topics(metadata: &Metadata, command: &Command) -> Result<Compu
         header.topic_seq,
         header.max_topic_num,
     );
-    Ok(Computation::new(page.as_ref().map_or(topic_count, Page::entries_visited).min(topic_count), move || {
+    let entries_to_visit = page.as_ref().map_or(topic_count, Page::entries_visited).min(topic_count);
+    Ok(Computation::new(entries_to_visit, move || {
         let mut response = ok_json(&TopicConfigAndMapping {
             data_version: topics.version,
             topic_config_table: topics.to_map(page.as_ref()),
@@ -310,6 +311,8 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
 ///
 /// If the table has changed since the client's first page, paging restarts from the beginning. If only one entry would
 /// remain after this page, the page includes it, because the Java client requests no further page for a single entry.
+///
+/// `client_version` is the table's `DataVersion`, as JSON, that the client received with its first page.
 pub(crate) fn requested_page(
     command: &Command,
     table_version: DataVersion,
@@ -329,7 +332,8 @@ pub(crate) fn requested_page(
     let page_size =
         page_size.and_then(|page_size| usize::try_from(page_size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
     let page_size = if first_index + page_size + 1 == entry_count { page_size + 1 } else { page_size };
-    // An mqcontainer slave also sends the name of the last entry that it has received.
+    // An mqcontainer slave also sends the name of the last entry that it has received, so that the start of the page
+    // can be found without iterating over all earlier entries.
     let after = command.ext.get(AFTER_NAME_FIELD).filter(|_| first_index > 0).map(Arc::from);
     Some(Page { positions: first_index..first_index + page_size, after })
 }

@@ -1,4 +1,4 @@
-//! The table of a broker's checkpoints, indexed by message, expiry time, position in the revive topic and attempt id.
+//! The table of a broker's POP checkpoints, indexed by message, expiry time, revive topic position and attempt id.
 //!
 //! A *lease* is the record of one in-flight message, and a *checkpoint* groups the leases that expire together. A lease
 //! is *pinned* if the committed offset must not pass it, because its message is ordered or its checkpoint is not in the
@@ -19,11 +19,12 @@ pub struct Cursor {
     /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
     /// a reset, changed it.
     pub committed: Option<QueueOffset>,
-    /// The number of the commit round that must finish before this queue's offset may be committed outside a round. It
-    /// is set when a message is copied, for example to a retry topic. The committed offset must not pass that message
-    /// until the copy is durable, which is certain once the round has finished.
+    /// The number of the commit round after which all copies of this queue's messages, such as those in a retry topic,
+    /// are durable. It is set when a message is copied. The committed offset must not pass a message whose copy is not
+    /// durable, so until that round has finished, this queue's offset is committed only as part of a round.
     pub(super) copies_durable_after_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
+    /// The offsets of the messages whose leases are pinned.
     pinned: BTreeSet<QueueOffset>,
     /// The in-flight messages that the next pop redelivers.
     visible: BTreeSet<QueueOffset>,
@@ -200,7 +201,7 @@ impl LeaseTable {
         self.expired.iter().copied()
     }
 
-    /// Returns the lowest offset of a revive queue that is still needed, and the checkpoint that needs it.
+    /// Returns the lowest offset of a revive queue that recovery must still replay, and the checkpoint that needs it.
     #[must_use]
     pub fn oldest_in_revive_queue(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
         let lower_bound = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());

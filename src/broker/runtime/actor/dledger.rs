@@ -48,7 +48,8 @@ impl ActorHost {
     /// state can never be loaded in its place.
     pub(super) fn save_raft_state(&mut self, hard_state: HardState) {
         let (path, content) = (self.resources.raft_state_file.clone(), hard_state.to_file().into_bytes());
-        self.replace_file(path, content, None, move |result| {
+        let backup_path = None;
+        self.replace_file(path, content, backup_path, move |result| {
             Event::Raft(match result {
                 Ok(()) => raft::Event::Saved { hard_state },
                 Err(reason) => raft::Event::SaveFailed { reason },

@@ -1,4 +1,5 @@
-//! Tests of reply messages: the push to the requester, the response to the replier, and storage.
+//! Tests of reply messages in request-reply messaging. The replier sends a reply to the broker, which pushes it to the
+//! requester (the producer of the request message), stores it and responds to the replier.
 //!
 //! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 14 SERVICE_NOT_AVAILABLE. Request 326 is
 //! PUSH_REPLY_MESSAGE_TO_CLIENT. Header field `f` is the `sysFlag`, in which 12 means a rolled back transaction.

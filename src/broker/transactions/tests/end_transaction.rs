@@ -2,7 +2,8 @@
 //!
 //! Response code 0 is SUCCESS. Each check-back copies the half message, and a transaction is *given up* after too many
 //! check-backs. To *resume* it is to restart its check-backs with RESUME_CHECK_HALF_MESSAGE. A *decision* is a commit
-//! or rollback. `bodies` concatenates the message bodies of a topic.
+//! or rollback. A *check round* is the periodic pass that sends the check-backs. `collect_checks` advances time and
+//! returns the check-backs sent meanwhile, and `bodies` concatenates the message bodies of a topic.
 
 use super::{
     CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end_request, end_transaction, resume_checks,
