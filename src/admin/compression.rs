@@ -25,7 +25,8 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// Returns the bits that mark this format in a message's system flag.
+    /// Returns the bits that mark this format in a message's system flag. The type values are those of Java's
+    /// `MessageSysFlag`.
     pub(super) fn sys_flag(self) -> i32 {
         COMPRESSED
             | match self {

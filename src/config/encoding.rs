@@ -40,6 +40,7 @@ fn decode_utf16(content: &[u8], unit_from_bytes: fn([u8; 2]) -> u16) -> Cow<'sta
     char::decode_utf16(units).map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)).collect::<String>().into()
 }
 
+/// Converts all line endings to `\n` if the text has a lone carriage return. Any other text is returned unchanged.
 fn normalize_line_endings(text: Cow<'_, str>) -> Cow<'_, str> {
     let is_lone_carriage_return = |(at, _): (usize, &str)| !text[at + 1..].starts_with('\n');
     match text.match_indices('\r').any(is_lone_carriage_return) {
@@ -52,7 +53,7 @@ fn normalize_line_endings(text: Cow<'_, str>) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    fn check(content: &[u8], expected: &str) {
+    fn assert_decodes_to(content: &[u8], expected: &str) {
         assert_eq!(decode_properties_text(content), expected, "{content:?}");
     }
 
@@ -61,21 +62,21 @@ mod tests {
         let text = "# \u{4e2d}\na=b\n";
         let utf16 =
             |text: &str, to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
-        check(text.as_bytes(), text);
-        check(format!("\u{feff}{text}").as_bytes(), text);
-        check(&utf16(&format!("\u{feff}{text}"), u16::to_le_bytes), text);
-        check(&utf16(&format!("\u{feff}{text}"), u16::to_be_bytes), text);
-        check(&utf16(text, u16::to_le_bytes), text);
-        check(&utf16(text, u16::to_be_bytes), text);
-        check(text.replace('\n', "\r").as_bytes(), text);
-        check(text.replace('\n', "\r\n").as_bytes(), &text.replace('\n', "\r\n"));
+        assert_decodes_to(text.as_bytes(), text);
+        assert_decodes_to(format!("\u{feff}{text}").as_bytes(), text);
+        assert_decodes_to(&utf16(&format!("\u{feff}{text}"), u16::to_le_bytes), text);
+        assert_decodes_to(&utf16(&format!("\u{feff}{text}"), u16::to_be_bytes), text);
+        assert_decodes_to(&utf16(text, u16::to_le_bytes), text);
+        assert_decodes_to(&utf16(text, u16::to_be_bytes), text);
+        assert_decodes_to(text.replace('\n', "\r").as_bytes(), text);
+        assert_decodes_to(text.replace('\n', "\r\n").as_bytes(), &text.replace('\n', "\r\n"));
     }
 
     #[test]
     fn invalid_unicode_falls_back_to_latin_1() {
-        check(b"# \xd6\nbrokerName=a", "# \u{d6}\nbrokerName=a");
+        assert_decodes_to(b"# \xd6\nbrokerName=a", "# \u{d6}\nbrokerName=a");
         assert_eq!(decode(b"a\n# \xd6\n"), Err(4));
-        check(b"", "");
-        check(b"\0\0", "\0\0");
+        assert_decodes_to(b"", "");
+        assert_decodes_to(b"\0\0", "\0\0");
     }
 }

@@ -32,6 +32,7 @@ pub(super) fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
     }
 }
 
+/// Writes `content` to `temporary`, gives it the owner and mode of `original`, and renames it over `target`.
 fn replace(target: &Path, temporary: &Path, original: &Metadata, content: &[u8]) -> io::Result<()> {
     let _remove_result = fs::remove_file(temporary);
     // The file may hold secrets, so the copy is private until it has the original's owner and mode.
@@ -49,7 +50,7 @@ fn replace(target: &Path, temporary: &Path, original: &Metadata, content: &[u8])
 fn overwrite(target: &Path, content: &[u8]) -> io::Result<()> {
     let original = fs::read(target)?;
     let file = OpenOptions::new().write(true).open(target)?;
-    write_in_place(&file, content).map_err(|error| match write_in_place(&file, &original) {
+    write_and_truncate(&file, content).map_err(|error| match write_and_truncate(&file, &original) {
         Ok(()) => error,
         Err(_) => {
             io::Error::new(error.kind(), format!("{error}; the file may be damaged, so check it before a restart"))
@@ -58,7 +59,7 @@ fn overwrite(target: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Truncates the file only after the write, so that a crash never leaves it empty.
-fn write_in_place(file: &File, content: &[u8]) -> io::Result<()> {
+fn write_and_truncate(file: &File, content: &[u8]) -> io::Result<()> {
     file.write_all_at(content, 0)?;
     file.set_len(content.len() as u64)?;
     file.sync_all()

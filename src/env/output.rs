@@ -54,11 +54,13 @@ struct PendingText {
     text: Vec<u8>,
     /// Number of lines dropped because the buffer was full.
     dropped: u64,
+    /// Whether the writer thread is still writing the text that it last took from this buffer.
     is_writing: bool,
+    /// Whether all `Output` handles have been dropped.
     is_closed: bool,
 }
 
-/// Closes the queue when the last clone is dropped.
+/// Closes the queue when the last clone of the `Output` is dropped.
 struct CloseOnDrop(Arc<Queue>);
 
 impl Drop for CloseOnDrop {
@@ -178,7 +180,7 @@ impl<T: Write> Writer<T> {
     }
 
     /// Waits for text and moves all of it into `text`. Returns the number of lines dropped since the previous call, or
-    /// `None` once the output is closed.
+    /// `None` once the output is closed. If `flush_interval` passes first, `text` stays empty.
     fn wait_for_text(&self, text: &mut Vec<u8>) -> Option<u64> {
         let mut pending = self.queue.lock_pending();
         while !pending.has_output() {
@@ -205,6 +207,7 @@ impl<T: Write> Writer<T> {
         let mut remaining = text;
         // Flushing makes a rotated file notice that it was deleted, so that no line goes into the deleted file.
         let _flush_result = self.target.flush();
+        // End the line that an earlier failed write left incomplete, so that the new text starts on its own line.
         if self.is_mid_line && self.write_some(b"\n").is_ok() {
             self.is_mid_line = false;
         }
@@ -264,7 +267,8 @@ mod tests {
         }
     }
 
-    fn start() -> (Output, SyncSender<io::Result<()>>, Receiver<String>) {
+    /// Returns an output to a `GatedTarget`, the sender of its permits, and the receiver of the text that it accepts.
+    fn start_gated_output() -> (Output, SyncSender<io::Result<()>>, Receiver<String>) {
         let ((allow_write, permits), (received, written)) = (sync_channel(100), sync_channel(100));
         let drop_notice = |lines| format!("{lines} missing\n");
         (Output::start("test", GatedTarget { permits, received }, drop_notice).unwrap(), allow_write, written)
@@ -272,7 +276,7 @@ mod tests {
 
     #[test]
     fn writes_never_block_and_dropped_lines_are_reported() {
-        let (output, allow_write, written) = start();
+        let (output, allow_write, written) = start_gated_output();
         let line = [vec![b'x'; 99], vec![b'\n']].concat();
         let total_lines = 3 * QUEUE_BYTES / line.len();
         (0..total_lines).for_each(|_| output.write(&line));
@@ -293,7 +297,7 @@ mod tests {
 
     #[test]
     fn failed_lines_are_counted_until_a_write_succeeds() {
-        let (output, allow_write, written) = start();
+        let (output, allow_write, written) = start_gated_output();
         for _ in 0..3 {
             // Fail two writes: the lines, and the notice that they were dropped.
             (0..2).for_each(|_| allow_write.send(Err(io::ErrorKind::StorageFull.into())).unwrap());
@@ -308,7 +312,7 @@ mod tests {
 
     #[test]
     fn pending_lines_are_written_after_drop() {
-        let (output, allow_write, written) = start();
+        let (output, allow_write, written) = start_gated_output();
         output.write(b"last words\n");
         drop(output);
         allow_write.send(Ok(())).unwrap();

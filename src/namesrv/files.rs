@@ -37,7 +37,7 @@ impl File {
     const ALL: [File; 2] = [File::KeyValues, File::Unwritable];
 }
 
-/// The content of each file; `None` if it does not exist.
+/// The content of each file, in the order of `File::ALL`. An entry is `None` if the file does not exist.
 type Contents = [Option<Vec<u8>>; File::ALL.len()];
 
 /// The NameServer's files and their lock.

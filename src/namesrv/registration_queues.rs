@@ -8,8 +8,9 @@
 //! A delayed registration would also undo a later change of write permission or a later topic deletion, so these
 //! requests are queued too. A deletion names no broker, so it waits for all queues.
 //!
-//! Each queued `Computation` parses one request and passes it to the NameServer's task, which applies the requests in
-//! the order in which it receives them.
+//! A `Computation` is a closure with an estimate of its cost in items; a costly one runs on the compute pool. Each
+//! queued `Computation` parses one request and passes it to the NameServer's task, which applies the requests in the
+//! order in which it receives them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;

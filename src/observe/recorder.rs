@@ -25,7 +25,7 @@ pub(super) static METADATA: Metadata<'static> = Metadata::new(module_path!(), Le
 
 /// Creates a label, escaped so that the exporter renders its value correctly.
 pub(super) fn label(name: &'static str, value: SharedString) -> Label {
-    // The exporter treats a pair of backslashes as one that is already escaped, so double every backslash.
+    // The exporter takes two backslashes for a single backslash that is already escaped, so double every backslash.
     if value.contains('\\') { Label::new(name, value.replace('\\', "\\\\")) } else { Label::new(name, value) }
 }
 
@@ -121,6 +121,7 @@ impl ProcessMetrics {
         self.register(family, labels, PrometheusRecorder::register_histogram).unwrap_or_else(Histogram::noop)
     }
 
+    /// Returns the handle that `register` creates for the series, or `None` if metrics are not recorded.
     fn register<H>(
         &self,
         family: &Family,

@@ -82,17 +82,18 @@ pub fn tag_codes(expression: &str) -> Result<Option<Vec<i64>>, FilterError> {
 mod tests {
     use super::*;
 
-    fn check(expression: &str, expected: Result<Option<Vec<i64>>, FilterError>) {
+    fn assert_tag_codes(expression: &str, expected: Result<Option<Vec<i64>>, FilterError>) {
         assert_eq!(tag_codes(expression), expected, "{expression:?}");
     }
 
     #[test]
     fn tag_expressions_are_parsed() {
-        check("", Ok(None));
-        check("*", Ok(None));
-        check("A", Ok(Some(vec![65])));
-        check("A || B||", Ok(Some(vec![65, 66])));
-        check(" || ", Err(FilterError::Empty(" || ".to_owned())));
-        check(&"A||".repeat(TAGS_MAX + 1), Err(FilterError::TooMany(TAGS_MAX + 1)));
+        assert_tag_codes("", Ok(None));
+        assert_tag_codes("*", Ok(None));
+        // The Java hash code of a one-character tag is its character code.
+        assert_tag_codes("A", Ok(Some(vec![65])));
+        assert_tag_codes("A || B||", Ok(Some(vec![65, 66])));
+        assert_tag_codes(" || ", Err(FilterError::Empty(" || ".to_owned())));
+        assert_tag_codes(&"A||".repeat(TAGS_MAX + 1), Err(FilterError::TooMany(TAGS_MAX + 1)));
     }
 }

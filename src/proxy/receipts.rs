@@ -31,6 +31,7 @@ const AUTO_RENEWED_MARKER: &str = "r";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt<'a> {
     pub(super) handle: Handle<'a>,
+    /// The commit log offset of the message, or -1 if the receipt handle has no valid one.
     pub(super) physical_offset: PhysicalOffset,
     /// Whether a Proxy renews the invisible time. If so, the expiry in the handle is meaningless, and only the broker
     /// knows whether the message is still invisible.
@@ -46,6 +47,7 @@ impl<'a> Receipt<'a> {
         let invalid = |reason: &dyn fmt::Display| {
             let error = Error::refused(Code::InvalidReceiptHandle, reason);
             match text.trim_end_matches(' ').split(' ').count() {
+                // With too few fields, the message starts with the Java Proxy's wording.
                 fields @ ..HANDLE_FIELDS => error.with_prefix(&format!("Parse failed, dataList size {fields}")),
                 _ => error,
             }
@@ -137,7 +139,7 @@ pub(super) struct Delivery<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct VisibilityChange {
     pub(super) invisible_millis: i64,
-    /// If set, the delivery does not count as an attempt. The name is that of Java's request header field.
+    /// If set, the delivery does not count as a consumption attempt. The name is that of Java's request header field.
     pub(super) suspend: bool,
     /// Whether the Proxy makes the change on its own initiative. An mqcontainer broker rejects such a change if the
     /// handle is outdated, so that this Proxy cannot override a change that the consumer has since made through another
@@ -233,6 +235,7 @@ impl<'a> Delivery<'a> {
         let header = SendBackRequest {
             offset: self.receipt.physical_offset,
             group: self.group,
+            // A negative delay level sends the message directly to the dead-letter queue.
             delay_level: -1,
             origin_msg_id: Some(message_id),
             origin_topic: Some(&topic),
@@ -272,6 +275,7 @@ impl<'a> Delivery<'a> {
 
     /// Sends `request` to the message's broker.
     async fn request_broker(&self, shared: &Shared, request: Command) -> Result<Command, Error> {
+        // These prefixes are the Java Proxy's error texts.
         let error_prefix = match request.code {
             request::ACK_MESSAGE => Some("ack failed: status is abnormal"),
             request::CHANGE_MESSAGE_INVISIBLETIME => Some("changeInvisibleDuration failed: status is abnormal"),

@@ -41,8 +41,9 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
     added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
 }
 
-/// Returns a leadership transfer for a leader whose disk is full. Of the members that pass `is_ready_successor`, the
-/// one with the longest log is chosen. If there is none, the leader keeps its role, so that it can serve consumers.
+/// Returns a leadership transfer for a leader whose disk is full, or whose log has lost messages to corruption. Of the
+/// members that pass `is_ready_successor`, the one with the longest log is chosen. If there is none, the leader keeps
+/// its role, so that it can serve consumers.
 pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
     let candidates =
         raft.progress().filter(|(member, progress)| is_ready_successor(raft, now, min_matched, (*member, *progress)));
@@ -60,7 +61,8 @@ fn is_ready_successor(
     progress.matched >= min_matched && progress.has_disk_space && raft.check_transfer(now, member).is_ok()
 }
 
-/// Returns a leadership transfer to the first ready member that `preferredLeaderId` ranks above this leader.
+/// Returns a leadership transfer to the first member that `preferredLeaderId` ranks above this leader and that passes
+/// `is_ready_successor`.
 pub(super) fn transfer_to_preferred(
     raft: &Raft,
     now: Moment,
@@ -145,7 +147,7 @@ mod tests {
 
     /// Returns member 0 of a group of three, just after it has become leader. `followers` gives (is caught up, has disk
     /// space) for each follower.
-    fn leader(followers: [(bool, bool); 2]) -> Raft {
+    fn elected_leader(followers: [(bool, bool); 2]) -> Raft {
         let (now, log) = (Moment(0), LogEnd { epoch: Term(0), end: PhysicalOffset(100) });
         let hard_state = HardState { membership: membership_with_learners(&[]), ..HardState::default() };
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-1_000), 1);
@@ -181,11 +183,12 @@ mod tests {
     fn a_full_disk_transfers_leadership_to_a_member_with_space() {
         let check = |followers: [(bool, bool); 2], expected: Option<u32>| {
             let expected = expected.map(|to| Event::TransferLeadership { to: MemberId(to) });
-            let raft = leader(followers);
+            let raft = elected_leader(followers);
             assert_eq!(transfer_for_disk_space(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
             let config = Dledger { preferred: vec![1], ..config(&[0, 1, 2], &[]) };
             let transfer_to_preferred =
                 transfer_to_preferred(&raft, Moment(10), MemberId(0), &config, PhysicalOffset(50));
+            // Member 1 is the preferred leader, so it takes over exactly if it is caught up and has disk space.
             assert_eq!(transfer_to_preferred.is_some(), followers[0] == (true, true), "{followers:?}");
         };
         // The arguments are (is caught up, has disk space) for members 1 and 2, and the expected successor.

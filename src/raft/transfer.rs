@@ -116,8 +116,8 @@ impl Raft {
         leader_state.transfer = None;
     }
 
-    /// Sends `TakeOver` if the successor has caught up. It is repeated with every heartbeat, so a lost message costs
-    /// one heartbeat interval.
+    /// Sends `TakeOver` if `advance_transfer` has found that the successor has caught up. The message is repeated with
+    /// every heartbeat, so its loss delays the transfer by only one heartbeat interval.
     pub(super) fn send_take_over(&mut self) {
         let State::Leader(leader_state) = &self.state else { return };
         if let Some(Transfer { to, is_take_over_sent: true, .. }) = leader_state.transfer {
@@ -125,7 +125,8 @@ impl Raft {
         }
     }
 
-    /// Tells the most advanced voter to take over without waiting for it to catch up. Used when the disk has failed.
+    /// Tells the voter that has replicated the most to take over, without waiting for it to catch up. Used when the
+    /// leader's disk has failed.
     pub(super) fn transfer_immediately(&mut self) {
         if matches!(self.state, State::Leader(_))
             && let Some(to) = self.most_advanced_voter()

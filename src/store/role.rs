@@ -51,7 +51,8 @@ impl Store {
                 // On a leader, a queue without local messages starts at the max offset that another broker reported for
                 // it (see `become_leader`). Move such queues back to 0. Otherwise, replicated messages with lower
                 // offsets would lie before the start of the queue and appear expired.
-                self.shared.queues.apply_or_revert_reported_ends(false);
+                let is_leader = false;
+                self.shared.queues.apply_or_revert_reported_ends(is_leader);
             }
             Role::Following { promotion, .. } => *promotion = Promotion::NotRequested,
         }
@@ -132,15 +133,16 @@ impl Store {
         let from = next_offsets.end;
         next_offsets.apply(&self.shared, self.reput.dispatched());
         // A queue may be empty here because its messages expired before this store began to replicate. Such a queue
-        // continues at the max offset that another broker reported then, so that no queue offset is used twice.
-        self.shared.queues.apply_or_revert_reported_ends(true);
+        // continues at the max offset that another broker reported for it, so that no queue offset is used twice.
+        let is_leader = true;
+        self.shared.queues.apply_or_revert_reported_ends(is_leader);
         // The former master's records may include topic deletions (tombstones) that are not dispatched yet.
         self.shared.tombstones.set_previous_leader_log_end(from);
         self.undispatched_metadata_changes = next_offsets.metadata_changes;
         self.role = Role::Leading { from };
     }
 
-    /// Returns which broker assigned the queue offsets of the records to dispatch.
+    /// Returns which of the records to dispatch got their queue offsets from this broker, and which from a master.
     pub(super) fn offset_origin(&self) -> OffsetSourceByPosition {
         match self.role {
             Role::Leading { from } => OffsetSourceByPosition::LocalFrom(from),

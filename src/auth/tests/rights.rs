@@ -59,21 +59,39 @@ fn every_served_code_needs_a_right_and_no_other_code_has_a_rule() {
 }
 
 /// Java 5.5.0 has no rule for these codes, so the interop test cannot compare their rights with Java's. Each row has
-/// the expected rights and the request codes (see `protocol::codes::request`) that need them.
+/// the expected rights and the request codes that need them.
 #[test]
 fn codes_unchecked_in_java_5_5_0_need_the_same_rights_as_in_5_5_1() {
     let expected: [(&str, &[i32]); 11] = [
-        ("Update on Cluster:c", &[25, 306, 316, 329]),
-        ("Get on Cluster:c", &[26, 28, 43, 45, 60, 907, 1007, 200_074]),
-        ("List on Topic:*", &[21, 61, 305]),
-        ("List on Group:*", &[201]),
-        ("List on Group:*, List on Topic:*", &[402]),
-        ("Create on Topic:t", &[18]),
-        ("Pub on Topic:t", &[324, 325]),
-        ("Create on Group:g", &[200, 225]),
-        ("Sub on Group:g, Sub on Topic:t", &[46, 361, 400, 200_071, 200_151]),
-        ("Sub on Topic:t, Update on Group:g", &[401]),
-        ("Sub|Get on Topic:t", &[29, 30, 31]),
+        (
+            "Update on Cluster:c",
+            &[UPDATE_BROKER_CONFIG, CLEAN_EXPIRED_CONSUMEQUEUE, CLEAN_UNUSED_TOPIC, DELETE_EXPIRED_COMMITLOG],
+        ),
+        (
+            "Get on Cluster:c",
+            &[
+                GET_BROKER_CONFIG,
+                GET_BROKER_RUNTIME_INFO,
+                GET_ALL_CONSUMER_OFFSET,
+                GET_ALL_DELAY_OFFSET,
+                GET_TIMER_CHECK_POINT,
+                GET_BROKER_HA_STATUS,
+                GET_BROKER_EPOCH_CACHE,
+                GET_BROKER_LITE_INFO,
+            ],
+        ),
+        ("List on Topic:*", &[GET_ALL_TOPIC_CONFIG, GET_TIMER_METRICS, GET_SYSTEM_TOPIC_LIST_FROM_BROKER]),
+        ("List on Group:*", &[GET_ALL_SUBSCRIPTIONGROUP_CONFIG]),
+        ("List on Group:*, List on Topic:*", &[GET_ALL_MESSAGE_REQUEST_MODE]),
+        ("Create on Topic:t", &[UPDATE_AND_CREATE_TOPIC_LIST]),
+        ("Pub on Topic:t", &[SEND_REPLY_MESSAGE, SEND_REPLY_MESSAGE_V2]),
+        ("Create on Group:g", &[UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST]),
+        (
+            "Sub on Group:g, Sub on Topic:t",
+            &[CHECK_CLIENT_CONFIG, LITE_PULL_MESSAGE, QUERY_ASSIGNMENT, LITE_SUBSCRIPTION_CTL, BATCH_ACK_MESSAGE],
+        ),
+        ("Sub on Topic:t, Update on Group:g", &[SET_MESSAGE_REQUEST_MODE]),
+        ("Sub|Get on Topic:t", &[SEARCH_OFFSET_BY_TIMESTAMP, GET_MAX_OFFSET, GET_MIN_OFFSET]),
     ];
     for (needed, codes) in expected {
         codes.iter().for_each(|code| assert_eq!(rights(&request_with_fields(*code, &[])), needed, "{code}"));

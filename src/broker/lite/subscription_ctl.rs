@@ -47,6 +47,7 @@ pub(super) struct SubscriptionRequest {
     pub(super) start_offsets: Vec<ResolvedOffsets>,
 }
 
+/// Returns the timestamp from which a PARTIAL_ADD asks to start consuming, if it names one.
 fn start_time(change: &LiteSubscription) -> Option<Millis> {
     let option = change.offset_option.filter(|_| change.action == LiteAction::PartialAdd)?;
     (option.kind == OffsetKind::Timestamp).then_some(Millis(option.value))
@@ -215,6 +216,7 @@ fn eviction_notice(connection: ConnectionId, consumer: &LiteConsumer, queue: &st
     Some(LiteEffect::NotifyClient { to: connection, command })
 }
 
+/// Returns the names of the queues that store the lite topics of `change`.
 fn requested_queues(group: &LiteGroup<'_>, change: &LiteSubscription) -> Result<QueueNames, Error> {
     match (group.is_wildcard(), change.action) {
         // An empty lite topic name stands for all lite topics of the parent.

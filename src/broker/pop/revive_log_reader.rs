@@ -2,8 +2,7 @@
 //! replay*). Afterwards it reads the checkpoints and acks that timers deliver to the topic, because Java writes them as
 //! timer messages (`timer_records.rs`). The records rebuild the table of *leases*, one per in-flight message.
 //!
-//! A *cursor* holds a group's next offset to pop
-//! in one queue.
+//! A *cursor* holds a group's next offset to pop in one queue.
 //!
 //! When an unacknowledged message is copied to the retry topic, a *revive marker* is appended just before the copy. The
 //! marker counts as the original's ack, but only if the copy was stored too.
@@ -40,6 +39,7 @@ const BATCH_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 1 << 20 };
 struct QueueProgress {
     /// The lease table reflects all records before this offset.
     next: QueueOffset,
+    /// The max offset of the queue.
     end: QueueOffset,
 }
 
@@ -50,13 +50,15 @@ pub(super) struct ReviveLog {
     /// longer needed.
     topic_group: TopicGroup,
     queues: BTreeMap<QueueId, QueueProgress>,
-    /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset.
+    /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset,
+    /// and the field is then set to `None`.
     awaited_dispatch_offset: Option<PhysicalOffset>,
     /// For each topic, the commit log offset of the newest message that the initial replay shows to have been popped.
     /// Only the oldest message of each checkpoint counts, because a checkpoint record stores only that message's commit
     /// log offset.
     newest_popped_offsets: BTreeMap<Arc<str>, PhysicalOffset>,
     is_reading: bool,
+    /// The earliest time of the next read. It delays the retry after a read that made no progress.
     next_read_at: Moment,
     /// Whether records were read, were written or became obsolete since the offsets of the revive topic were last
     /// committed.
@@ -97,6 +99,7 @@ impl ReviveLog {
         self.newest_popped_offsets.get(topic).is_some_and(|newest| *newest > position)
     }
 
+    /// Updates the end of a revive queue if the newly dispatched message belongs to the revive topic.
     pub fn on_arrival(&mut self, arrival: &Arrival) {
         if arrival.topic == self.topic_group.topic {
             self.queues.entry(arrival.queue).or_default().end = arrival.queue_offset + 1;
@@ -145,6 +148,7 @@ impl ReviveLog {
         self.queues.iter().map(|(queue, progress)| (*queue, replay_start(*queue, progress))).collect()
     }
 
+    /// Commits the offsets that `begin_commit` returned, in the queues where they have advanced.
     pub fn commit(&self, replay_starts: &[RevivePosition], cx: &mut Context<'_>) {
         for (queue, replay_start) in replay_starts.iter().copied() {
             if replay_start > self.committed_replay_start(queue, cx.offsets) {
@@ -217,6 +221,7 @@ impl PopService {
         }
     }
 
+    /// Applies a batch that was read from the revive topic to the lease table, and advances the read progress.
     pub fn replay(&mut self, batch: ReviveBatch, cx: &mut Context<'_>) {
         let ReviveBatch { queue, next, records, read_error } = batch;
         if let Some(reason) = read_error {
@@ -233,9 +238,8 @@ impl PopService {
 
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
-            // Skip the records that this service wrote itself, because it has already applied them. After the initial
-            // replay, these are the two kinds that Java never writes: resets, and checkpoints with `next` (the offset
-            // at which the group resumes).
+            // Java never writes resets, or checkpoints with `next` (the offset at which the group resumes). After the
+            // initial replay, such a record was therefore written by this service, which has already applied it.
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
                 if self.is_replay_complete && self.can_write => {}
             // On a slave that acts as master (`can_write` is false), only resets are skipped after the initial replay.
@@ -302,6 +306,7 @@ impl PopService {
 #[derive(Debug)]
 pub(super) struct ReviveBatch {
     queue: QueueId,
+    /// The offset at which the next read of the queue starts.
     next: QueueOffset,
     records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
     /// The reason why some or all records could not be read.
@@ -310,6 +315,7 @@ pub(super) struct ReviveBatch {
 
 #[derive(Debug)]
 struct ReviveBatchScan {
+    /// The `id` of the `PopService` that started the read, so that a result for an earlier run can be recognized.
     run_id: u64,
     topic: Arc<str>,
     from: RevivePosition,

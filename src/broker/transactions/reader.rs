@@ -31,11 +31,14 @@ pub(super) struct HalfLookup {
     pub(super) needs_outcome: bool,
 }
 
+/// The data that a store read is to fetch.
 #[derive(Debug)]
 pub(super) enum ReadTarget {
     /// The start of a chunk, and the commit log offset at which the whole replay ends.
     ReplayChunk(ReplayStart, PhysicalOffset),
+    /// The half message that a request names. The request is returned with the result.
     RequestedHalf(Box<Request>, HalfLookup),
+    /// The half messages that are due for a check-back, each with its offset in the half topic.
     DueHalves(Vec<(QueueOffset, HalfLookup)>),
 }
 
@@ -51,6 +54,7 @@ pub struct TransactionReadResult {
 /// commit log no longer has the message.
 pub(super) type DueHalves = Vec<(QueueOffset, Option<StoredHalf>)>;
 
+/// The data read for the `ReadTarget` of the same name, or the reason why the read failed.
 #[derive(Debug)]
 pub(super) enum ReadPayload {
     ReplayChunk(Result<ReplayChunk, String>),
@@ -73,7 +77,8 @@ pub(super) struct StoredHalf {
 pub(super) enum TransactionOutcome {
     /// The key index has no outcome: the transaction is open, was forwarded to another master by an acting master, or
     /// was rolled back while its half message was still cached in memory. Such a rollback cannot be found because its
-    /// op record has no index key. `Unknown` is also used if the index was not queried or is disabled.
+    /// record in the op half topic has no index key. `Unknown` is also used if the index was not queried or is
+    /// disabled.
     Unknown,
     GivenUp,
     RolledBack,

@@ -38,11 +38,11 @@ pub struct Registration {
     pub identity: BrokerIdentity,
     /// The broker id to register. For a DLedger member it follows the role and is 0 for the leader.
     pub id: BrokerId,
-    /// `ip:port` for clients.
+    /// The `ip:port` to which clients connect.
     pub address: String,
-    /// `ip:port` for slaves.
+    /// The `ip:port` to which slaves connect for replication.
     pub ha_address: String,
-    /// `host:port` for the clients of other networks.
+    /// The `host:port` to which the clients of each named network connect (`networks.addresses`).
     pub network_addresses: NetworkAddresses,
     /// The broker's zone, for zone-aware routing.
     pub zone: Option<String>,
@@ -50,7 +50,7 @@ pub struct Registration {
     pub acting_master: Option<ActingMasterOptions>,
     /// Whether to query the group's members even without `acting_master`, immediately and then every `period`.
     pub queries_members: bool,
-    /// `registerNameServerPeriod`, kept between 10 and 60 s.
+    /// `registerNameServerPeriod`: interval between registrations. The registrar clamps it to between 10 and 60 s.
     pub period: Duration,
     /// `registerBrokerTimeoutMills`: timeout of a request to a NameServer.
     pub timeout: Duration,
@@ -111,7 +111,7 @@ pub struct DuplicateMaster {
 pub struct NameServerStatus {
     /// The address as configured.
     pub address: String,
-    /// Whether the last request got a response; `None` before the first.
+    /// Whether the last request got a response; `None` until the first request has ended.
     pub reachable: Option<bool>,
     /// The time of the last successful response.
     pub last_success: Option<Millis>,

@@ -84,7 +84,8 @@ impl Config {
             || self.proxy.as_ref().is_some_and(|proxy| proxy.access.is_enabled())
     }
 
-    /// Returns whether the brokers register only with the embedded NameServer, which starts together with them.
+    /// Returns whether the brokers register only with the embedded NameServer, which starts together with them. Also
+    /// returns true if no NameServer address is configured.
     #[must_use]
     pub fn uses_only_embedded_namesrv(&self) -> bool {
         let is_embedded = |address: &String| {

@@ -193,6 +193,7 @@ fn role_keys_are_ignored_and_conflicting_settings_rejected() {
             "container.toml:6: raft.election_timeout_millis = {invalid}: expected two times in ms, the shorter \
              first, 50ms to 600000ms, as a list or one text separated by ;"
         );
+        // The error message prints the elements of a list as quoted strings.
         let message = message.replace("[2000, 1000]", "[\"2000\", \"1000\"]").replace("[1, 2]", "[\"1\", \"2\"]");
         check(
             &format!("dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nraft.election_timeout_millis = {invalid}"),

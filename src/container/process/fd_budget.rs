@@ -27,7 +27,7 @@ const SERVER_CONNECTIONS_MAX: u64 = 512;
 /// The descriptor limits for connections and stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FdBudget {
-    /// Maximum number of connections in the whole process.
+    /// Maximum number of ordinary connections in the whole process.
     pub(crate) connections: u64,
     /// The number of further connections that are reserved for other servers and admin tools.
     pub(crate) server_connections: u64,
@@ -44,6 +44,7 @@ pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, configured_conne
     let reserved = full_reserve.min(limit / 4 * 3);
     let per_broker = reserved.saturating_sub(PROCESS_RESERVED) / broker_count;
     let files = usize::try_from(per_broker.saturating_sub(BROKER_RESERVED)).unwrap_or(usize::MAX);
+    // Other servers and admin tools get at most an eighth of the descriptors that are left for connections.
     let server_connections = SERVER_CONNECTIONS_MAX.min((limit - reserved) / 8);
     FdBudget {
         connections: connections.min(limit - reserved - server_connections).max(1),
@@ -79,8 +80,14 @@ pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
 mod tests {
     use super::*;
 
-    /// Asserts that `limit` descriptors and this many `brokers` yield the given connection limits and `store_files`.
-    fn check(limit: Option<u64>, brokers: usize, (connections, server_connections): (u64, u64), store_files: usize) {
+    /// Asserts that `limit` descriptors and this many `brokers` yield the given connection limits and `store_files`,
+    /// with 20,000 configured connections.
+    fn assert_budget(
+        limit: Option<u64>,
+        brokers: usize,
+        (connections, server_connections): (u64, u64),
+        store_files: usize,
+    ) {
         let expected = FdBudget { connections, server_connections, store_files };
         assert_eq!(allocate(limit, brokers, 20_000), expected, "{limit:?}, {brokers}");
     }
@@ -88,13 +95,13 @@ mod tests {
     #[test]
     fn store_files_take_priority_over_connections() {
         // The process reserves 96 descriptors, and each broker 112: 16 plus at most 96 store files.
-        check(None, 1_000, (20_000, 512), 96);
-        check(Some(1 << 20), 32, (20_000, 512), 96);
-        check(Some(65_536), 200, (20_000, 512), 96);
-        check(Some(4_096), 5, (4_096 - 96 - 5 * 112 - 430, 430), 96);
-        check(Some(4_096), 32, (896, 128), 77);
-        check(Some(1_024), 5, (1_024 - 96 - 5 * 112 - 46, 46), 96);
-        check(Some(300), 2, (66, 9), 48);
-        check(Some(64), 5, (14, 2), 8);
+        assert_budget(None, 1_000, (20_000, 512), 96);
+        assert_budget(Some(1 << 20), 32, (20_000, 512), 96);
+        assert_budget(Some(65_536), 200, (20_000, 512), 96);
+        assert_budget(Some(4_096), 5, (4_096 - 96 - 5 * 112 - 430, 430), 96);
+        assert_budget(Some(4_096), 32, (896, 128), 77);
+        assert_budget(Some(1_024), 5, (1_024 - 96 - 5 * 112 - 46, 46), 96);
+        assert_budget(Some(300), 2, (66, 9), 48);
+        assert_budget(Some(64), 5, (14, 2), 8);
     }
 }

@@ -11,11 +11,11 @@
 //! ```
 //!
 //! The startup gate responds to clients with `SYSTEM_BUSY` until it is opened. A broker's `upstream` holds the known
-//! addresses of its master. Its `presence` says whether it is pre-online or online, or whether its commit log has
+//! addresses of its master. Its `OnlineStatus` says whether it is pre-online or online, or whether its commit log has
 //! diverged from another broker's.
 //!
 //! A pre-online (or "joining") broker has started but waits for the other brokers of its group. The broker reports the
-//! end of this phase through its `presence` or, in a DLedger group, through its Raft status. Until then it is not
+//! end of this phase through its `OnlineStatus` or, in a DLedger group, through its Raft status. Until then it is not
 //! registered with any NameServer, and its status shows what it is waiting for. Once it is online, it stays online
 //! until it stops.
 //!
@@ -178,6 +178,7 @@ enum StopReason {
     Requested,
     /// The stop was requested, but the broker could not save all its data.
     SaveFailed(String),
+    /// The broker could not start, or stopped without being asked to.
     Failed(String),
 }
 
@@ -185,7 +186,7 @@ enum StopReason {
 struct RunningBroker {
     started: StartedBroker,
     ports: BrokerPorts,
-    /// Publishes to the broker the members of its broker group, as reported by the NameServers.
+    /// Tells the broker which members its broker group has, as reported by the NameServers.
     members: watch::Sender<Option<Members>>,
     /// The broker's membership in its DLedger group, if any.
     dledger_member: Option<DledgerMember>,
@@ -281,7 +282,7 @@ impl LifecycleTask {
         };
         self.update_upstream();
         let (members, members_receiver) = watch::channel(None);
-        // With this channel, an acting master forwards (escapes) messages to another master.
+        // Through `escapes`, an acting master forwards messages to another master (Java: `EscapeBridge`).
         let escapes =
             escape::start(|| self.shared.escape_context(&self.config), &self.config, &self.tasks, &self.label);
         let (listener, local_links, mut dledger_member) =
@@ -386,6 +387,7 @@ impl LifecycleTask {
         if is_online {
             self.shared.registrar.update_and_wait(registration).await;
         } else if self.config.group.acting_master {
+            // The registrar does not register a pre-online broker. It only queries the members of the broker's group.
             self.shared.registrar.update(registration).await;
         }
         if let Some(reason) = self.check_duplicate_master(previous_refusals) {
@@ -456,10 +458,12 @@ impl LifecycleTask {
                     let current = reported_members.borrow_and_update().get(&self.config.identity).cloned();
                     publish_members(&members, current);
                 }
+                // While a slave has lost the link to its master, the registrar polls the NameServers for the master.
                 Ok(()) = started.is_following.changed(), if self.config.role == config::Role::Slave && !self.config.uses_elections() => {
                     let is_following = *started.is_following.borrow_and_update();
                     self.shared.registrar.set_master_lost(&self.config.identity, !is_following).await;
                 }
+                // This start has succeeded, so the number of consecutive earlier refusals is 0.
                 Ok(()) = duplicate_masters.changed() => if let Some(reason) = self.check_duplicate_master(0) {
                     break Some(reason);
                 },

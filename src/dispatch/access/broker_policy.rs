@@ -63,16 +63,16 @@ impl Rules {
 
 /// A subscription to the changes of one broker's [`Rules`].
 pub struct RuleChanges {
-    table: watch::Receiver<Arc<AccessTable>>,
-    plain: watch::Receiver<Arc<PlainAcl>>,
+    acl_v2: watch::Receiver<Arc<AccessTable>>,
+    acl_v1: watch::Receiver<Arc<PlainAcl>>,
 }
 
 impl RuleChanges {
     /// Waits for a change since the last call. Once the broker is gone, it waits forever.
     pub async fn next(&mut self) {
         tokio::select! {
-            Ok(()) = self.table.changed() => {}
-            Ok(()) = self.plain.changed() => {}
+            Ok(()) = self.acl_v2.changed() => {}
+            Ok(()) = self.acl_v1.changed() => {}
             else => std::future::pending().await,
         }
     }
@@ -96,8 +96,10 @@ pub struct BrokerPolicy {
     identity: BrokerIdentity,
     config: BrokerAccess,
     pub(super) security: Arc<Security>,
+    /// The users and policies of ACL 2.0.
     table: SharedAccessTable,
     pub(super) has_loaded_users: AtomicBool,
+    /// The accounts and address whitelists of ACL 1.0.
     pub(super) acl_files: Arc<AclFiles>,
     proxy_credentials: Option<Credentials>,
     quotas: Arc<Quotas>,
@@ -178,7 +180,7 @@ impl BrokerPolicy {
     /// Subscribes to later changes of the rules.
     #[must_use]
     pub fn subscribe(&self) -> RuleChanges {
-        RuleChanges { table: self.table.subscribe(), plain: self.acl_files.subscribe() }
+        RuleChanges { acl_v2: self.table.subscribe(), acl_v1: self.acl_files.subscribe() }
     }
 
     pub(super) fn required_rights<'a>(&'a self, command: &'a Command) -> Result<Rights<'a>, Box<Denial>> {
@@ -210,7 +212,7 @@ impl BrokerPolicy {
             signature.ok().and_then(|signature| verify_container_signature(&self.security, &signature));
         match (rules, container_verification) {
             (_, Some(Ok(()))) => Ok(Caller::Container.into()),
-            (Rules::AclV1(acl), _) => decide_plain(acl, command, source).map(Allowed::from),
+            (Rules::AclV1(acl), _) => decide_under_acl_v1(acl, command, source).map(Allowed::from),
             // The request names the container's access key but has a wrong signature. It is not checked against the
             // stored users, because a user with that name must not be mistaken for the container.
             (Rules::AclV2(_), Some(Err(error))) => self.decide_unauthenticated(error, command),
@@ -263,6 +265,7 @@ impl BrokerPolicy {
     pub(super) fn is_still_authenticated(rules: &Rules, caller: &Caller, source: IpAddr) -> bool {
         match (caller, rules) {
             (Caller::Anonymous | Caller::Container | Caller::Proxy, _) => true,
+            // A caller that was authenticated as a super user must still be one.
             (Caller::User { name, secret, is_super }, Rules::AclV2(table)) => table
                 .user(name)
                 .is_some_and(|user| user.is_enabled && user.secret == *secret && (user.is_super || !is_super)),
@@ -303,7 +306,7 @@ fn random_secret(entropy: &dyn Entropy) -> Option<String> {
     (high != 0 && low != 0).then(|| format!("{high:016x}{low:016x}"))
 }
 
-fn decide_plain(acl: &PlainAcl, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
+fn decide_under_acl_v1(acl: &PlainAcl, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
     let denial = match acl.check(command, source) {
         Ok(PlainAllowReason::GlobalAddress) => return Ok(Caller::WhitelistedAddress { account: None }),
         Ok(PlainAllowReason::AccountAddress(name)) => {

@@ -24,8 +24,8 @@ pub(super) enum RequestKind {
     Routine,
     /// A long poll. The response may come much later, and the sender must still be authorized then.
     Poll,
-    /// The broker will later send its own requests on this connection, so the sender must stay authorized while the
-    /// connection is open.
+    /// A request after which the broker sends its own requests on this connection, such as a heartbeat. The sender must
+    /// stay authorized while the connection is open.
     ClientRegistration,
     /// Everything else, which goes to the audit log.
     Admin,

@@ -179,11 +179,12 @@ mod tests {
             now += run_nanos;
             sleeping.push((now + sleep_nanos, share));
         }
+        // Round each share's run time to the nearest percent of the second.
         usage.into_iter().map(|(time, wait)| ((time + SECOND / 200) / (SECOND / 100), wait)).collect()
     }
 
     /// Checks that each share gets its expected percentage of the thread, to within 2 percentage points.
-    fn check(loads: &[Load], expected_percent: &[u64]) {
+    fn assert_percentages(loads: &[Load], expected_percent: &[u64]) {
         let usage: Vec<u64> = simulate(loads).into_iter().map(|(time, _)| time).collect();
         let is_near = usage.iter().zip(expected_percent).all(|(usage, wanted)| usage.abs_diff(*wanted) <= 2);
         assert!(is_near, "{usage:?} instead of {expected_percent:?}");
@@ -191,11 +192,11 @@ mod tests {
 
     #[test]
     fn busy_brokers_share_a_thread_by_weight_whatever_their_number_of_tasks() {
-        check(&[busy(1, 16, 100_000), busy(1, 16, 100_000)], &[50, 50]);
-        check(&[busy(1, 200, 100_000), busy(1, 4, 100_000)], &[50, 50]);
-        check(&[busy(1, 16, 300_000), busy(1, 16, 10_000)], &[50, 50]);
-        check(&[busy(4, 16, 100_000), busy(1, 16, 100_000)], &[80, 20]);
-        check(&[busy(1, 4, 100_000), busy(2, 16, 50_000), busy(5, 8, 100_000)], &[12, 25, 62]);
+        assert_percentages(&[busy(1, 16, 100_000), busy(1, 16, 100_000)], &[50, 50]);
+        assert_percentages(&[busy(1, 200, 100_000), busy(1, 4, 100_000)], &[50, 50]);
+        assert_percentages(&[busy(1, 16, 300_000), busy(1, 16, 10_000)], &[50, 50]);
+        assert_percentages(&[busy(4, 16, 100_000), busy(1, 16, 100_000)], &[80, 20]);
+        assert_percentages(&[busy(1, 4, 100_000), busy(2, 16, 50_000), busy(5, 8, 100_000)], &[12, 25, 62]);
     }
 
     /// A share whose tasks mostly sleep, and together need 2% of the thread.
@@ -203,8 +204,8 @@ mod tests {
 
     #[test]
     fn unused_time_goes_to_other_shares() {
-        check(&[busy(1, 16, 100_000), LIGHT], &[98, 2]);
-        check(&[busy(1, 16, 100_000)], &[100]);
+        assert_percentages(&[busy(1, 16, 100_000), LIGHT], &[98, 2]);
+        assert_percentages(&[busy(1, 16, 100_000)], &[100]);
     }
 
     #[test]
@@ -224,12 +225,12 @@ mod tests {
         let (early, late) = (shares.add_share(1), shares.add_share(1));
         (0..20_000).for_each(|_| early.charge(POLL_CHARGE_MAX_NANOS));
         late.add_waiting();
-        let polls = (0..).take_while(|poll| {
+        let refused_polls = (0..).take_while(|poll| {
             late.charge(100_000);
             !early.try_admit_task(poll * 100_000)
         });
         // The lead of `early` is capped at 10 ms, and `early` may run again once its lead has fallen to 0.5 ms. `late`
         // catches up by 0.1 ms per poll.
-        assert_eq!(polls.count(), 95);
+        assert_eq!(refused_polls.count(), 95);
     }
 }

@@ -110,8 +110,12 @@ impl Table {
         for (name, group) in &self.groups {
             clusters.entry(group.cluster.clone()).or_default().insert(name.to_string());
         }
-        let brokers =
-            self.groups.keys().filter_map(|name| Some((name.to_string(), self.broker_data(name, false)?))).collect();
+        let may_show_acting_master = false;
+        let brokers = self
+            .groups
+            .keys()
+            .filter_map(|name| Some((name.to_string(), self.broker_data(name, may_show_acting_master)?)))
+            .collect();
         (brokers, clusters)
     }
 
@@ -141,7 +145,8 @@ impl Table {
     /// Adds or replaces one topic's queues (REGISTER_TOPIC_IN_NAMESRV), either all of them or none.
     ///
     /// # Errors
-    /// [`TopicRefused`]. Java ignores such a request and responds with success, so the caller only logs the error.
+    /// Returns [`TopicRefused`] if the topic cannot be registered. Java ignores such a request and responds with
+    /// success, so the caller only logs the error.
     pub fn register_topic(&mut self, topic: &str, queue_datas: &[QueueData]) -> Result<(), TopicRefused> {
         let free_entries = self.limits.queues.saturating_sub(self.queue_data_count);
         if topic.is_empty() || topic.len() > super::NAME_BYTES_MAX || queue_datas.len() > free_entries {
@@ -160,8 +165,9 @@ impl Table {
             };
             validated.push((name.clone(), queues));
         }
+        let overwrite = true;
         for (name, queues) in validated {
-            self.put_queues(topic, &name, queues, true);
+            self.put_queues(topic, &name, queues, overwrite);
         }
         Ok(())
     }

@@ -121,11 +121,11 @@ impl Content {
         for consumer in data.consumer_data_set {
             let mut topics: Vec<String> =
                 consumer.subscription_data_set.iter().map(|data| data.topic.clone()).collect();
-            // Descending order puts the retry topic, which starts with `%`, last. The order matters because the Proxy
-            // tries the topics' brokers in this order for a request about the group. A broker that hosts only the retry
-            // topic may not know a new group member yet.
+            // Descending order puts the retry topic, which starts with `%`, last. For a request about the group, the
+            // Proxy tries the topics' brokers in this order, and a broker that hosts only the retry topic may not know
+            // a new group member yet.
             topics.sort_by(|one, other| other.cmp(one));
-            // Each name counts twice, because the heartbeat's `Requester` may hold a copy.
+            // The budget is charged twice for each name, because the heartbeat's `Requester` may hold a copy of it.
             let names = topics.iter().chain([&consumer.group_name]);
             charged_bytes += 2 * names.map(|name| size_of::<String>() + name.len()).sum::<usize>();
             topics_by_group.entry(consumer.group_name).or_insert(topics);

@@ -14,7 +14,8 @@ const BYTES_MAX: usize = 64 << 10;
 
 /// The bytes of the latest write. Initially empty.
 pub(crate) struct TailCache {
-    /// Start of the cached bytes. Lets readers of older data detect a miss without taking the lock.
+    /// The commit log offset of the cached bytes, or `i64::MAX` if the cache is empty. It lets readers of older data
+    /// detect a miss without taking the lock.
     start: AtomicI64,
     last_write: Mutex<(PhysicalOffset, Bytes)>,
 }
@@ -31,14 +32,14 @@ impl TailCache {
         if bytes.len() > BYTES_MAX {
             return self.clear();
         }
-        *self.last_write() = (start, bytes.clone());
+        *self.lock_last_write() = (start, bytes.clone());
         self.start.store(start.0, Ordering::Relaxed);
     }
 
     /// Empties the cache. Called on truncation, and before each write so that the writer can reuse the cached buffer.
     pub(crate) fn clear(&self) {
         self.start.store(i64::MAX, Ordering::Relaxed);
-        *self.last_write() = Default::default();
+        *self.lock_last_write() = Default::default();
     }
 
     /// Appends the `len` bytes at `position` to `buffer` if they are cached, and returns whether they were.
@@ -46,13 +47,13 @@ impl TailCache {
         if position.0 < self.start.load(Ordering::Relaxed) {
             return false;
         }
-        let last_write = self.last_write();
+        let last_write = self.lock_last_write();
         let (start, bytes) = &*last_write;
         let found = usize::try_from(position - *start).ok().and_then(|at| bytes.get(at..)?.get(..len));
         found.inspect(|found| buffer.extend_from_slice(found)).is_some()
     }
 
-    fn last_write(&self) -> MutexGuard<'_, (PhysicalOffset, Bytes)> {
+    fn lock_last_write(&self) -> MutexGuard<'_, (PhysicalOffset, Bytes)> {
         self.last_write.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -29,7 +29,7 @@ use crate::store::recovery::corruption::CorruptionEndSearch;
 use crate::store::role::{Promotion, Role};
 use crate::store::store::Store;
 
-/// Whole records, or the blank marker that ends a file, to be written at once.
+/// Whole records, or the blank marker that ends a file, that are written in a single write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReplicatedChunk {
     pub(crate) start: PhysicalOffset,
@@ -57,9 +57,9 @@ pub(crate) struct ReplicaStream {
     /// Set after an end-of-file blank. The rest of the file is padding and is discarded. The logs still match, because
     /// the unwritten part of a new file is zeros on both master and replica.
     in_padding: bool,
-    /// Position of and reason for the last rejection.
+    /// The position and reason of the last rejection of corrupt data, kept to detect that the master sends it again.
     last_rejection: Option<(PhysicalOffset, String)>,
-    /// Set while the master's log is known to be corrupt from `end` on.
+    /// The search for the end of the corruption. Set while the master's log is known to be corrupt from `end` on.
     corrupt_region: Option<CorruptionEndSearch>,
     /// Whether one of the most recently parsed records has a sector of only zeros.
     has_zero_sector: bool,
@@ -184,6 +184,7 @@ impl ReplicaStream {
         self.end + (self.segment_bytes - file_offset)
     }
 
+    /// Wraps `bytes` in a chunk that starts at `end`, and advances `end` to `received`.
     fn take_chunk(&mut self, bytes: Bytes) -> ReplicatedChunk {
         let start = self.end;
         self.end = self.received;
@@ -275,12 +276,13 @@ impl Store {
         mut bytes: Bytes,
         now: Millis,
     ) -> Result<PhysicalOffset, AppendError> {
-        if let Some(rejection) = self.raw_append_rejection() {
+        if let Some(rejection) = self.replicated_append_rejection() {
             return Err(rejection);
         }
         self.seek_to(at)?;
         let outcome = loop {
             let Role::Following { stream, .. } = &mut self.role else { break Err(AppendError::NotFollowing) };
+            // The inner `Err` is not a failure: all bytes are consumed, and it holds the position received so far.
             match stream.next_chunk(&mut bytes).map(|chunk| chunk.ok_or(stream.received())) {
                 Ok(Ok(chunk)) => {
                     if let Err(error) = self.write_chunk(chunk, now) {
@@ -298,7 +300,7 @@ impl Store {
     }
 
     /// Returns the reason why the master's bytes cannot be appended now, if there is one.
-    fn raw_append_rejection(&self) -> Option<AppendError> {
+    fn replicated_append_rejection(&self) -> Option<AppendError> {
         match self.role {
             Role::Following { promotion: Promotion::NotRequested, .. } if self.is_truncating() => {
                 Some(AppendError::Busy)
@@ -380,6 +382,7 @@ mod tests {
     /// The test log starts at its second file.
     const START: PhysicalOffset = PhysicalOffset(SEGMENT_BYTES as i64);
 
+    /// Encodes a record that belongs at commit log offset `position`.
     fn record(position: usize, body_len: usize) -> Vec<u8> {
         let host = "127.0.0.1:10911".parse().unwrap();
         let record = NewRecord {

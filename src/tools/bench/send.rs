@@ -65,9 +65,11 @@ struct SendContext {
     brokers: Vec<BrokerSchedule>,
     recorders: Arc<Recorders>,
     oneway: bool,
+    /// The start of the load on the monotonic clock.
     started_at: Duration,
     /// The number of requests to send if `--messages` is given.
     requests_max: Option<u64>,
+    /// Counts down each time a worker finishes because `requests_max` is reached.
     completion: Arc<Completion>,
 }
 
@@ -152,10 +154,10 @@ impl SendContext {
         now: Now,
     ) -> (&'b mut Command, u64) {
         let targets = &self.brokers[broker].targets;
-        let index = request.number / self.brokers.len() as u64 % targets.len() as u64;
+        let queue_index = request.number / self.brokers.len() as u64 % targets.len() as u64;
         let delay_us = i64::try_from(now.elapsed.saturating_sub(request.latency_start).as_micros()).unwrap_or(0);
         let times = SendTimes { born: Millis(now.unix_us / 1_000), latency_start_us: now.unix_us - delay_us };
-        builder.request(request.number, &targets[usize::try_from(index).unwrap_or(0)], times)
+        builder.request(request.number, &targets[usize::try_from(queue_index).unwrap_or(0)], times)
     }
 
     fn overdue(&self) -> Vec<Option<Overdue>> {
@@ -180,7 +182,7 @@ impl Worker {
         self.pipeline
     }
 
-    /// Records the age of each request that waits for its response, or to be written, when the run ends.
+    /// Called when the run ends. Records the age of each request that is still waiting to be sent or for its response.
     fn record_in_flight(&mut self) {
         if self.context.oneway {
             return;

@@ -80,7 +80,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         ("groups.json", to_pretty_json(&facts.groups)),
         ("producers.json", to_pretty_json(&producers)),
     ];
-    let write_result = archive(files, now_millis).and_then(|archive| create_private_file(&path, &archive));
+    let write_result = build_archive(files, now_millis).and_then(|archive| create_private_file(&path, &archive));
     write_result.map_err(|error| Error::Failed(format!("cannot create {}: {error}", path.display())))?;
     out.note("The archive holds names, addresses and filter expressions. Review it before you share it.");
     let path = path.display().to_string();
@@ -92,7 +92,7 @@ fn to_pretty_json(value: &impl Serialize) -> io::Result<Vec<u8>> {
 }
 
 /// Builds a `.tar.gz` archive in memory from file names and their contents.
-fn archive(
+fn build_archive(
     files: impl IntoIterator<Item = (&'static str, io::Result<Vec<u8>>)>,
     now_millis: i64,
 ) -> io::Result<Vec<u8>> {

@@ -141,6 +141,7 @@ pub(crate) fn group_config(
     command: &Command,
 ) -> Result<Command, Error> {
     let group = GroupRequest::decode(&command.ext)?.group;
+    // With `existing_only`, a field that only mqcontainer defines, the query never creates the group.
     if GroupLookup::decode(&command.ext)?.existing_only {
         return Ok(ok_json(&*metadata.group_or_lmq_group(context, group)?.1));
     }
@@ -198,8 +199,8 @@ pub(crate) fn clone_group_offset(
     for topic in topics {
         let source_topic_group = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
         // The request's `offline` flag turns off the check of the source group's subscriptions.
-        let is_subscribed = header.offline || is_subscribed_or_offline(&core.clients, source, &topic);
-        if !is_subscribed || source == target || !core.consumer_state.offsets.contains(&source_topic_group) {
+        let may_copy = header.offline || is_subscribed_or_offline(&core.clients, source, &topic);
+        if !may_copy || source == target || !core.consumer_state.offsets.contains(&source_topic_group) {
             continue;
         }
         let Ok((_, config)) = core.metadata.topic_or_lmq(&core.context, &topic) else { continue };
@@ -211,6 +212,7 @@ pub(crate) fn clone_group_offset(
         };
         let offsets: Vec<_> = (0..config.read_queue_nums).map(QueueId).map(|id| (id, offset_in(id))).collect();
         let target_topic_group = TopicGroup { topic, group: target.into() };
+        // For the target group, the copy is an offset reset: retries are discarded from queues that it skips forward.
         RetryTopics::new(core).before_offset_reset(&target_topic_group, ResetTarget::Offsets, &offsets);
         core.consumer_state.offsets.clone_group(core.context.time.wall, &target_topic_group.topic, source, target);
     }

@@ -15,7 +15,7 @@ use crate::store::{ReadError, ReadMode, View, timers};
 
 /// One search reads at most this many of the newest timers. A message whose copy is older is copied again.
 const SEARCHED_TIMERS_MAX: usize = 4_096;
-/// One search ends after this many bytes.
+/// One search ends after it has read this many bytes of timer records.
 const SEARCHED_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the commit log offsets of a delay level's messages that already have a flushed timer copy. The search covers
@@ -47,8 +47,8 @@ pub fn find_copied_originals(
             continue;
         }
         // This loop runs from the newest copy to the oldest, and a level's messages are copied in log order. After one
-        // original below `search_start`, all further ones are below it too. The exception is a copy of a timer, because
-        // timers are not copied in log order.
+        // original below `search_start`, all further ones are below it too. The exception is a copy whose original is
+        // itself a timer, because timers are not copied in log order.
         if original < search_start && !is_timer(view, original, read_mode)? {
             break;
         }

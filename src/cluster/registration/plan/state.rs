@@ -73,7 +73,7 @@ impl RegistrationState {
         }
     }
 
-    /// Resets the state, because the NameServer drops a broker when its connection closes.
+    /// Marks the broker as unregistered, because the NameServer drops a broker when its connection closes.
     pub fn on_connection_lost(&mut self, now: Duration) {
         self.registered_revision = None;
         self.maybe_registered = false;
@@ -152,7 +152,7 @@ impl RegistrationState {
         }
     }
 
-    /// Applies the outcome of a registration, query or heartbeat.
+    /// Applies the outcome of a registration, query or heartbeat. `revision` is the value that `complete` returned.
     pub fn apply(&mut self, kind: CallKind, revision: u64, outcome: &Outcome, broker: &BrokerEntry, now: Duration) {
         if kind == CallKind::Register {
             let is_slave = broker.payload.registration.id != BrokerId::MASTER;
@@ -168,6 +168,7 @@ impl RegistrationState {
         match (kind, outcome) {
             (CallKind::Heartbeat, Outcome::Done) => {}
             (_, Outcome::Done | Outcome::SlaveRegistered(_) | Outcome::Members(_)) => {
+                // Heartbeats start one interval after the broker has become registered.
                 if let Some(options) = broker.acting_master_options().filter(|_| !self.maybe_registered) {
                     self.heartbeat_due = now + options.heartbeat_interval;
                 }
@@ -186,6 +187,7 @@ impl RegistrationState {
             }
             (_, Outcome::Failed(_) | Outcome::DuplicateMaster(_) | Outcome::Unreachable(_)) => {
                 self.registered_revision = None;
+                // After a failed heartbeat, no further heartbeats are sent until a registration has succeeded.
                 self.maybe_registered &= kind != CallKind::Heartbeat;
                 let backoff = RETRY_DELAY_MIN.saturating_mul(1 << self.failures.min(8)).min(RETRY_DELAY_MAX);
                 self.failures = self.failures.saturating_add(1);
