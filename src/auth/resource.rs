@@ -1,4 +1,5 @@
-//! Resources, the patterns with which policies name them, and actions.
+//! The basic types of authorization: resources (such as topics and groups), the actions on them, the rights that
+//! requests need, and the patterns with which ACL policies select resources.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -22,7 +23,8 @@ impl ParseError {
     }
 }
 
-/// Defines an enum whose variants are written by name and parsed in any letter case, as in Java.
+/// Defines an enum whose variants are written by name and parsed in any letter case, as in Java. `$field` and
+/// `$expected` are the texts for a `ParseError`: what was being parsed, and the valid values.
 macro_rules! named_enum {
     ($(#[$doc:meta])* $name:ident, $field:literal, $expected:literal { $($(#[$variant_doc:meta])* $variant:ident,)* }) => {
         $(#[$doc])*
@@ -186,13 +188,13 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// Returns a consumer group.
+    /// Returns the resource for the consumer group `name`.
     #[must_use]
     pub fn group(name: &'a str) -> Resource<'a> {
         Resource { kind: ResourceKind::Group, name: Some(name.into()) }
     }
 
-    /// Returns a cluster.
+    /// Returns the resource for the cluster `name`.
     #[must_use]
     pub fn cluster(name: &'a str) -> Resource<'a> {
         Resource { kind: ResourceKind::Cluster, name: Some(name.into()) }

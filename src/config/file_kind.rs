@@ -1,5 +1,5 @@
 //! Detection of a configuration file's format and of the component that it configures. A `Section` stands for a
-//! component and its set of keys.
+//! component and its set of keys. A section *knows* a key if the key is in that set.
 
 use std::path::Path;
 

@@ -61,7 +61,7 @@ impl fmt::Debug for RawEntry {
     }
 }
 
-/// Extra information about an entry of a properties file.
+/// Signs that an entry of a properties file may not be read as its author intended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PropertiesEntryInfo {
     /// Whether unescaping dropped a backslash that was probably meant literally.
@@ -218,6 +218,7 @@ impl TomlSource<'_> {
         RawTable { location: self.location(start), entries }
     }
 
+    /// Appends the keys of `table` and of its sub-tables to `entries`, as dotted keys that start with `prefix`.
     fn flatten(&self, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<RawEntry>) {
         for (name, value) in table {
             let key = format!("{prefix}{}", name.get_ref());

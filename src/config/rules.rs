@@ -251,7 +251,8 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
     }
 }
 
-/// Checks `new` for conflicts of identity, port or directory with the container's own ports and with `others`.
+/// Checks that the broker `new` shares no identity, port or directory with the brokers in `others`, and uses none of
+/// the ports of the container's other components.
 pub fn check_broker_conflicts<'a>(
     config: &Config,
     others: impl IntoIterator<Item = &'a Broker>,
@@ -408,6 +409,7 @@ fn broker_ports(broker: &Broker, ip: IpAddr) -> [PortClaim; 3] {
         Some(_) => ("dLegerPeers", "the port in dLegerPeers", ports.ha),
         None => ("haListenPort", "haListenPort", ports.ha),
     };
+    // Each tuple holds the key that sets the port, the port's description for error messages, and the port number.
     [("listenPort", "listenPort", ports.main), ("listenPort", "listenPort - 2", ports.fast), ha_port].map(
         |(key, label, port)| PortClaim {
             ip,

@@ -78,6 +78,8 @@ pub(super) struct Log {
 }
 
 impl Log {
+    /// Creates the log from `file`, the content of the state file, which holds Raft's persistent state and the newest
+    /// entry. `file` is `None` if there is no such file. `seed` seeds Raft's random election timeouts.
     pub(super) fn open(
         config: &config::Controller,
         file: Option<&[u8]>,
@@ -257,6 +259,8 @@ impl Log {
         }
     }
 
+    /// On the leader, handles a follower's report of the newest entry on its disk. Sends the follower the leader's
+    /// newest entry if it lacks that.
     fn on_follower_saved(&mut self, member: MemberId, term: Term, saved: LogEnd) {
         let previously_saved = std::mem::replace(&mut self.followers.entry(member).or_default().saved, saved);
         if saved < previously_saved {
@@ -270,8 +274,8 @@ impl Log {
         self.replicate(member);
     }
 
-    /// Sends the newest entry to a follower. Only one entry is in flight at a time; entries superseded meanwhile are
-    /// skipped.
+    /// Sends the newest entry to a follower, unless the follower has it or an earlier send still awaits its
+    /// acknowledgement. Entries that are superseded during that wait are never sent.
     fn replicate(&mut self, member: MemberId) {
         let Some(follower) = self.followers.get_mut(&member) else { return };
         let is_awaiting_ack = follower
@@ -342,7 +346,8 @@ impl Log {
         self.outbox.push((to, PeerMessage { from, saved_log_end: self.saved.1, millis_since_leader_contact, payload }));
     }
 
-    /// Returns the end of the log and the end of its part on disk, which Raft needs with every event.
+    /// Returns the index of the newest entry and the index up to which the log is durable. Raft needs both with every
+    /// event.
     fn extent(&self) -> LogExtent {
         // A saved entry of another term may belong to a divergent history, so its index does not count as durable.
         let durable =

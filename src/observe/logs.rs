@@ -54,8 +54,8 @@ pub struct BadFilter {
 /// The log and stderr outputs of this process, set once.
 static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
-/// Starts logging to stderr for the whole process. Uses `filter`, otherwise `env_filter` (`RUST_LOG`), otherwise the
-/// level info, or warn on a terminal.
+/// Starts logging to stderr for the whole process. The log filter is `filter` if given, or else `env_filter`
+/// (`RUST_LOG`). Without either, the level is info, or warn if stderr is a terminal.
 ///
 /// # Errors
 /// Returns an error if the filter is invalid or the writer thread cannot be started.
@@ -165,6 +165,7 @@ pub fn flush() {
     }
 }
 
+/// The destinations of log lines. Each has its own queue and writer thread.
 struct Outputs {
     file: Option<Output>,
     stderr: Output,

@@ -3,8 +3,8 @@
 use super::ids::Millis;
 use super::properties::{self, key};
 
-/// The properties that control a timer message's delivery, found in one pass. If a name occurs twice, the last value
-/// counts.
+/// The properties that control a timer message's delivery, extracted in one pass over the message's properties. If a
+/// name occurs twice, the last value counts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Properties<'p> {
     delay_seconds: Option<&'p str>,
@@ -18,7 +18,7 @@ pub struct Properties<'p> {
     /// `UNIQ_KEY`.
     pub unique_key: Option<&'p str>,
     /// `TIMER_DEL_UNIQKEY`: on a recall record, the unique key of the timer message to cancel. A recall record is
-    /// itself a timer, in the same slot as that message.
+    /// itself a timer message, in the same slot as the message that it cancels.
     pub recalls: Option<&'p str>,
     /// `TIMER_ROLL_TIMES`: how often a Java broker has stored the message again ("rolled" it) because its delivery time
     /// was beyond the range of the timer wheel.
@@ -86,7 +86,8 @@ impl<'p> Properties<'p> {
     }
 }
 
-/// Returns the start of the time slot that contains `time`: `slot < time <= slot + precision`.
+/// Returns the start of the timer wheel slot that contains `time`. A slot excludes its start and includes its end:
+/// `start < time <= start + precision_millis`.
 #[must_use]
 pub fn slot_of(time: Millis, precision_millis: i64) -> Millis {
     Millis(time.plus(-1).0 / precision_millis * precision_millis)

@@ -12,6 +12,7 @@ use crate::observe::catalogue as series;
 use crate::observe::exposition::{MetricsSource, OwnerLabels, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 
+/// The metrics that the Proxy updates while it serves clients: call durations and the number of open connections.
 pub(super) struct CallMetrics {
     recorder: ProcessMetrics,
     pub(super) open_connections: AtomicUsize,

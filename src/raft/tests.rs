@@ -14,15 +14,15 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 
 const LOG: LogEnd = LogEnd { epoch: Term(2), end: PhysicalOffset(100) };
 
-/// Returns member 0 of three in term 2. A member refuses to vote just after a restart, so this one started long before
-/// time 0.
-fn member() -> Raft {
+/// Returns member 0 of three in term 2. A member refuses to vote just after a restart, so the returned member started
+/// long before time 0.
+fn new_member() -> Raft {
     let membership = Membership::initial([MemberId(0), MemberId(1), MemberId(2)]);
     let hard_state = HardState { term: Term(2), membership, ..HardState::default() };
     Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-10_000), 1)
 }
 
-fn handle(raft: &mut Raft, now: i64, event: Event) -> Vec<Action> {
+fn handle_event(raft: &mut Raft, now: i64, event: Event) -> Vec<Action> {
     let mut actions = Vec::new();
     raft.handle(Moment(now), event, LOG, &mut actions);
     actions
@@ -34,7 +34,7 @@ fn deliver_message(raft: &mut Raft, now: i64, from: u32, message: Message) -> Ve
     let mut pending = vec![Event::Message { from: MemberId(from), message }];
     let mut responses = Vec::new();
     while let Some(event) = pending.pop() {
-        for action in handle(raft, now, event) {
+        for action in handle_event(raft, now, event) {
             match action {
                 Action::Save { hard_state } => pending.push(Event::Saved { hard_state }),
                 Action::Send { to, message } if to == MemberId(from) => responses.push(message),
@@ -47,11 +47,11 @@ fn deliver_message(raft: &mut Raft, now: i64, from: u32, message: Message) -> Ve
 
 fn vote_request(term: i32, epoch: i32, end: i64, is_transfer: bool) -> Message {
     let log = LogEnd { epoch: Term(epoch), end: PhysicalOffset(end) };
-    Message::Vote { term: Term(term), log, membership: member().membership().clone(), takes_over: is_transfer }
+    Message::Vote { term: Term(term), log, membership: new_member().membership().clone(), takes_over: is_transfer }
 }
 
 fn heartbeat(term: i32, committed: i64) -> Message {
-    let membership = member().membership().clone();
+    let membership = new_member().membership().clone();
     Message::Heartbeat { term: Term(term), sent: Moment(7), committed: PhysicalOffset(committed), membership }
 }
 
@@ -62,7 +62,7 @@ fn vote_response(term: i32, granted: bool) -> Vec<Message> {
 #[test]
 fn a_vote_requires_an_up_to_date_log() {
     let check = |message: Message, expected: Vec<Message>| {
-        assert_eq!(deliver_message(&mut member(), 0, 1, message.clone()), expected, "{message:?}");
+        assert_eq!(deliver_message(&mut new_member(), 0, 1, message.clone()), expected, "{message:?}");
     };
     check(vote_request(3, 2, 100, false), vote_response(3, true));
     check(vote_request(3, 3, 10, false), vote_response(3, true));
@@ -70,12 +70,13 @@ fn a_vote_requires_an_up_to_date_log() {
     check(vote_request(3, 1, 900, false), vote_response(3, false));
     check(vote_request(2, 2, 100, false), vote_response(2, true));
     check(vote_request(1, 2, 100, false), vote_response(2, false));
+    // A request whose term exceeds `TERM_MAX` gets no response.
     check(vote_request(i32::MAX, 2, 100, false), vec![]);
 }
 
 #[test]
 fn a_vote_is_given_once_in_a_term() {
-    let mut raft = member();
+    let mut raft = new_member();
     assert_eq!(deliver_message(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
     assert_eq!(deliver_message(&mut raft, 0, 2, vote_request(3, 2, 900, false)), vote_response(3, false));
     assert_eq!(deliver_message(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
@@ -84,24 +85,27 @@ fn a_vote_is_given_once_in_a_term() {
 
 #[test]
 fn a_voter_with_a_live_leader_ignores_vote_requests() {
-    let mut raft = member();
+    let mut raft = new_member();
     deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
     assert_eq!(deliver_message(&mut raft, 999, 2, vote_request(3, 2, 100, false)), vec![]);
     assert_eq!((raft.term(), raft.leader()), (Term(2), Some(MemberId(1))));
+    // A vote request for a leadership transfer is not ignored.
     assert_eq!(deliver_message(&mut raft, 999, 2, vote_request(3, 2, 100, true)), vote_response(3, true));
-    let mut raft = member();
+    // The leader no longer counts as live 1,000 ms after its last heartbeat.
+    let mut raft = new_member();
     deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
     assert_eq!(deliver_message(&mut raft, 1_000, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
-    let mut raft = member();
+    // The leader also stops counting as live as soon as its process is known to have ended.
+    let mut raft = new_member();
     deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
-    handle(&mut raft, 10, Event::ProcessEnded { member: MemberId(1) });
+    handle_event(&mut raft, 10, Event::ProcessEnded { member: MemberId(1) });
     assert_eq!(deliver_message(&mut raft, 10, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
 }
 
 #[test]
-fn a_pre_vote_changes_nothing() {
+fn a_pre_vote_leaves_the_saved_state_unchanged() {
     let is_pre_vote_granted = |raft: &mut Raft, now, term| {
-        let membership = member().membership().clone();
+        let membership = new_member().membership().clone();
         let saved = raft.saved_hard_state().clone();
         let message = Message::PreVote { term: Term(term), log: LOG, membership: membership.clone() };
         let actual = deliver_message(raft, now, 1, message);
@@ -109,7 +113,7 @@ fn a_pre_vote_changes_nothing() {
         let response = |granted| Message::PreVoteAnswer { term: Term(2), asked: Term(term), granted, membership };
         actual == [response(true)]
     };
-    let mut raft = member();
+    let mut raft = new_member();
     assert!(
         is_pre_vote_granted(&mut raft, 0, 3)
             && is_pre_vote_granted(&mut raft, 0, 9)
@@ -121,21 +125,21 @@ fn a_pre_vote_changes_nothing() {
 
 #[test]
 fn a_follower_commits_only_what_matches_the_leader() {
-    let mut raft = member();
+    let mut raft = new_member();
     deliver_message(&mut raft, 0, 1, heartbeat(2, 80));
     assert_eq!(raft.committed(), PhysicalOffset(0), "the logs have not been compared yet");
     let matched = |term, end| Event::Matched { member: MemberId(0), term: Term(term), end: PhysicalOffset(end) };
-    assert_eq!(handle(&mut raft, 0, matched(1, 100)), []);
-    assert_eq!(handle(&mut raft, 0, matched(2, 60)), [Action::Commit { end: PhysicalOffset(60) }]);
-    assert_eq!(handle(&mut raft, 0, matched(2, 90)), [Action::Commit { end: PhysicalOffset(80) }]);
+    assert_eq!(handle_event(&mut raft, 0, matched(1, 100)), []);
+    assert_eq!(handle_event(&mut raft, 0, matched(2, 60)), [Action::Commit { end: PhysicalOffset(60) }]);
+    assert_eq!(handle_event(&mut raft, 0, matched(2, 90)), [Action::Commit { end: PhysicalOffset(80) }]);
     deliver_message(&mut raft, 0, 1, heartbeat(2, 70));
     assert_eq!(raft.committed(), PhysicalOffset(80));
 }
 
 #[test]
 fn a_learner_and_a_member_with_a_failed_disk_do_not_vote() {
-    let mut raft = member();
-    handle(&mut raft, 0, Event::DiskFailed { reason: "no".to_owned() });
+    let mut raft = new_member();
+    handle_event(&mut raft, 0, Event::DiskFailed { reason: "no".to_owned() });
     assert_eq!(deliver_message(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vec![]);
     assert_eq!(raft.next_deadline(), Moment(i64::MAX));
     let mut membership = Membership::initial([MemberId(1), MemberId(2)]);
@@ -162,11 +166,12 @@ fn a_sole_voter_leads_at_once() {
     let mut with_new_membership_term = elected.clone();
     with_new_membership_term.membership.id.term = Term(3);
     let lead = [Action::Lead { term: Term(3) }, Action::Save { hard_state: with_new_membership_term }];
-    assert_eq!(handle(&mut raft, 50, Event::Saved { hard_state: elected }), lead);
+    assert_eq!(handle_event(&mut raft, 50, Event::Saved { hard_state: elected }), lead);
     assert!(!raft.may_accept_writes(Moment(50)));
-    handle(&mut raft, 50, Event::MarkerAppended { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
+    let marker = Event::MarkerAppended { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) };
+    handle_event(&mut raft, 50, marker);
     assert!(raft.may_accept_writes(Moment(50)) && raft.may_accept_writes(Moment(50_000)));
-    let durable = handle(&mut raft, 50, Event::Durable { end: PhysicalOffset(100) });
+    let durable = handle_event(&mut raft, 50, Event::Durable { end: PhysicalOffset(100) });
     assert_eq!(durable, [Action::Commit { end: PhysicalOffset(100) }]);
 }
 
@@ -176,12 +181,12 @@ fn a_sole_voter_leads_at_once() {
 #[test]
 fn a_new_group_needs_all_voters_until_the_bootstrap_timeout() {
     let check = |at: i64, log: LogEnd, granting_members: &[u32], expected: Role| {
-        let hard_state = HardState { membership: member().membership().clone(), ..HardState::default() };
+        let hard_state = HardState { membership: new_member().membership().clone(), ..HardState::default() };
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
         assert!(raft.next_deadline() <= Moment(200));
         raft.tick(Moment(at), log, &mut Vec::new());
         for from in granting_members {
-            let (term, membership) = (raft.term(), member().membership().clone());
+            let (term, membership) = (raft.term(), new_member().membership().clone());
             let message = Message::PreVoteAnswer { term, asked: term.next(), granted: true, membership };
             let event = Event::Message { from: MemberId(*from), message };
             raft.handle(Moment(at), event, log, &mut Vec::new());
@@ -198,10 +203,10 @@ fn a_new_group_needs_all_voters_until_the_bootstrap_timeout() {
 
 #[test]
 fn a_leader_detects_lagging_followers() {
-    let mut raft = member();
+    let mut raft = new_member();
     let now = raft.next_deadline();
     raft.tick(now, LOG, &mut Vec::new());
-    let membership = member().membership().clone();
+    let membership = new_member().membership().clone();
     deliver_message(
         &mut raft,
         now.0,
@@ -215,7 +220,7 @@ fn a_leader_detects_lagging_followers() {
     let message = Message::HeartbeatAnswer { term: Term(3), sent: now, membership, has_room: true };
     deliver_message(&mut raft, now.0, 2, message);
     assert!(raft.has_lagging_follower(now, LOG.end) && !raft.has_lagging_follower(now.plus(60_000), LOG.end));
-    handle(&mut raft, now.0, Event::Matched { member: MemberId(2), term: Term(3), end: LOG.end });
+    handle_event(&mut raft, now.0, Event::Matched { member: MemberId(2), term: Term(3), end: LOG.end });
     assert!(!raft.has_lagging_follower(now, LOG.end));
 }
 
@@ -228,14 +233,16 @@ fn an_added_voter_gets_an_election_timeout_to_respond() {
     let save_all = |raft: &mut Raft, now, mut pending: Vec<Action>| {
         while let Some(action) = pending.pop() {
             if let Action::Save { hard_state } = action {
-                pending.extend(handle(raft, now, Event::Saved { hard_state }));
+                pending.extend(handle_event(raft, now, Event::Saved { hard_state }));
             }
         }
     };
     save_all(&mut raft, 0, pending);
-    handle(&mut raft, 0, Event::MarkerAppended { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
-    handle(&mut raft, 0, Event::Durable { end: PhysicalOffset(100) });
-    let pending = handle(&mut raft, 60_000, Event::ChangeMembership { change: MemberChange::AddVoter(MemberId(1)) });
+    let marker = Event::MarkerAppended { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) };
+    handle_event(&mut raft, 0, marker);
+    handle_event(&mut raft, 0, Event::Durable { end: PhysicalOffset(100) });
+    let pending =
+        handle_event(&mut raft, 60_000, Event::ChangeMembership { change: MemberChange::AddVoter(MemberId(1)) });
     save_all(&mut raft, 60_000, pending);
     assert_eq!((raft.role(), raft.membership().voters.len()), (Role::Leader, 2));
     assert!(!raft.may_accept_writes(Moment(60_000)), "the new voter has not acknowledged a heartbeat yet");
@@ -251,7 +258,7 @@ fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
     let mut hard_state = HardState {
         term: Term(2),
         suspected_log_loss: Some(log_loss),
-        membership: member().membership().clone(),
+        membership: new_member().membership().clone(),
         ..HardState::default()
     };
     hard_state.membership.id.term = Term(1);
@@ -293,7 +300,7 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
     check(SuspectedLogLoss::Tail, 1_000, false);
     check(SuspectedLogLoss::Tail, 39_999, false);
     // After 40 s without a leader, the member assumes that a majority has lost power. It then votes normally, because
-    // waiting for all voters would block the group forever if one never returns.
+    // waiting for all voters would block the group forever if a voter never returns.
     check(SuspectedLogLoss::Tail, 40_000, true);
     check(SuspectedLogLoss::AnyData, 1_000_000, false);
 }
@@ -310,10 +317,10 @@ fn conditional_votes_count_only_when_unanimous() {
         raft.tick(now, LOG, &mut pending);
         let membership = raft.membership().clone();
         let deliver = |raft: &mut Raft, from: u32, message: Message| {
-            let mut actions = handle(raft, now.0, Event::Message { from: MemberId(from), message });
+            let mut actions = handle_event(raft, now.0, Event::Message { from: MemberId(from), message });
             while let Some(action) = actions.pop() {
                 if let Action::Save { hard_state } = action {
-                    actions.extend(handle(raft, now.0, Event::Saved { hard_state }));
+                    actions.extend(handle_event(raft, now.0, Event::Saved { hard_state }));
                 }
             }
         };
@@ -361,7 +368,7 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     let durable = |end| Event::Durable { end: PhysicalOffset(end) };
     deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
     let mut clears_log_loss = |event: Event| {
-        let saved_state = handle(&mut raft, 0, event).into_iter().find_map(|action| match action {
+        let saved_state = handle_event(&mut raft, 0, event).into_iter().find_map(|action| match action {
             Action::Save { hard_state } => Some(hard_state),
             _ => None,
         });
@@ -375,27 +382,27 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     assert!(clears_log_loss(Event::LeaderLinkEstablished { term: Term(2), end: PhysicalOffset(90) }));
     let mut raft = member_with_log_loss(SuspectedLogLoss::Tail);
     deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
-    handle(&mut raft, 0, Event::LeaderLinkEstablished { term: Term(2), end: PhysicalOffset(90) });
+    handle_event(&mut raft, 0, Event::LeaderLinkEstablished { term: Term(2), end: PhysicalOffset(90) });
     for event in [matched(100), durable(80), matched(89), durable(100)] {
         assert_eq!(
-            handle(&mut raft, 0, event),
+            handle_event(&mut raft, 0, event),
             [],
             "log loss is suspected until the log is both replicated and durable up to the leader's end offset, 90"
         );
     }
     assert!(
-        matches!(&handle(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard_state.suspected_log_loss.is_none())
+        matches!(&handle_event(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard_state.suspected_log_loss.is_none())
     );
 }
 
 /// A member with a new disk may have forgotten that it voted for a newer leader. If it responded to the old leader's
-/// heartbeats, that leader could believe that it still has a majority. The member therefore ignores heartbeats for 10
-/// s, by which time the old leader has stepped down.
+/// heartbeats, that leader could believe that it still has a majority. The member therefore ignores heartbeats for
+/// 10 s, by which time the old leader has stepped down.
 #[test]
 fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     let hard_state = HardState {
         suspected_log_loss: Some(SuspectedLogLoss::AnyData),
-        membership: member().membership().clone(),
+        membership: new_member().membership().clone(),
         ..HardState::default()
     };
     let start_member =
@@ -413,16 +420,16 @@ fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
 fn a_late_vote_counts_unless_the_candidate_process_stalled() {
     // Ticks that are 1,000 ms apart simulate a stalled process.
     for (tick_interval_millis, expected) in [(100, Role::Leader), (1_000, Role::PreCandidate)] {
-        let mut raft = member();
+        let mut raft = new_member();
         raft.tick(Moment(0), LOG, &mut Vec::new());
         let membership = raft.membership().clone();
         let message = Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership };
         let Some(Action::Save { hard_state }) =
-            handle(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
+            handle_event(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
         else {
             panic!("expected the member to become a candidate");
         };
-        handle(&mut raft, 1_000, Event::Saved { hard_state });
+        handle_event(&mut raft, 1_000, Event::Saved { hard_state });
         (1_000..=2_000).step_by(tick_interval_millis).for_each(|now| raft.tick(Moment(now), LOG, &mut Vec::new()));
         deliver_message(&mut raft, 2_000, 1, Message::VoteAnswer { term: Term(3), granted: true });
         assert_eq!(raft.role(), expected);

@@ -1,10 +1,14 @@
-//! The `Store` type, through which the owning task writes. It does the non-blocking work itself and schedules the rest
-//! as jobs.
+//! The `Store` type, through which the owning task writes. The store does the non-blocking work itself and schedules
+//! the rest as jobs.
 //!
-//! Three offsets of the commit log recur here. `written` is its end. Records below `confirmed` are flushed or committed
-//! as far as the configuration requires. Records below `dispatched` are in their consume queues and can be read. A
-//! queue's tail is its newest entries (units), which are still in memory. A store leads if its broker is a master, and
-//! follows otherwise. A segment is one commit log file, and its `base` is the offset at which it starts.
+//! Three offsets of the commit log recur here:
+//! - `written` is the end of the log.
+//! - Records below `confirmed` are flushed or committed as far as the configuration requires.
+//! - Records below `dispatched` are in their consume queues and can be read.
+//!
+//! A queue's *tail* is its newest entries (units), which are still in memory. A store *leads* if its broker is a
+//! master, and *follows* otherwise. A *segment* is one commit log file, and its `base` is the offset at which it
+//! starts. The *wheel* is the timer wheel, which holds the timer messages that are not due yet.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -92,6 +96,7 @@ pub struct Store {
     /// Makes the kernel allocate the memory pages of the log ahead of the appends.
     prefault: Prefault,
     pub(super) stopping: bool,
+    /// The lock that keeps other processes from opening the store. The final job takes and releases it.
     lock: Option<Box<dyn LockGuard>>,
     first_lost_position: Option<PhysicalOffset>,
     has_lost_messages: bool,
@@ -121,12 +126,13 @@ impl Store {
         // The log up to `end` is inherited from an earlier leader, and may hold topic deletions (tombstones) that are
         // not dispatched yet.
         shared.tombstones.set_previous_leader_log_end(end);
-        // The file `queueEnds` saves the max offsets of queues whose messages have all expired. Some may be missing
-        // from it, because Java does not write the file or an earlier save hit a full disk, so schedule a save of the
-        // missing ones.
+        // The file `queueEnds` saves the max offsets of queues whose messages have all expired. Some queues may be
+        // missing from the file, because Java does not write it or an earlier save hit a full disk, so schedule a save
+        // of their offsets.
         shared.queues.ends_file.mark_expired_for_save(&shared.queues.all());
         // A store opens as a leader, so queues without local messages continue at their saved max offsets.
-        shared.queues.apply_or_revert_reported_ends(true);
+        let is_leader = true;
+        shared.queues.apply_or_revert_reported_ends(is_leader);
         let mut flush = FlushState::new(shared.options.store.flush.clone(), end, now);
         if let Some(committed) = committed {
             flush.enable_commit_tracking(committed, dispatched);
@@ -269,6 +275,7 @@ impl Store {
         self.shared.is_disk_full.store(self.admission.disk_full_reason.is_some(), Ordering::Relaxed);
     }
 
+    /// Returns the error for any write if the store has failed or is stopping.
     pub(super) fn write_rejection(&self) -> Option<AppendError> {
         if let Some(reason) = &self.poisoned {
             return Some(AppendError::StoreFailed(reason.clone()));
@@ -309,8 +316,8 @@ impl Store {
         };
         let result = self.reput.advance(&self.shared, confirmed, records_max, origin, &mut output);
         self.maintenance.tail_units = self.maintenance.tail_units.saturating_add_signed(output.tail_growth);
-        // A restarted queue has dropped its entries because its queue offsets jumped. Trimming erases those entries
-        // from its files.
+        // The `reset_queues` have dropped their entries because their queue offsets jumped, as when a topic is deleted
+        // and recreated. Trimming erases those entries from the queue files.
         self.maintenance.queues_to_trim.append(&mut output.reset_queues);
         if !output.deleted_topics.is_empty() {
             self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
@@ -353,6 +360,7 @@ impl Store {
     pub fn take_due_jobs(&mut self, now: Now) -> Vec<Job> {
         let steady = now.steady;
         let mut jobs = Vec::new();
+        // `lock` is `None` once `create_final_job` has taken it, and no job may follow the final one.
         if self.poisoned.is_some() || self.stopping && self.lock.is_none() {
             return jobs;
         }
@@ -534,7 +542,7 @@ impl Store {
     }
 
     /// Removes a topic's queues. Its records stay in the log until retention deletes them. The deletion is guaranteed
-    /// to survive a crash only after [`Store::deletion_persister`].
+    /// to survive a crash only after the function that [`Store::deletion_persister`] returns has run.
     pub fn delete_topic(&mut self, topic: &str) {
         if super::files::layout::check_topic(topic).is_err() {
             return;

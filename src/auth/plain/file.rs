@@ -13,7 +13,7 @@ use crate::protocol::topic_name::RETRY_PREFIX;
 /// Maximum size of one ACL 1.0 file.
 pub const PLAIN_FILE_BYTES_MAX: usize = 4 << 20;
 
-/// Java rejects a file with a shorter access key or secret key.
+/// Minimum number of characters in an access key or secret key. Java rejects a file with a shorter key.
 const KEY_LENGTH_MIN: usize = 7;
 
 /// The reason why an ACL 1.0 file is rejected.
@@ -63,7 +63,7 @@ struct FileKeys {
 }
 
 impl PlainAcl {
-    /// Parses files, each given by its name and content. If two accounts have the same access key, the first one
+    /// Parses files, each given by its name and content. If two accounts have the same access key, the first account
     /// counts, so the order of the files matters. Java reads the files below `conf/acl` first and `conf/plain_acl.yml`
     /// last.
     ///

@@ -1,5 +1,6 @@
-//! Seeds: the users that a broker creates from its configuration when it starts. They are `initAuthenticationUser`,
-//! `innerClientAuthenticationCredentials`, and the accounts of ACL 1.0 (Java: `AuthMigrator`).
+//! Seed users: the users that a broker creates from its configuration when it starts. They are
+//! `initAuthenticationUser`, `innerClientAuthenticationCredentials`, and the accounts of ACL 1.0 (Java:
+//! `AuthMigrator`).
 //!
 //! As in Java, an existing user is not changed. Unlike in Java, a deleted user is not created again, because a restart
 //! of any replica would otherwise undo the revocation for the whole group.
@@ -52,6 +53,7 @@ pub(super) fn add_configured_users(
     Ok(())
 }
 
+/// Returns the super users of `initAuthenticationUser` and `innerClientAuthenticationCredentials`.
 fn configured_users(config: &Broker) -> Result<AccessTable, LoadError> {
     let mut table = AccessTable::default();
     for credentials in config.access.initial_user.iter().chain(&config.access.inner_credentials) {
@@ -71,6 +73,7 @@ fn configured_users(config: &Broker) -> Result<AccessTable, LoadError> {
     Ok(table)
 }
 
+/// Returns the ACL 1.0 accounts converted to users, or an empty table unless `migrateAuthFromV1Enabled` is set.
 fn migrated_users(config: &Broker, disk: &dyn Disk) -> Result<AccessTable, String> {
     if !config.access.migrates_from_v1 {
         return Ok(AccessTable::default());

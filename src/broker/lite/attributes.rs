@@ -1,8 +1,8 @@
 //! Topic and group attributes that configure lite topics, and the assignment of a message to its lite topic's queue.
 //!
 //! Lite topics live under a *parent* topic, which has `message.type=LITE`. A group is *bound* to one parent by
-//! `lite.bind.topic`. Each lite topic is stored as one queue, whose name combines the names of the parent and the lite
-//! topic.
+//! `lite.bind.topic`. Each lite topic is stored as one LMQ (light message queue), whose name combines the names of the
+//! parent and the lite topic.
 
 use std::sync::Arc;
 
@@ -82,8 +82,8 @@ pub(super) fn lmq_name(parent: &str, name: &str) -> Result<Arc<str>, Error> {
     Ok(queue.into())
 }
 
-/// If a message for `topic` belongs to a lite topic, records that lite topic's queue in its properties. The store then
-/// dispatches the message to the queue.
+/// If a message for `topic` belongs to a lite topic, records that lite topic's queue in the message's `properties`. The
+/// store then dispatches the message to the queue.
 pub(in crate::broker) fn set_lite_queue_property(
     context: &BrokerContext,
     topic: &TopicConfig,

@@ -1,5 +1,5 @@
-//! Snapshots of the topic and group tables. Taking one copies no entries, so the broker can hand a table of any size to
-//! another thread, which serializes it or compares it with the master's.
+//! Snapshots of the topic and group tables. Taking a snapshot copies no entries, so the broker can hand a table of any
+//! size to another thread, which serializes it or compares it with the master's table.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -40,7 +40,7 @@ pub struct Differences {
 /// The part of a table that a client has requested.
 #[derive(Debug)]
 pub struct Page {
-    /// The positions of the entries in name order.
+    /// The indexes of the page's entries within the whole table, which is sorted by name.
     pub(super) positions: Range<usize>,
     /// The name of the last entry before the page, if the client sent it. Without it, the start of the page is found by
     /// iterating over all earlier entries.

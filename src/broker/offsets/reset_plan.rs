@@ -73,7 +73,7 @@ pub struct ResetLookup {
     pub topic: Arc<str>,
     /// The queues.
     pub queues: Vec<QueueId>,
-    /// The time; `None` means the end of each queue.
+    /// The store time to reset to; `None` means the end of each queue.
     pub time: Option<Millis>,
 }
 
@@ -81,9 +81,9 @@ pub struct ResetLookup {
 mod tests {
     use super::*;
 
-    /// Returns the skipped queue ranges as text. Each element of `moves` is the (from, to) of one queue with max offset
-    /// 9.
-    fn skipped(target: ResetTarget, moves: &[(i64, i64)]) -> String {
+    /// Returns the skipped queue ranges as text. Each element of `moves` is the consumer offset of one queue before and
+    /// after the reset. Every queue has the max offset 9, and the current time is 60,000 ms.
+    fn skipped_ranges(target: ResetTarget, moves: &[(i64, i64)]) -> String {
         let moves = moves.iter().zip(0..).map(|((from, to), id)| QueueReset {
             queue: QueueId(id),
             from: QueueOffset(*from),
@@ -96,13 +96,13 @@ mod tests {
     #[test]
     fn a_queue_is_skipped_if_it_moves_forwards_or_the_whole_request_is_a_skip() {
         let (past, now) = (ResetTarget::Time(Millis(0)), ResetTarget::Time(Millis(59_000)));
-        assert_eq!(skipped(past, &[(9, 5), (9, 9)]), "[]");
-        assert_eq!(skipped(now, &[(5, 5), (9, 9)]), "[]", "a repeated rewind skips no queue");
-        assert_eq!(skipped(past, &[(9, 9), (9, 9)]), "[]", "a rewind at an idle broker skips no queue");
-        assert_eq!(skipped(now, &[(9, 9), (9, 9)]), "[0..2]");
-        assert_eq!(skipped(past, &[(1, 5), (9, 9)]), "[0..2]");
-        assert_eq!(skipped(past, &[(1, 5), (1, 5), (9, 5), (1, 5)]), "[0..2, 3..4]");
-        assert_eq!(skipped(ResetTarget::Offsets, &[(9, 9)]), "[0..1]");
-        assert_eq!(skipped(ResetTarget::End, &[(9, 8)]), "[0..1]");
+        assert_eq!(skipped_ranges(past, &[(9, 5), (9, 9)]), "[]");
+        assert_eq!(skipped_ranges(now, &[(5, 5), (9, 9)]), "[]", "a repeated rewind skips no queue");
+        assert_eq!(skipped_ranges(past, &[(9, 9), (9, 9)]), "[]", "a rewind at an idle broker skips no queue");
+        assert_eq!(skipped_ranges(now, &[(9, 9), (9, 9)]), "[0..2]");
+        assert_eq!(skipped_ranges(past, &[(1, 5), (9, 9)]), "[0..2]");
+        assert_eq!(skipped_ranges(past, &[(1, 5), (1, 5), (9, 5), (1, 5)]), "[0..2, 3..4]");
+        assert_eq!(skipped_ranges(ResetTarget::Offsets, &[(9, 9)]), "[0..1]");
+        assert_eq!(skipped_ranges(ResetTarget::End, &[(9, 8)]), "[0..1]");
     }
 }

@@ -5,7 +5,7 @@ use crate::broker::metrics::snapshot::PopMetrics;
 use crate::protocol::ids::Millis;
 
 impl PopState {
-    /// Returns the number of polls that wait for messages.
+    /// Returns the number of POP long polls that the broker holds (has suspended) until messages arrive.
     #[must_use]
     pub fn held_poll_count(&self) -> usize {
         self.service.as_ref().map_or(0, |service| service.polls.count_before_deadline())

@@ -28,8 +28,8 @@ use crate::store::{Append, NewMessage};
 const ACK_MERGE_WINDOW: usize = 32;
 
 /// At startup, the broker should have to replay at most this many revive records, plus [`RECORDS_PER_CHECKPOINT`] for
-/// each checkpoint in flight. A checkpoint whose record is further back is therefore written again at the end of the
-/// topic.
+/// each checkpoint in flight. A checkpoint whose record is more records than that behind the end of the revive topic
+/// is therefore written again at the end.
 pub(super) const REPLAY_RECORDS_BASE: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
@@ -51,7 +51,7 @@ pub(super) struct AckOptions {
     /// Whether the ack is also written as a timer message, because the checkpoint or a copy of it may still be waiting
     /// in the timer wheel.
     pub needs_timer_ack: bool,
-    /// Whether the metrics count this as an ack.
+    /// Whether the end of the lease is counted in the ack metrics.
     pub counts_in_metrics: bool,
 }
 
@@ -130,10 +130,11 @@ impl PopService {
             false => checkpoint.pins_offset = true,
         }
         let id = self.leases.insert(checkpoint);
-        self.write_buffer.checkpoints.insert(id, true);
+        let is_first_write = true;
+        self.write_buffer.checkpoints.insert(id, is_first_write);
     }
 
-    /// Ends the lease of a message.
+    /// Ends the lease of a message, if it has one, and queues the ack record.
     pub fn end_lease(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(key) = self.leases.release(queue, offset) {
             // If the checkpoint was written before this POP service started, a timer may still deliver it to the revive
@@ -154,7 +155,8 @@ impl PopService {
         self.leases.update(id, |checkpoint| {
             checkpoint.set_revive_position(self.revive_log.next_offset(checkpoint.key.revive_queue))
         });
-        self.write_buffer.checkpoints.entry(id).or_insert(false);
+        let is_first_write = false;
+        self.write_buffer.checkpoints.entry(id).or_insert(is_first_write);
     }
 
     /// Rewrites the checkpoints whose records are too far back in the revive topic, to keep the replay at startup short
@@ -221,7 +223,8 @@ impl PopService {
         records
     }
 
-    /// Returns the write buffer's checkpoints, newest first, as (checkpoint, is its first write, resume offset).
+    /// Returns the write buffer's checkpoints, newest first. Each comes with a flag that is true if it is written for
+    /// the first time, and with its resume offset.
     ///
     /// The resume offset is the queue offset from which the group pops if a crash loses all records after that
     /// checkpoint. It must not lie beyond any message of the later, lost checkpoints, or that message would never be

@@ -37,7 +37,7 @@ impl RecentlyEnded {
         self.appends_in_progress += 1;
     }
 
-    /// Records whether the append of an outcome succeeded. A failed one is forgotten.
+    /// Records that the append of an outcome has finished. If the append failed, the outcome is removed from the cache.
     pub(super) fn on_append_finished(&mut self, ended: EndedTransaction, is_stored: bool) {
         self.appends_in_progress -= 1;
         if !is_stored {
@@ -45,7 +45,7 @@ impl RecentlyEnded {
         }
     }
 
-    /// Returns whether all outcomes are in the commit log.
+    /// Returns whether all cached outcomes are in the commit log, that is, no append is in progress.
     pub(super) fn are_all_written(&self) -> bool {
         self.appends_in_progress == 0
     }

@@ -2,7 +2,7 @@
 //!
 //! Process-wide metrics go into a long-lived recorder. All others are added by a `MetricsSource`, a callback that runs
 //! once for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
-//! identifies its broker or port. A guard enforces the access control and quotas of a port.
+//! identifies its broker or port. A `guard` is the object that enforces the access control and quotas of a port.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -135,7 +135,8 @@ impl Scraper {
         self.metrics.gauge(&series::AGGREGATED_SERIES, &[]).set(to_sample(aggregated_series as u64));
         sources.extend(self.record_process());
         if let Some(proxy) = &self.proxy {
-            proxy.update_gauges(!self.config.brokers.is_empty());
+            let is_local_mode = !self.config.brokers.is_empty();
+            proxy.update_gauges(is_local_mode);
         }
         ScrapeResponse::new(format, &self.metrics, sources)
     }
@@ -151,6 +152,8 @@ impl Scraper {
                 _ => continue,
             };
             let is_fast_port = port.address.port() == self.config.container.ports.fast;
+            // The labels are `cluster`, `node_type`, `node_id`, `broker_id` and `broker_role`. Here, `port.owner` is
+            // the name of the component that listens on the port.
             let owner = OwnerLabels::new(["", node_type, &port.owner, "", ""]);
             // The container's main and fast admin ports share one guard. Remove it from the list, so that its metrics
             // are added only once.
@@ -339,6 +342,8 @@ fn add_stage_metrics(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMe
     }
 }
 
+/// Adds the metrics of admission control: the requests in flight and the rejections in each lane (class of requests),
+/// and the request latencies.
 fn add_admission_metrics(
     out: &mut Exposition,
     owner: &OwnerLabels,
@@ -374,6 +379,7 @@ fn add_admission_metrics(
     }
 }
 
+/// Adds the histograms of request latency, in milliseconds.
 fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission) {
     let bounds = LATENCY_BOUNDS_MICROS.map(|micros| to_sample(micros) / 1_000.0);
     for (rpc, latency) in admission.latencies().all() {

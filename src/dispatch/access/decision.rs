@@ -17,7 +17,8 @@ pub(super) enum Caller {
     WhitelistedAddress { account: Option<Box<str>> },
     /// The request is signed with the container's credentials.
     Container,
-    /// The request comes from this container's Proxy, which has applied the broker's rules and quotas to its client.
+    /// The request comes from this container's Proxy, which has already applied the broker's access rules and quotas to
+    /// the client that sent it.
     Proxy,
     /// The request is signed by a user or an ACL 1.0 account, with this secret. `is_super` marks a super user of ACL
     /// 2.0, whose rights are never checked.
@@ -69,11 +70,12 @@ pub(super) struct Denial {
     pub(super) code: i32,
     /// The text for the client.
     pub(super) remark: String,
-    /// The text for the audit log, which may reveal more.
+    /// The text for the audit log. It may contain details that the client must not learn.
     pub(super) audit_reason: String,
     /// The resource on which a right is missing.
     pub(super) resource: Option<String>,
-    /// Whether the request had a signature that failed verification. A connection is closed after too many of them.
+    /// Whether the request had a signature that failed verification. A connection is closed after too many such
+    /// requests.
     pub(super) has_wrong_signature: bool,
 }
 

@@ -28,7 +28,7 @@ pub struct TlsServer {
 
 impl TlsServer {
     /// Reads and validates the files that `options` names. `handshakes` limits the number, duration and CPU time of
-    /// handshakes, and all client ports should share it.
+    /// handshakes, and all client ports should share the same limiter.
     ///
     /// # Errors
     /// A file cannot be read or used, or the options allow no protocol version or cipher suite.
@@ -55,7 +55,7 @@ impl TlsServer {
         Ok(TlsServer { options: shared_options, config, files, handshakes: Arc::clone(handshakes) })
     }
 
-    /// Returns a server with the same certificate whose handshakes count against the limits of `handshakes` instead.
+    /// Returns a server that shares this server's certificate, but uses `handshakes` as its handshake limiter.
     #[must_use]
     pub fn with_handshakes(&self, handshakes: Arc<HandshakeLimiter>) -> TlsServer {
         TlsServer { handshakes, ..self.clone() }
@@ -67,7 +67,7 @@ impl TlsServer {
         &self.files
     }
 
-    /// Returns the limits that this server's handshakes count against.
+    /// Returns the limiter of this server's handshakes.
     #[must_use]
     pub fn handshakes(&self) -> &Arc<HandshakeLimiter> {
         &self.handshakes

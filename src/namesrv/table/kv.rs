@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub const ORDER_TOPICS: &str = "ORDER_TOPIC_CONFIG";
 
 /// Maximum total size of all namespace names, keys and values. It is limited because every change rewrites the whole
-/// file.
+/// file at `kvConfigPath`.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The reason why a value was refused.

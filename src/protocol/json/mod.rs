@@ -193,7 +193,7 @@ impl<'b> Rewriter<'b> {
             self.expect_byte(b':', "a colon")?;
             self.out.push(b':');
             if self.is_null_next() {
-                self.position += 4;
+                self.position += b"null".len();
                 self.out.truncate(rollback_len);
                 return Ok(());
             }
@@ -297,6 +297,7 @@ impl<'b> Rewriter<'b> {
     }
 
     fn is_null_next(&mut self) -> bool {
+        // `peek` is called only to skip whitespace.
         self.peek();
         let rest = self.input.get(self.position..).unwrap_or_default();
         rest.strip_prefix(b"null").is_some_and(|after| after.first().is_none_or(|byte| !byte.is_ascii_alphanumeric()))
@@ -345,7 +346,7 @@ enum KeyState {
 }
 
 impl JavaFormatter {
-    /// Writes a key's deferred opening quote, if it is still outstanding.
+    /// Writes a key's deferred opening quote, unless it has been written already.
     fn write_deferred_quote<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
         if self.key == KeyState::Opening {
             self.key = KeyState::Quoted;

@@ -11,7 +11,7 @@ use crate::protocol::headers::pop::ChangeInvisibleResponse;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
-/// The number of bytes that usually suffices for the text of a handle without its broker name.
+/// The capacity to allocate for the text of a handle, not counting the broker name. It usually suffices.
 const NUMERIC_FIELDS_BYTES: usize = 80;
 
 /// Where a popped message is stored: in the topic that was popped, or in the group's retry topic for it (Java: the
@@ -161,7 +161,8 @@ impl<'a> Handle<'a> {
         self.revive_queue == ORDERED_REVIVE_QUEUE
     }
 
-    /// Returns when the message becomes visible again, unless its invisible time was changed.
+    /// Returns when the message becomes visible again according to this handle. A later change of the invisible time
+    /// is not reflected.
     #[must_use]
     pub fn visible_at(&self) -> Millis {
         self.pop_time.plus(self.invisible_time)

@@ -136,6 +136,7 @@ impl<'t> Lexer<'t> {
         let rest = &self.text[self.position..];
         let end = match rest.as_bytes() {
             [b'-', b'-', ..] if self.position < self.last_line_break => rest.find(['\n', '\r']).map(|end| end + 1),
+            // The length includes the two bytes of each delimiter.
             [b'/', b'*', ..] => rest[2..].find("*/").map(|end| end + 4),
             _ => None,
         };
@@ -159,7 +160,8 @@ fn lex_string(rest: &str) -> Option<(Token<'_>, usize)> {
     end.map(|end| (Token::Text(&rest[1..end]), end + 1))
 }
 
-/// Lexes the longest number at the start of `rest`. An integer other than 0 cannot start with 0.
+/// Lexes the longest number at the start of `rest`, and returns it with its length. An integer other than 0 cannot
+/// start with 0, so `012` is lexed as `0` followed by `12`.
 fn lex_number(rest: &str) -> Option<(Token<'_>, usize)> {
     let count_digits_at = |from: usize| rest[from..].bytes().take_while(u8::is_ascii_digit).count();
     let integer_digits = count_digits_at(0);

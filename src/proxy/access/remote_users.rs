@@ -2,7 +2,7 @@
 //!
 //! A name is *known* once some broker is found to have a user of that name. Known names are refreshed in the
 //! background, so that an access check needs no I/O. Any other name is a *candidate*. Candidates have a small table of
-//! their own, so that made-up names can neither flood the brokers nor displace a known one.
+//! their own, so that made-up names can neither flood the brokers nor displace a known name.
 //!
 //! An *account* is what one broker has stored for a user name: the password and the policies.
 
@@ -37,7 +37,7 @@ pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a cached account stays in use while its broker does not respond, and how long an unused name stays known.
 const ACCOUNT_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The minimum time before a lookup is repeated if it failed, or if no broker has a user of that name.
+/// The minimum time before the lookup of a name is repeated, if the lookup failed or no broker has such a user.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of known names, as in Java.
@@ -117,7 +117,8 @@ struct Candidate {
 }
 
 impl UserNames {
-    fn find_known(&mut self, name: &str, now: Duration) -> Option<Arc<RemoteUser>> {
+    /// Returns the entry of a known name, and sets the time of its last use to `now`.
+    fn touch_known(&mut self, name: &str, now: Duration) -> Option<Arc<RemoteUser>> {
         let (user, last_used) = self.known.get_mut(name)?;
         *last_used = now;
         Some(Arc::clone(user))
@@ -150,7 +151,7 @@ impl UserNames {
             return Err(Error::FixedLimitReached(CANDIDATES_MAX, "lookups of unknown users"));
         }
         let candidate = self.candidates.iter().map(|candidate| &candidate.user).find(|user| *user.name == *name);
-        Ok(candidate.cloned().or_else(|| self.find_known(name, now)).unwrap_or_else(|| {
+        Ok(candidate.cloned().or_else(|| self.touch_known(name, now)).unwrap_or_else(|| {
             let user = RemoteUser::new(name);
             self.candidates.push(Candidate { user: Arc::clone(&user), source, added_at: now });
             user
@@ -189,8 +190,9 @@ impl RemoteUsers {
         RemoteUsers { names: Mutex::default(), client, needs_policies, next_warning_at: Mutex::default(), clock }
     }
 
+    /// Returns the entry of a known name, and records the use so that the name does not expire.
     pub fn find(&self, name: &str) -> Option<Arc<RemoteUser>> {
-        locked(&self.names).find_known(name, self.clock.monotonic())
+        locked(&self.names).touch_known(name, self.clock.monotonic())
     }
 
     /// Adds a known name without a lookup, after a broker in this process has authenticated the user.
@@ -255,7 +257,7 @@ impl RemoteUsers {
         let fetched = self.fetch(&user.name, master, timeout).await;
         let now = self.clock.monotonic();
         if let Err(LookupError::Unavailable(reason) | LookupError::Rejected(reason)) = &fetched {
-            self.warn(master, reason, now);
+            self.warn_rate_limited(master, reason, now);
         }
         let is_available = !matches!(fetched, Err(LookupError::Unavailable(_)));
         if !is_available && user.cached_account(&master.name, now).is_some() {
@@ -303,7 +305,7 @@ impl RemoteUsers {
         }
     }
 
-    fn warn(&self, master: &Master, reason: &str, now: Duration) {
+    fn warn_rate_limited(&self, master: &Master, reason: &str, now: Duration) {
         let mut next_warning_at = locked(&self.next_warning_at);
         if *next_warning_at <= now {
             *next_warning_at = now + WARNING_INTERVAL;
@@ -321,8 +323,8 @@ impl RemoteUsers {
 mod tests {
     use super::*;
 
-    fn address(last: usize) -> IpAddr {
-        IpAddr::from([192, 0, 2, last as u8])
+    fn client_address(last_octet: usize) -> IpAddr {
+        IpAddr::from([192, 0, 2, last_octet as u8])
     }
 
     #[test]
@@ -331,12 +333,14 @@ mod tests {
         names.add_known(RemoteUser::new("ann"), now).unwrap();
         let mut admitted_from = |source| {
             let name = |number: usize| format!("{source}-{number}");
-            (0..100).filter(|number| names.find_or_add_candidate(&name(*number), address(source), now).is_ok()).count()
+            (0..100)
+                .filter(|number| names.find_or_add_candidate(&name(*number), client_address(source), now).is_ok())
+                .count()
         };
         assert_eq!(admitted_from(0), CANDIDATES_PER_ADDRESS_MAX);
         assert_eq!((1..100).map(admitted_from).sum::<usize>(), CANDIDATES_MAX - CANDIDATES_PER_ADDRESS_MAX);
-        assert!(names.find_known("ann", now).is_some());
-        assert!(names.find_or_add_candidate("bob", address(0), now + RETRY_DELAY).is_ok());
+        assert!(names.touch_known("ann", now).is_some());
+        assert!(names.find_or_add_candidate("bob", client_address(0), now + RETRY_DELAY).is_ok());
     }
 
     #[test]

@@ -87,7 +87,7 @@ impl FrameSink {
     pub fn is_idle(&self) -> bool {
         match self {
             FrameSink::Tcp(sink) => sink.is_idle(),
-            FrameSink::AutoSwitch(java) => java.sink.is_idle(),
+            FrameSink::AutoSwitch(auto_switch_sink) => auto_switch_sink.sink.is_idle(),
             FrameSink::Local(sink) => sink.is_idle(),
         }
     }
@@ -108,7 +108,7 @@ impl FrameSink {
     pub async fn flush(&mut self) -> Result<(), LinkError> {
         match self {
             FrameSink::Tcp(sink) => sink.flush().await,
-            FrameSink::AutoSwitch(java) => java.sink.flush().await,
+            FrameSink::AutoSwitch(auto_switch_sink) => auto_switch_sink.sink.flush().await,
             FrameSink::Local(sink) => sink.flush().await,
         }
     }
@@ -149,8 +149,8 @@ pub enum ReportSink {
 }
 
 impl ReportSink {
-    /// Sends a report. Reports are small and the leader reads them promptly, so callers await this without cancelling
-    /// it.
+    /// Sends a report. Reports are small and the leader reads them promptly, so callers need not cancel this
+    /// future and always await it to completion.
     ///
     /// # Errors
     /// Returns [`LinkError`] if the link has ended.

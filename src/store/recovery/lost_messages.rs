@@ -1,8 +1,8 @@
 //! List of acknowledged messages that this replica has lost to corruption (`<storePathRootDir>/lostMessages`).
 //!
 //! Each line holds one log position. Recovery writes the line before it overwrites the corrupt record with a
-//! placeholder, because the log then no longer shows the loss. Other replicas may still have the messages, so a DLedger
-//! member with such a file acts as leader only while no other member is able to lead.
+//! placeholder, because afterwards the log no longer shows the loss. Other replicas may still have the messages, so a
+//! DLedger member with such a file acts as leader only while no other member is able to lead.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ const POSITIONS_MAX: usize = 1_000;
 
 /// Durably adds the position of a lost message to the file.
 pub(crate) fn record_loss(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<(), Error> {
-    let mut positions = read(disk, path)?;
+    let mut positions = read_positions(disk, path)?;
     if positions.len() >= POSITIONS_MAX || !positions.insert(position) {
         return Ok(());
     }
@@ -31,7 +31,7 @@ pub(crate) fn record_loss(disk: &dyn Disk, path: &Path, position: PhysicalOffset
 
 /// Returns whether a lost message lies at or after `log_start`.
 pub(super) fn has_loss_at_or_after(disk: &dyn Disk, path: &Path, log_start: PhysicalOffset) -> Result<bool, Error> {
-    Ok(read(disk, path)?.range(log_start..).next().is_some())
+    Ok(read_positions(disk, path)?.range(log_start..).next().is_some())
 }
 
 /// Deletes the list. Called when the log starts over empty.
@@ -39,7 +39,7 @@ pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     if disk.exists(path) { disk.remove(path).map_err(Error::io("delete", path)) } else { Ok(()) }
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> Result<BTreeSet<PhysicalOffset>, Error> {
+fn read_positions(disk: &dyn Disk, path: &Path) -> Result<BTreeSet<PhysicalOffset>, Error> {
     if !disk.exists(path) {
         return Ok(BTreeSet::new());
     }

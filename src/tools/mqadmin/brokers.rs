@@ -1,4 +1,5 @@
-//! Selection of brokers with `-b` and `-c`, and requests to several of them.
+//! Selection of the brokers for an mqadmin command with `-b` (address) and `-c` (cluster), and concurrent requests to
+//! several brokers.
 
 use clap::Args;
 use futures_util::future::join_all;

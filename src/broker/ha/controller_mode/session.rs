@@ -41,8 +41,8 @@ pub(super) struct Assignment {
     pub epoch: Term,
     /// The master's id and address.
     pub master: Option<(BrokerId, Arc<str>)>,
-    /// Identifies the run of the master, from a start to a stop, in which it was elected. The Java Controller does not
-    /// track this.
+    /// The master's incarnation (one run of the broker, from a start to a stop) at the time of its election. The Java
+    /// Controller does not track this.
     pub master_incarnation: Option<i64>,
     pub sync_state_set: SyncStateSet,
     /// When the replica sent the request that returned this assignment, and for how many milliseconds from then no
@@ -76,7 +76,7 @@ pub(super) struct Heartbeat {
 }
 
 /// The next step of registering with the Controller. A temp identity is an id that is not granted yet, together with a
-/// check code. If the replica repeats its request for that id, the Controller recognizes it by the code.
+/// check code. If the replica repeats its request for that id, the Controller recognizes the replica by the code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RegistrationStep {
     GetNextId,
@@ -117,7 +117,7 @@ pub(super) struct ControllerSession {
     registration: RegistrationStep,
     /// When the next request other than a heartbeat may be sent. `None` while one is in flight.
     next_request_at: Option<Moment>,
-    /// The broker id with which to request an election from a Java Controller.
+    /// The broker id to send in the next election request to a Java Controller, or `None` if no election is needed.
     election_candidate: Option<BrokerId>,
     /// Whether a Java Controller must be queried for the current master.
     needs_master_query: bool,
@@ -151,6 +151,7 @@ impl ControllerSession {
             heartbeat_interval_millis: interval.min(timeout / HEARTBEATS_PER_TIMEOUT),
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
             configured_controller_count: mode.controllers.len(),
+            // The extra element of these two lists is for a leader that is not in `controllerAddr`.
             last_response_at: vec![now; mode.controllers.len() + 1],
             heartbeat_pending: vec![false; mode.controllers.len() + 1],
             leader: None,
@@ -368,6 +369,7 @@ impl ControllerSession {
         }))
     }
 
+    /// Handles the response to a request other than a heartbeat, or its failure.
     pub fn on_request_response(
         &mut self,
         now: Now,
@@ -473,6 +475,8 @@ impl ControllerSession {
             self.controllers.truncate(self.configured_controller_count);
             self.controllers.push(address.into());
         }
+        // A leader that is already known is kept. A leader that is not configured was pushed to the end of
+        // `controllers` above, so its index is `configured_controller_count`.
         self.leader = self.leader.or(leader_index).or(Some(self.configured_controller_count));
         self.allows_unclean_election = None;
         self.next_heartbeat_at = self.next_heartbeat_at.min(now.plus(RETRY_MILLIS));
@@ -484,7 +488,7 @@ impl ControllerSession {
     }
 
     /// Applies for the replica's id again, after the Controller has lost its store or an operator has removed the
-    /// replica from it.
+    /// replica from that store.
     fn reapply_for_id(&mut self, now: Now) -> Option<SessionUpdate> {
         tracing::warn!(broker = %self.broker_identity, "the Controller does not know this replica; applying for the same id again");
         self.registration = RegistrationStep::ApplyForId(self.new_temp_identity(now, self.id?));

@@ -1,5 +1,5 @@
 //! Backpressure for POP responses. The messages of a response count against the `outbound_bytes` limit. Capacity is
-//! reserved before they are read from the store, and is released when they are written to the socket.
+//! reserved before the messages are read from the store, and is released when they are written to the socket.
 //!
 //! A *scan* is a store read for POP. A *permit* reserves outbound capacity on a connection. A *charge* counts bytes
 //! against the limit until it is dropped. A *turn* is the actor's current batch of inputs.
@@ -64,6 +64,8 @@ impl ActorHost {
         self.resources.readers.scan_for_recipients(scan, recipients);
     }
 
+    /// Asks to be notified when each of the `congested` connections has outbound capacity again, unless such a
+    /// notification is already pending.
     pub(super) fn notify_when_capacity_frees(&mut self, congested: Vec<Connection>) {
         for connection in congested {
             if self.backpressure.congested.insert(connection.id()) {

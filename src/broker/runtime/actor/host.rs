@@ -19,6 +19,7 @@ use crate::remoting::{ConnectionId, LazyResponse};
 
 impl Host for ActorHost {
     fn run_log_write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+        // Only writes of this broker's own messages are timed. A write of replicated data reports a duration of zero.
         let LogWrite::Messages { appends, reject_sends_after, max_send_wait } = log_write else {
             return (self.resources.env.tasks.run_disk_io(work), Duration::ZERO);
         };
@@ -147,8 +148,8 @@ impl ActorHost {
     }
 
     /// Sends a transaction check to one of `producers`, chosen by `index`. Any user may join any producer group, so the
-    /// group may contain producers that lack the right to receive this check. They are skipped, because a transaction
-    /// is checked only a limited number of times and each such attempt would be wasted.
+    /// group may contain producers that lack the right to receive this check. Those producers are skipped, because a
+    /// transaction is checked only a limited number of times and a check sent to them would be wasted.
     fn check_transaction(&self, mut producers: Vec<ConnectionId>, index: usize, command: Command) {
         producers.retain(|id| self.connections.get(id).is_some_and(|connection| connection.peer_may_receive(&command)));
         if let Some(position) = index.checked_rem(producers.len()) {

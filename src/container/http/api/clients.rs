@@ -63,6 +63,8 @@ impl ClientRow {
         }
     }
 
+    /// Records that the client is a member of `group` at the given broker. All memberships at one broker must be added
+    /// consecutively, so that the broker is counted once.
     fn add(&mut self, broker_index: usize, role: ClientRole, group: &str) {
         self.brokers += usize::from(self.last_broker_index.replace(broker_index) != Some(broker_index));
         let groups = match role {

@@ -1,5 +1,5 @@
-//! Connects the pre-online phase and the acting master role to the broker: it sends the requests to other members,
-//! applies their responses, and rejects the requests that a pre-online broker must not serve.
+//! The handler of the pre-online phase and the acting master role. It sends the phase's requests to the other members
+//! of the broker group, applies their responses, and rejects the requests that a pre-online broker must not serve.
 //!
 //! In the pre-online phase, a starting broker synchronizes with the other members of its group before it serves
 //! clients. A master "leads" once it has started its own epoch and may write the commit log. A master "resyncs" if an
@@ -57,7 +57,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         // A table can arrive after the master has gone online, because the master stops waiting for a member that
-        // leaves the group. Ignore it, or it could overwrite what clients have changed in the meantime.
+        // leaves the group. Ignore such a table, or it could overwrite what clients have changed in the meantime.
         if query.fetches_table() && self.ha.group.pre_online.is_none() {
             return;
         }
@@ -146,7 +146,7 @@ impl HaState {
         !self.group.has_own_epoch && self.group.pre_online.as_ref().is_some_and(PreOnline::is_about_to_lead)
     }
 
-    /// Starts a new epoch at `end`, now that the store has been promoted and accepts messages.
+    /// Starts a new epoch at the log's `end`, now that the store has been promoted and accepts messages.
     pub fn on_started_leading(&mut self, context: &BrokerContext, end: PhysicalOffset) {
         if self.controller_replica().is_some() {
             return self.open_epoch(context, end);
