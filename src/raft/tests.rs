@@ -309,7 +309,7 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
 fn conditional_votes_count_only_when_unanimous() {
     let check = |own_loss: Option<SuspectedLogLoss>, trusted: &[u32], conditional: &[u32], expected: Role| {
         let mut hard_state =
-            HardState { term: Term(2), suspected_log_loss: own_loss, ..member().saved_hard_state().clone() };
+            HardState { term: Term(2), suspected_log_loss: own_loss, ..new_member().saved_hard_state().clone() };
         hard_state.membership.id.term = Term(1);
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
         let mut pending = Vec::new();
