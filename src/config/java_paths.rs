@@ -20,8 +20,8 @@ const STORE_FILES: [&str; 3] = ["checkpoint", "abort", "config/topics.json"];
 /// Decodes each path in `values` both as UTF-8 and as ISO-8859-1 (Java's encoding), and looks for data under both
 /// names. Switches to Java's path if the data is only there, and reports an error if both paths hold data.
 ///
-/// `entries` are the lines from which the values came. `computed_default` recomputes the default of a key, because it
-/// may depend on a path that was switched.
+/// `entries` are the lines from which the values came. `computed_default` recomputes the default of a key, because a
+/// default may depend on a path that was switched.
 pub(super) fn use_java_paths_that_hold_data<'a>(
     values: &mut Values,
     entries: impl IntoIterator<Item = &'a RawEntry>,
@@ -62,7 +62,10 @@ fn decode_as_iso_8859_1(path: &Path) -> PathBuf {
     path.to_string_lossy().bytes().map(char::from).collect::<String>().into()
 }
 
+/// Returns whether `path`, the value of `key`, holds data. The store's root directory must contain one of
+/// `STORE_FILES`. Any other path only has to exist.
 fn holds_data(key: &str, path: &Path, host_env: &HostEnv) -> bool {
+    // `HostEnv` has no existence check, so try to read the path. The two accepted errors also prove that it exists.
     let exists = |path: &Path| match (host_env.read)(path) {
         Ok(_) => true,
         Err(error) => matches!(error.kind(), io::ErrorKind::IsADirectory | io::ErrorKind::FileTooLarge),

@@ -33,6 +33,7 @@ const REMEMBERED_ADDRESSES_MAX: usize = 65_536;
 pub(super) struct ReachableBrokers(Arc<Mutex<BTreeMap<String, bool>>>);
 
 impl ReachableBrokers {
+    /// Returns whether `address` has accepted a connection before. It may be unreachable by now.
     pub(super) fn is_reachable(&self, address: &str) -> bool {
         self.lock().get(address) == Some(&true)
     }
@@ -127,7 +128,7 @@ async fn send_batch(client: &Client, address: &str, mut batch: Vec<Command>) -> 
     client.call(address, last, CALL_TIMEOUT).await
 }
 
-/// Sends a role notification to a broker. A broker that misses it queries the Controller a little later.
+/// Notifies a broker of its role. A broker that misses the notification queries the Controller a little later.
 pub(super) async fn notify_broker(client: Client, address: String, command: Command) {
     if let Err(error) = client.oneway(&address, command).await {
         tracing::info!(address, %error, "failed to notify a broker of its role");
@@ -135,7 +136,7 @@ pub(super) async fn notify_broker(client: Client, address: String, command: Comm
     }
 }
 
-/// Probes `address` and returns whether it refuses connections.
+/// Probes `address` and returns whether it refuses connections. An attempt that times out ends the probe with `false`.
 pub(super) async fn is_connection_refused(address: &str) -> bool {
     for delay in PROBE_DELAYS_MILLIS {
         tokio::time::sleep(Duration::from_millis(delay)).await;

@@ -8,7 +8,7 @@ const ROUTE_PROBE_V4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const ROUTE_PROBE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 
 /// Returns this machine's address, or 127.0.0.1 if it has no other. IPv4 is preferred, because older clients do not
-/// support IPv6. Within a family, the source address of the default route is preferred.
+/// support IPv6. Within an address family, the source address of the default route is preferred.
 #[must_use]
 pub fn local_address() -> IpAddr {
     let route_sources = [
@@ -25,7 +25,8 @@ pub fn local_address() -> IpAddr {
     usable.min_by_key(IpAddr::is_ipv6).unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
-/// Returns the source address of the route to `destination`. Connecting a UDP socket sends no packet.
+/// Returns the source address of the route to `destination`. Connecting a UDP socket sends no packet, so the port
+/// (9, the discard service) does not matter.
 fn source_address(wildcard: IpAddr, destination: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((wildcard, 0)).ok()?;
     socket.connect((destination, 9)).ok()?;

@@ -170,6 +170,7 @@ impl Exposition {
     }
 }
 
+/// Returns the key (metric name and labels) of a series. `values` are the values of the family's own labels.
 fn key(family: &Family, owner: Option<&OwnerLabels>, values: &[&str]) -> Key {
     let values = values.iter().map(|value| SharedString::from_shared((*value).into()));
     recorder::key(family, owner.map_or(&[], |owner| &owner.0), values)
@@ -179,7 +180,8 @@ fn label_set(key: &Key) -> LabelSet {
     LabelSet::from_key_and_global(key, &Default::default())
 }
 
-/// Adapts the exporter's lines to the format of the response; the exporter does not know OpenMetrics.
+/// The text of the current chunk. The exporter writes only the Prometheus text format, so its lines are converted here
+/// if the response is in OpenMetrics.
 #[derive(Debug)]
 struct Output {
     format: Format,
@@ -274,21 +276,21 @@ mod tests {
         OwnerLabels::new(["c", "broker", name, id, "SLAVE"])
     }
 
-    fn text(format: Format, sources: Vec<MetricsSource>) -> String {
+    fn render_response(format: Format, sources: Vec<MetricsSource>) -> String {
         let chunks: Vec<u8> = ScrapeResponse::new(format, &ProcessMetrics::default(), sources).flatten().collect();
         String::from_utf8(chunks).unwrap()
     }
 
     /// Renders the samples that `fill` adds and compares the lines, ignoring comments.
-    fn check(fill: impl Fn(&mut Exposition) + Send + 'static, expected: &[&str]) {
-        let out = text(Format::Text, vec![Box::new(fill)]);
+    fn assert_sample_lines(fill: impl Fn(&mut Exposition) + Send + 'static, expected: &[&str]) {
+        let out = render_response(Format::Text, vec![Box::new(fill)]);
         let lines: Vec<&str> = out.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(lines, expected);
     }
 
     #[test]
     fn brokers_with_the_same_name_get_separate_series() {
-        check(
+        assert_sample_lines(
             |out| {
                 out.add(&catalogue::TOPIC_NUMBER, Some(&owner("a", "0")), &[], 3.0);
                 out.add(&catalogue::TOPIC_NUMBER, Some(&owner("a", "1")), &[], 4.0);
@@ -302,7 +304,7 @@ mod tests {
 
     #[test]
     fn quotes_and_newlines_in_a_label_value_are_escaped() {
-        check(
+        assert_sample_lines(
             |out| out.add(&catalogue::NAMESERVER_REACHABLE, None, &["a\"b\nc\\d"], 1.0),
             &[r#"mqcontainer_nameserver_reachable{nameserver="a\"b\nc\\d"} 1"#],
         );
@@ -316,7 +318,7 @@ mod tests {
                 let buckets = Buckets { bounds: &[1], counts: &[0, 0], sum: 0.0 };
                 out.add_histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
             });
-            let out = text(Format::Text, vec![source]);
+            let out = render_response(Format::Text, vec![source]);
             assert_eq!(
                 out.matches(&format!("=\"{escaped}\"")).count(),
                 2 * 5,
@@ -327,7 +329,10 @@ mod tests {
 
     #[test]
     fn cpu_seconds_keep_their_fraction() {
-        check(|out| out.add_fractional_counter(&catalogue::PROCESS_CPU, 0.25), &["process_cpu_seconds_total 0.25"]);
+        assert_sample_lines(
+            |out| out.add_fractional_counter(&catalogue::PROCESS_CPU, 0.25),
+            &["process_cpu_seconds_total 0.25"],
+        );
     }
 
     #[test]
@@ -340,7 +345,7 @@ mod tests {
         for (format, bound) in [(Format::Text, "3"), (Format::OpenMetrics, "3.0")] {
             let from_single_values: Vec<u8> = ScrapeResponse::new(format, &process, Vec::new()).flatten().collect();
             let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 1], sum: 4.375 };
-            let from_bucket_counts = text(
+            let from_bucket_counts = render_response(
                 format,
                 vec![Box::new(move |exposition| exposition.add_histogram(family, None, &["7", "OK"], buckets))],
             );
@@ -355,7 +360,7 @@ mod tests {
     #[test]
     fn buckets_are_cumulative() {
         let base = r#"cluster="c",node_type="broker",node_id="a",broker_id="0",broker_role="SLAVE",topic="t",message_type="normal",is_system="false""#;
-        check(
+        assert_sample_lines(
             |out| {
                 let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 5], sum: 10.5 };
                 out.add_histogram(&catalogue::MESSAGE_SIZE, Some(&owner("a", "0")), &["t", "normal", "false"], buckets);
@@ -389,8 +394,8 @@ mod tests {
             ScrapeResponse::new(Format::Text, &ProcessMetrics::default(), (0..50).map(source).collect()).collect();
         assert!(chunks.len() > 30 && chunks.iter().all(|piece| piece.len() < 2 * CHUNK_BYTES), "{}", chunks.len());
         let out = String::from_utf8(chunks.concat()).unwrap();
-        let values: Vec<&str> = out.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
-        assert_eq!(values, ["rocketmq_messages_in_total counter", "rocketmq_throughput_in_total counter"]);
+        let type_lines: Vec<&str> = out.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
+        assert_eq!(type_lines, ["rocketmq_messages_in_total counter", "rocketmq_throughput_in_total counter"]);
         let second_family_start = out.find("# HELP rocketmq_throughput").unwrap();
         assert!(!out[second_family_start..].contains("\nrocketmq_messages_in_total"));
         assert_eq!(out.lines().count(), 2 * (50 * 100 + 2));
@@ -399,7 +404,7 @@ mod tests {
     #[test]
     fn openmetrics_strips_total_from_headers_and_ends_with_eof() {
         let source: MetricsSource = Box::new(|out| out.add(&catalogue::LOG_SYNCS, None, &[], 7.0));
-        let out = text(Format::OpenMetrics, vec![source]);
+        let out = render_response(Format::OpenMetrics, vec![source]);
         let help = catalogue::LOG_SYNCS.help;
         let expected = format!(
             "# HELP mqcontainer_log_syncs {help}\n# TYPE mqcontainer_log_syncs counter\nmqcontainer_log_syncs_total \

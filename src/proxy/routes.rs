@@ -48,6 +48,7 @@ pub(super) struct Route {
     pub(super) data: TopicRouteData,
     /// The brokers that have a master, sorted by name.
     pub(super) brokers: Vec<BrokerQueues>,
+    /// The position in the round robin. Every selection of a queue or broker by round robin increments it.
     round_robin: AtomicUsize,
 }
 
@@ -94,7 +95,7 @@ impl Routes {
         self.topics.get(topic, self.clock.monotonic(), max_age, || Box::pin(self.load_route(topic))).await
     }
 
-    /// Returns all masters, with those of `preferred_cluster` first.
+    /// Fetches a fresh list of all masters from a NameServer, and returns it with those of `preferred_cluster` first.
     pub(super) async fn fetch_masters_preferring(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
         let masters = self.cached_masters(Duration::ZERO).await?;
         let (preferred, others): (Vec<_>, Vec<_>) =
@@ -127,8 +128,8 @@ impl Routes {
         self.fast_refresh_until.store((self.clock.monotonic() + CACHE_MAX_AGE).as_secs(), Relaxed);
     }
 
-    /// Sends a request to the NameServers in turn and returns the first response. A NameServer that does not know the
-    /// topic or key may have just started, so in that case the others are queried too.
+    /// Signs a request, sends it to the NameServers in turn and returns the first response. A NameServer that does not
+    /// know the topic or key may have just started, so in that case the others are queried too.
     pub(super) async fn sign_and_send_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
         self.forward_to_any_namesrv(self.client.sign(command)).await
     }
@@ -189,6 +190,7 @@ impl Routes {
             };
             Ok(Arc::new(info.broker_addr_table.into_iter().filter_map(with_master).collect()))
         };
+        // This cache has a single entry, so its key is a constant.
         self.masters.get("the cluster", self.clock.monotonic(), max_age, || Box::pin(load())).await
     }
 
@@ -228,14 +230,15 @@ impl Master {
 
 impl Route {
     fn new(data: TopicRouteData, round_robin: usize) -> Route {
-        let count = |allowed, queues: i32| if allowed { u16::try_from(queues.max(0)).unwrap_or(u16::MAX) } else { 0 };
+        let usable_queues =
+            |allowed, queues: i32| if allowed { u16::try_from(queues.max(0)).unwrap_or(u16::MAX) } else { 0 };
         let brokers = data.queue_datas.iter().filter_map(|queues| {
             Some(BrokerQueues {
                 master: Master::from_broker_data(
                     data.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name)?,
                 )?,
-                read_queues: count(perm::is_readable(queues.perm), queues.read_queue_nums),
-                write_queues: count(perm::is_writable(queues.perm), queues.write_queue_nums),
+                read_queues: usable_queues(perm::is_readable(queues.perm), queues.read_queue_nums),
+                write_queues: usable_queues(perm::is_writable(queues.perm), queues.write_queue_nums),
             })
         });
         let mut brokers: Vec<BrokerQueues> = brokers.collect();
@@ -273,6 +276,7 @@ impl Route {
         self.nth_eligible_queue(is_healthy, round_robin).or_else(|| self.nth_eligible_queue(&|_| true, round_robin))
     }
 
+    /// Returns the writable queue at position `round_robin` among those of the eligible brokers, wrapping around.
     fn nth_eligible_queue(
         &self,
         is_eligible: &dyn Fn(&Master) -> bool,

@@ -13,13 +13,17 @@ use crate::protocol::body::access::UserInfo;
 use crate::protocol::codes::language;
 use crate::protocol::command::{Body, Command};
 
+/// The argument `is_caller_super` of `AccessTable::create_user`.
+const AS_SUPER_USER: bool = true;
 const DATE: &str = "20260101T000000Z";
+/// Alice's gRPC signature of `DATE`.
 const DATE_SIGNATURE_HEX: &str = "F362C6EEE72C80EF5F7B762C1B09229C3C8E8747";
 
 fn alice() -> Credentials {
     Credentials::new("alice", "secret")
 }
 
+/// Verifies the signature of `command` against Alice's secret key.
 fn verify(command: &Command) -> Result<(), AuthenticationError> {
     Signature::from_command(command)?.verify(Some(&alice().secret_key))
 }
@@ -57,6 +61,7 @@ fn a_signature_stays_bound_to_its_code_when_the_tag_is_split_across_fields() {
     ];
     for fields in tag_splits {
         let verify_as = |code| {
+            // The body `t` replaces the field `topic=t`, so the signed content is the same as in `original`.
             let mut request = command(code, "AccessKey=alice", "t");
             request.ext.set_text("Signature", signature);
             for (name, value) in fields {
@@ -78,6 +83,7 @@ fn a_signature_stays_bound_to_its_code_when_the_tag_is_split_across_fields() {
 #[test]
 fn signing_a_forwarded_request_binds_it_to_its_current_code() {
     let mut request = Command { code: 10, ..signed_request("topic=t", "") };
+    // The name `!` sorts before `CODE_FIELD`, so signing must remove this field to keep the code tag first.
     request.ext.set_text("!", "would precede the tag");
     alice().sign(&mut request);
     assert_eq!(verify(&request), Ok(()));
@@ -127,7 +133,8 @@ fn clients_cannot_tell_an_unknown_or_disabled_user_from_a_wrong_signature() {
     let mut table = AccessTable::default();
     for (name, status) in [("alice", "enable"), ("bob", "disable")] {
         let (password, user_status) = (Some("secret".into()), Some(status.into()));
-        table.create_user(&UserInfo { username: name.into(), password, user_status, user_type: None }, true).unwrap();
+        let info = UserInfo { username: name.into(), password, user_status, user_type: None };
+        table.create_user(&info, AS_SUPER_USER).unwrap();
     }
     let authenticate = |(name, secret): (&str, &str)| {
         let mut request = command(26, "", "");
@@ -147,7 +154,7 @@ fn debug_output_has_no_secret() {
     let credentials = Credentials::new("alice", "hunter2");
     let info = UserInfo { username: "alice".into(), password: Some("hunter2".into()), ..UserInfo::default() };
     let mut table = AccessTable::default();
-    table.create_user(&info, true).unwrap();
+    table.create_user(&info, AS_SUPER_USER).unwrap();
     assert!(!format!("{credentials:?} {info:?} {table:?}").contains("hunter2"));
     assert_eq!(table.list_users("", false)[0].password, None);
     assert_ne!(Secret::new("hunter2"), Secret::new("hunter"));

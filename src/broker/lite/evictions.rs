@@ -41,6 +41,7 @@ impl Evictions {
         self.set_and_journal((consumer.clone(), Arc::clone(queue)), true);
     }
 
+    /// Ends the client's eviction from the lite topic that `queue` stores, if there is such an eviction.
     pub(super) fn clear(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
         if self.contains(consumer, queue) {
             self.set_and_journal((consumer.clone(), Arc::clone(queue)), false);

@@ -13,7 +13,7 @@ use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// The version and change tracking of a table.
+/// The version and change tracking of a table whose entries have the type `V`.
 #[derive(Debug)]
 pub struct VersionState<V> {
     /// Java's `DataVersion`. In a DLedger group, its state version is the commit log offset at which the newest
@@ -48,8 +48,9 @@ impl<V: Clone> VersionState<V> {
     }
 
     /// Merges a slave's table into that of a master that returns after an outage. Returns how many entries differed, or
-    /// `None` if the slave's version is not newer. `name_field` selects an entry's name field, and `insert` puts an
-    /// entry into the master's table and returns the one that it replaced.
+    /// `None` if the slave's version is not newer. `name_field` returns the field in which an entry stores its own
+    /// name; that field is set to the entry's key. `insert` puts an entry into the master's table and returns the
+    /// previous entry of that name.
     pub fn restore_from_slave<C: PartialEq>(
         &mut self,
         (version, entries): (DataVersion, BTreeMap<String, C>),
@@ -113,8 +114,8 @@ pub trait Table {
         self.file_content()
     }
 
-    /// Switches to DLedger mode, in which changes must be committed. Caps the committed position at `end`, the end of
-    /// the commit log, because the table cannot contain changes from beyond it.
+    /// Switches to DLedger mode, in which changes must be committed. Caps `committed_position` at `end`, the end of the
+    /// commit log, because the table cannot contain changes from beyond that offset.
     fn enable_undo_log(&mut self, end: PhysicalOffset) {
         let VersionState { undo_log, version, .. } = self.version_state_mut();
         undo_log.enable();

@@ -27,7 +27,7 @@ use crate::store::NewMessage;
 /// redelivered.
 const EARLY_ACKS_MAX: usize = 262_144;
 
-/// Maximum number of entries in `TimerCheckpointFilter::finished`.
+/// Maximum number of entries in `TimerCheckpointFilter::finished`. Further finished messages are not remembered.
 const FINISHED_MESSAGES_MAX: usize = 100_000;
 
 /// How long after the end of its invisible time a Java broker's checkpoint may still arrive from a timer.
@@ -47,7 +47,8 @@ pub(super) struct TimerOrigin {
 pub(super) struct TimerCheckpointFilter {
     /// Acks that arrived before their checkpoints, keyed by queue, pop time and offset.
     early_acks: BTreeMap<(GroupQueue, Millis, QueueOffset), TimerOrigin>,
-    /// Whether an ack was dropped at the limit since `early_acks` was last empty.
+    /// Whether an ack was dropped at the limit since `early_acks` was last empty. Only the first dropped ack is
+    /// logged.
     has_overflowed: bool,
     /// Messages that were popped before this run of the service and are no longer in flight. The value is the pop time
     /// of the message's latest finished checkpoint.
@@ -73,6 +74,7 @@ impl TimerCheckpointFilter {
     }
 
     /// Lowers the positions from which a restart replays the revive topic, so that it finds the early acks again.
+    /// `replay_starts` has one (queue id, queue offset) pair for each queue of that topic.
     pub fn lower_replay_starts(&self, replay_starts: &mut [RevivePosition]) {
         for TimerOrigin { position, .. } in self.early_acks.values() {
             if let Some(replay_start) = replay_starts.iter_mut().find(|replay_start| replay_start.0 == position.0) {
@@ -83,7 +85,8 @@ impl TimerCheckpointFilter {
 }
 
 impl PopService {
-    /// Keeps an early ack: one that a timer delivered before its checkpoint is known.
+    /// Keeps an early ack: one that a timer delivered before its checkpoint is known. `ack_id` is the queue, pop time
+    /// and offset of the acknowledged message.
     pub fn keep_early_ack(
         &mut self,
         ack_id: (GroupQueue, Millis, QueueOffset),
@@ -133,7 +136,7 @@ impl PopService {
 
     /// Writes an ack as a timer message if a Java broker may have issued the receipt handle, because Java keeps each
     /// checkpoint in the timer wheel until it is due. `handle_key` is the checkpoint that the handle names. No ack is
-    /// sent if the message is already known to be finished. Returns whether an ack was sent.
+    /// written if the message is already known to be finished. Returns whether an ack was added to the write buffer.
     pub fn ack_timer_checkpoint(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &Context<'_>) -> bool {
         let may_be_in_timer = handle_key.pop_time < self.started_at
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)
@@ -156,6 +159,8 @@ impl PopService {
     /// table.
     fn may_have_checkpoints_in_timers(&self, context: &BrokerContext) -> bool {
         let has_had_timers = context.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0;
+        // The wheel's metrics can rule out waiting timers only if they were sampled in this run of the service, at a
+        // time when all timer messages had been added to the wheel.
         let wheel_metrics = context
             .view
             .timer_metrics()

@@ -48,10 +48,12 @@ fn with_changed_fields<'a>(
     fields
 }
 
+/// Pulls from queue 0 of topic `t` and returns the response. `pull_fields` explains the arguments.
 fn pull(broker: &mut TestBroker, from: &str, sys_flag: &str) -> Command {
     broker.call(PULL_MESSAGE, &pull_fields("t", "0", from, sys_flag), "")
 }
 
+/// Returns a broker on which one consumer of group `g` subscribes to all messages of topic `t`.
 fn broker_with_consumer() -> TestBroker {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
@@ -177,11 +179,11 @@ fn broker_with_sql_filter(expression: &str) -> (TestBroker, impl Fn(&mut TestBro
     let subscription = format!(r#"{{"topic":"t","subString":"{expression}","subVersion":1,"expressionType":"SQL92"}}"#);
     let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{subscription}]}}"#);
     broker.call(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
-    let pull = |broker: &mut TestBroker, from: &str| {
+    let send_long_poll = |broker: &mut TestBroker, from: &str| {
         let changes = [("subVersion", "1"), ("expressionType", "SQL92")];
         broker.send(command(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", from, "2"), &changes), ""))
     };
-    (broker, pull)
+    (broker, send_long_poll)
 }
 
 /// Returns the response code, next offset and message count of a pull's response.
@@ -193,14 +195,14 @@ fn pull_result(broker: &mut TestBroker, id: RequestId) -> (i32, String, usize) {
 
 #[test]
 fn an_sql_pull_returns_only_matching_messages() {
-    let (mut broker, pull) = broker_with_sql_filter("a > 1");
+    let (mut broker, send_long_poll) = broker_with_sql_filter("a > 1");
     for value in ["1", "2", "x", "3", "0"] {
         broker.produce("t", 0, "one", &format!("a\u{1}{value}\u{2}"));
     }
-    let id = pull(&mut broker, "0");
+    let id = send_long_poll(&mut broker, "0");
     assert_eq!(pull_result(&mut broker, id), (0, "5".to_owned(), 2));
     // No matching message remains, so the pull is held. It stays held when non-matching messages arrive.
-    let id = pull(&mut broker, "4");
+    let id = send_long_poll(&mut broker, "4");
     broker.produce("t", 0, "none", "");
     broker.produce("t", 0, "less", "a\u{1}-1\u{2}");
     assert_eq!((broker.take_response(id), broker.metrics_snapshot().held_pulls), (None, 1));
@@ -208,9 +210,9 @@ fn an_sql_pull_returns_only_matching_messages() {
     assert_eq!(pull_result(&mut broker, id), (0, "8".to_owned(), 1));
     // Repeating the pull returns the match at once. The pull after it finds no match, times out, and receives the
     // offset after the message that it skipped.
-    let id = pull(&mut broker, "4");
+    let id = send_long_poll(&mut broker, "4");
     assert_eq!(pull_result(&mut broker, id), (0, "8".to_owned(), 1));
-    let id = pull(&mut broker, "8");
+    let id = send_long_poll(&mut broker, "8");
     broker.produce("t", 0, "none", "");
     broker.advance_millis(14_999);
     assert_eq!(broker.take_response(id), None);
@@ -220,7 +222,7 @@ fn an_sql_pull_returns_only_matching_messages() {
 
 #[test]
 fn an_sql_pull_skips_a_limited_number_of_messages() {
-    let (mut broker, pull) = broker_with_sql_filter("a = 'never'");
+    let (mut broker, send_long_poll) = broker_with_sql_filter("a = 'never'");
     let mut messages = BytesMut::new();
     for _ in 0..80 {
         batch::encode(&BatchMessage { flag: 0, body: b"", properties: b"" }, &mut messages).unwrap();
@@ -231,15 +233,15 @@ fn an_sql_pull_skips_a_limited_number_of_messages() {
         let id = broker.send(command(SEND_BATCH_MESSAGE, &fields, messages.clone()));
         assert_eq!(broker.take_response(id).unwrap().code, 0);
     }
-    let id = pull(&mut broker, "0");
+    let id = send_long_poll(&mut broker, "0");
     assert_eq!(pull_result(&mut broker, id), (20, sql::SKIPPED_MESSAGES_MAX.to_string(), 0));
 }
 
 #[test]
 fn a_pull_is_rejected_if_its_expression_is_invalid_or_not_yet_registered() {
-    let (mut broker, pull) = broker_with_sql_filter("a >");
+    let (mut broker, send_long_poll) = broker_with_sql_filter("a >");
     broker.produce("t", 0, "one", "a\u{1}5\u{2}");
-    let id = pull(&mut broker, "0");
+    let id = send_long_poll(&mut broker, "0");
     let (code, remark, _) = response_parts(&broker.take_response(id).unwrap());
     assert!(code == 27 && remark.contains("at the end of the expression"), "{code} {remark}");
     let mut check = |changes: &[(&str, &str)], code: i32| {

@@ -29,9 +29,9 @@ pub struct AwaitingDurability {
     pub to: RequestId,
     /// The response to send on success.
     pub response: Command,
-    /// When its message was appended.
+    /// When the record was appended.
     pub appended_at: Moment,
-    /// Whether the gate is [`ResponseGate::BestEffort`].
+    /// Whether a flush or replication timeout still yields success. See [`ResponseGate::BestEffort`].
     pub is_best_effort: bool,
     /// The revision of the topic table that must be durable too, because the send may have auto-created its topic. See
     /// [`ChangeKind::TopicOfSend`].
@@ -98,7 +98,8 @@ pub enum ChangeKind {
     TopicOfSend(Option<u64>),
 }
 
-/// A response that waits for slaves to have a topic or group.
+/// A response that waits for slaves to have a topic or group: the request to respond to, the change that the slaves
+/// must fetch, and the response to send on success.
 pub type AwaitingSlaveSync = (RequestId, ChangeKind, Command);
 
 /// All responses that are being held back.

@@ -44,7 +44,8 @@ pub const COLD_READS_PER_IO_WEIGHT: usize = 16;
 /// a response must fit in a remoting frame of 16 MiB.
 const PULL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum number of completed pulls buffered for the actor's next turn. Any further one wakes the actor.
+/// The maximum number of completed pulls buffered for the actor's next turn. Each further pull is sent to the actor
+/// directly, which wakes it.
 const COMPLETED_PULLS_MAX: usize = 1024;
 
 /// The maximum number of entries in one read of a delay level.
@@ -238,7 +239,7 @@ impl Readers {
         });
     }
 
-    /// Reads the next entries of a delay level.
+    /// Reads the next entries of a delay level and reports them to the Core.
     pub(crate) fn read_delayed(&self, level: usize, from: QueueOffset) {
         let readers = self.clone();
         self.spawn(async move {
@@ -320,7 +321,7 @@ impl Readers {
         });
     }
 
-    /// Looks up the offsets for a timestamp and reports them to the Core.
+    /// Looks up the target offsets of a consumer offset reset and reports them to the Core.
     pub(super) fn find_reset_offsets(&self, lookup: Box<ResetLookup>) {
         let readers = self.clone();
         self.spawn(async move {
@@ -396,6 +397,7 @@ fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command
     (completed, handler::pull_response(pull, &batch.result, batch.records))
 }
 
+/// Reads the messages that pass the pull's subscription and, if it has one, its filter for retry topics.
 pub(crate) fn read_batch(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
     let batch = read_matching_subscription(view, pull, read_mode)?;
     Ok(match &pull.retry_filter {
@@ -439,6 +441,8 @@ pub fn read_delayed_entries(
     let queue = queue_of(level);
     let range = view.queue_range(topic_name::SCHEDULE, queue);
     let first = from.max(range.min);
+    // Retention is about to delete the commit log before `expiring_before`. `copied_originals` holds the positions of
+    // the messages that were copied forward, and is looked up only when it is first needed.
     let (mut entries, mut copied_originals, expiring_before) = (Vec::new(), None, view.pending_deletion_end());
     for index in 0..DELAYED_ENTRIES_MAX.min(range.max - first) {
         let offset = first + index;

@@ -58,17 +58,17 @@ use crate::broker::requests::unsupported::unsupported_data_warnings;
 
 /// The capacity of the control queue, which carries requests for metrics, stop requests and notifications of closed
 /// connections. If close notifications overflow it, the actor checks all connections to find those that have closed.
-const CONTROL_LIMIT: usize = 256;
+const CONTROL_QUEUE_CAPACITY: usize = 256;
 
 /// The capacity of the queue of results from readers and jobs.
-const RESULTS_LIMIT: usize = 4_096;
+const TASK_RESULTS_CAPACITY: usize = 4_096;
 
 /// The capacity of the queue of replication link events. One event carries up to `haTransferBatchSize` bytes of the
 /// log.
-const LINK_EVENTS_LIMIT: usize = 256;
+const LINK_EVENTS_CAPACITY: usize = 256;
 
 /// The capacity of the queue of incoming Raft events.
-const RAFT_EVENTS_LIMIT: usize = 256;
+const RAFT_EVENTS_CAPACITY: usize = 256;
 
 /// The maximum number of a broker's queued or running I/O pool jobs (store, files, cold reads), per unit of
 /// `io_weight`.
@@ -115,7 +115,7 @@ pub enum StartError {
     Pool(#[from] crate::env::PoolError),
 }
 
-/// Returns the NameServer addresses, with responsive ones first.
+/// A function that returns the NameServer addresses, with responsive ones first.
 pub type NameServers = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// The channels through which a broker communicates with other brokers.
@@ -133,7 +133,7 @@ pub struct PeerChannels {
     pub upstream: Arc<watch::Sender<MasterAddresses>>,
     /// The members of the broker group according to the NameServers; `None` until one has responded.
     pub members: watch::Receiver<Option<Members>>,
-    /// The queue of messages to forward to other masters.
+    /// The queue of messages to forward to other masters, which RocketMQ calls escaping (Java: `EscapeBridge`).
     pub escapes: mailbox::Sender<EscapeRequest>,
     /// The NameServers to query for topic routes.
     pub name_servers: NameServers,
@@ -156,19 +156,20 @@ pub async fn start(
     progress: Arc<Progress>,
     peers: PeerChannels,
 ) -> Result<StartedBroker, StartError> {
-    let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
-    let io_share = env.pool.create_share(weight, POOL_JOBS_PER_IO_WEIGHT * weight);
+    let io_weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
+    let io_share = env.pool.create_share(io_weight, POOL_JOBS_PER_IO_WEIGHT * io_weight);
     let (store, mut core, device) = open_on_pool(&config, env, &io_share, progress).await?;
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
 
     let label = initial_label(&config);
     let (requests, request_receiver) = mailbox::bounded(mailbox_limit(&config));
-    let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
-    let (task_result_sender, task_results) = mailbox::bounded(RESULTS_LIMIT);
-    let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
-    let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_LIMIT);
-    let reader_share = (io_share.clone(), weight);
+    let (control, control_receiver) = mailbox::bounded(CONTROL_QUEUE_CAPACITY);
+    let (task_result_sender, task_results) = mailbox::bounded(TASK_RESULTS_CAPACITY);
+    let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_CAPACITY);
+    let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_CAPACITY);
+    let reader_share = (io_share.clone(), io_weight);
+    let rejected_writes = 0;
     let resources = ActorResources {
         readers: Readers::new(store.view(), env.tasks.clone(), reader_share, task_result_sender.clone(), label.clone()),
         env: env.clone(),
@@ -183,7 +184,7 @@ pub async fn start(
         slaves_file: config.store.slaves_file(),
         task_result_sender,
         registration: watch::Sender::new(core.registration_info()),
-        log_state: watch::Sender::new(core.ha.log_state(&core.context, &store, 0)),
+        log_state: watch::Sender::new(core.ha.log_state(&core.context, &store, rejected_writes)),
         is_following: watch::Sender::new(false),
         is_acting_master: watch::Sender::new(false),
         presence: watch::Sender::new(core.ha.online_status()),
@@ -313,7 +314,8 @@ fn spawn_replication(
     tasks.spawn_log_server((store.view(), resources.io_share.clone()), listener)
 }
 
-/// Opens the store and metadata on the I/O pool, where blocking is allowed.
+/// Opens the store and metadata on the I/O pool, where blocking is allowed. Also returns the device that holds the
+/// commit log.
 async fn open_on_pool(
     config: &Arc<Broker>,
     env: &Env,
@@ -547,6 +549,7 @@ fn load_epochs(
     // Drop epochs that start beyond the end of the log, because their data was lost.
     epochs.truncate(log_end + 1);
     if let Some(epoch_seed) = epoch_seed {
+        // If the log has data but no epochs, assign that data to epoch 1.
         if epochs.newest().is_none() && log_end > log_start {
             epochs.begin(Epoch { number: 1, start: log_start });
         }

@@ -234,6 +234,7 @@ impl Transactions {
                 return Err(already_ended_error(outcome));
             }
             let props = TransactionProperties::parse(&message.properties);
+            // The queue is not needed here. The call only checks that the message still has a destination.
             resolve_queue(props.topic, props.queue(), request.physical_offset)?.ok_or(TOPIC_DELETED)?;
             let copy = self.record_builder.copy_half(context, message, 0);
             let write_kind = WriteKind::Copy { copy: Box::new(copy.clone()), fingerprint, sends_check: false };
@@ -257,12 +258,13 @@ impl Transactions {
             )?;
             return Ok(Disposition::Appending);
         }
+        // An ended transaction whose outcome is unknown counts as rolled back.
         let is_same_decision = (end_request.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
         if is_same_decision { Ok(Disposition::Duplicate) } else { Err(already_ended_error(outcome)) }
     }
 
     /// Commits or rolls back a transaction. `open_offset` is the queue offset of its open half message, or `None` if it
-    /// was given up.
+    /// was given up. `fingerprint` is `None` if the half message came from the table's cache instead of the store.
     fn end_transaction(
         &mut self,
         context: &BrokerContext,

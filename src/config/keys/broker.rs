@@ -2,7 +2,8 @@
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
 //! value but a text that says how the value is determined. `reloadable` keys can be changed at run time, and `clamped`
-//! keys turn an out-of-range value into the nearest bound. A `Kind::Words` key takes one of the listed words.
+//! keys turn an out-of-range value into the nearest bound. A `Kind::Words` key takes one of the listed words. A
+//! `Key::without_effect` is a Java key that is accepted but ignored, and its description says why.
 
 use super::{I32_MAX, Key, Kind, MAIN_PORT, PORT, bytes, int, millis};
 

@@ -13,9 +13,9 @@
 //! clients fail over and later reconnect with fresh state.
 //!
 //! A NameServer sends `NOTIFY_MIN_BROKER_ID_CHANGE` (905) when the broker's group changes. The notification may be
-//! late, lost or forged, so the gate ignores its content. Instead, the gate has the registrar (the task that registers
-//! brokers) query all NameServers for the group's members. If the broker is a master, it also registers again, and
-//! learns from the response whether another master has taken its broker name.
+//! late, lost or forged, so the gate ignores its content. Instead, the gate asks the registrar (the task that registers
+//! brokers) to query all NameServers for the group's members. A master is also registered again, and the response to
+//! that registration shows whether another master has taken its broker name.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -81,8 +81,8 @@ impl Service for StartupGate {
                 .reply
                 .respond(explain_without_access_control(&request.command, request.connection.remote().ip()));
         }
-        // Reject requests that create resources while memory is short. Measure the memory anew for each, because one
-        // such request can create thousands of topics and so make a cached measurement obsolete.
+        // Reject requests that create resources while memory is short. Measure the memory again for each such
+        // request, because a single one can create thousands of topics and so make a cached measurement obsolete.
         if Port::Broker.policy(request.command.code).is_some_and(|policy| policy.permission == Permission::Create)
             && let Some(shortage) = self.memory.current_shortage()
         {
@@ -167,6 +167,7 @@ impl BrokerPorts {
         &self.admission
     }
 
+    /// Returns the counters of the main port and of the fast port, in that order.
     pub(crate) fn counters(&self) -> [Arc<Counters>; 2] {
         [Arc::clone(self.main.counters()), Arc::clone(self.fast.counters())]
     }

@@ -16,10 +16,10 @@ pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'M', b'B']);
 /// The protocol version, which covers the handshake, the frames and the messages.
 pub const VERSION: u16 = 1;
 
-/// Size of the handshake in bytes.
+/// Size of the handshake in bytes: `magic number i32 | version u16 | flags u16 (unused) | container id u128`.
 pub const GREETING_BYTES: usize = 24;
 
-/// Size of a frame header: the frame length and the number of envelopes.
+/// Size of a frame header: `length u32 | number of envelopes u16`. The length excludes its own four bytes.
 pub const FRAME_HEAD_BYTES: usize = 6;
 
 /// Maximum size of a frame in bytes, including its length field.
@@ -127,8 +127,8 @@ pub fn encode_frame(envelopes: &[Envelope], out: &mut Vec<u8>) -> usize {
     consumed
 }
 
-/// Appends `group length u16 | group | from u32 | to u32 | message length u16 |
-/// message`. Appends nothing and returns `false` if the group name is invalid.
+/// Appends `group length u16 | group | from u32 | to u32 | message length u16 | message`. Appends nothing and returns
+/// `false` if the group name is invalid.
 fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
     let Envelope { group, from, to, message } = envelope;
     if !put_group(group, out) {

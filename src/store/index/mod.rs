@@ -65,7 +65,8 @@ struct State {
     files: Vec<IndexFile>,
     /// Keys that have not been written to a file yet.
     pending: Vec<Key>,
-    /// Position of the newest indexed record. Keys at or before this position are not added again.
+    /// Commit log position of the newest indexed record, or -1 if there is none. Keys at or before this position are
+    /// not added again.
     newest_physical_offset: i64,
 }
 
@@ -106,6 +107,7 @@ impl Index {
         self.items_start() + u64::from(self.options.entries) * Item::BYTES as u64
     }
 
+    /// Returns the file offset of an item.
     pub(super) fn item_offset(&self, item_number: i32) -> u64 {
         self.items_start() + u64::from(item_number.unsigned_abs()) * Item::BYTES as u64
     }
@@ -126,6 +128,7 @@ impl Index {
         header.next_item_number >= self.item_number_limit()
     }
 
+    /// Opens the index file `name`. With `create`, a missing file is created at its full length.
     pub(super) fn open(&self, name: u64, create: bool) -> Result<Arc<dyn File>, Error> {
         let mode = if create { OpenMode::Create { len: self.file_bytes() } } else { OpenMode::Existing };
         self.open_files.get_or_open(FileId::Index(name), &self.path_of(name), mode)
@@ -181,7 +184,7 @@ impl Index {
         !self.options.enabled || self.pending_count() < PENDING_KEYS_MAX
     }
 
-    /// Store time of the newest key that is in a file.
+    /// Returns the store time in milliseconds of the newest key that is in a file, or 0 if there is no file.
     pub(super) fn newest_written_time(&self) -> i64 {
         self.lock().files.last().map_or(0, |file| file.header.end_time)
     }
@@ -303,6 +306,7 @@ impl Index {
 }
 
 impl State {
+    /// Runs the part of `Index::query` that searches the keys in memory.
     fn query_pending(&self, hash: i32, max_positions: usize, begin: Millis, end: Millis) -> IndexLookup {
         let matches = |key: &&Key| key.hash == hash && key.store_time >= begin && key.store_time <= end;
         let mut found: Vec<_> = self.pending.iter().rev().filter(matches).map(|key| key.physical_offset).collect();

@@ -28,8 +28,11 @@ const STEADY_WARMUP_MAX: Duration = Duration::from_secs(1_800);
 pub(super) struct Measurement {
     /// For each broker, its statistics and the requests that were still in flight at the end.
     pub(super) brokers: Vec<(IntervalStats, InFlightAtEnd)>,
+    /// The statistics summed over all brokers.
     pub(super) total: IntervalStats,
+    /// The duration of the measurement, without the warm-up.
     pub(super) elapsed: Duration,
+    /// The duration of the warm-up.
     pub(super) warmup: Duration,
     /// One sample for each second of the measurement.
     pub(super) per_second_samples: Vec<IntervalSample>,
@@ -136,7 +139,7 @@ impl<'r> Monitor<'r> {
         let server_after = self.servers.resource_usage();
         let generator = generator_before.zip(ProcessUsage::of_this_process().ok());
         self.load.cluster.worker_tasks.ended().await;
-        merge(&mut brokers, self.load.recorders.take());
+        add_intervals(&mut brokers, self.load.recorders.take());
         let mut in_flight = vec![InFlightAtEnd::default(); brokers.len()];
         if let Some(send_state) = &self.load.send_state {
             let mut overdue = overdue.unwrap_or_default();
@@ -156,7 +159,8 @@ impl<'r> Monitor<'r> {
     }
 
     /// Samples once a second for `duration`, or until `should_continue` returns false. Returns the totals for each
-    /// broker.
+    /// broker. `should_continue` receives the last interval's sample, that interval's statistics summed over all
+    /// brokers, and the servers' resource usage so far.
     async fn run_phase(
         &mut self,
         duration: Duration,
@@ -181,14 +185,14 @@ impl<'r> Monitor<'r> {
                 &self.servers.sample(),
             );
             last_sample_at = elapsed;
-            merge(&mut broker_stats, intervals);
+            add_intervals(&mut broker_stats, intervals);
         }
         broker_stats
     }
 }
 
 /// Adds each broker's interval to that broker's sum.
-fn merge(sums: &mut Vec<IntervalStats>, intervals: Vec<IntervalStats>) {
+fn add_intervals(sums: &mut Vec<IntervalStats>, intervals: Vec<IntervalStats>) {
     if sums.is_empty() {
         *sums = intervals;
     } else {

@@ -96,8 +96,8 @@ impl Relocator {
         let moved = &mut out[start..];
         write_offset_field(moved, PHYSICAL_OFFSET_FIELD_START, at);
         if record.prepared_transaction_offset.0 != 0 {
-            let half = self.take_half_offset(record.prepared_transaction_offset);
-            write_offset_field(moved, prepared_offset_field_start(record.sys_flag), half);
+            let half_offset = self.take_half_offset(record.prepared_transaction_offset);
+            write_offset_field(moved, prepared_offset_field_start(record.sys_flag), half_offset);
         }
         if has_property_crc(record.bytes) {
             update_property_crc(moved);
@@ -130,7 +130,8 @@ impl Relocator {
 }
 
 /// Returns the position within a record of the field that holds the offset of the transaction's half message. Before it
-/// come 48 bytes of fixed fields, the born host, the store timestamp, the store host and the reconsume count.
+/// come 48 bytes of fixed fields, the born host, the store timestamp, the store host and the reconsume count. A host
+/// is an IPv4 or IPv6 address followed by a four-byte port.
 fn prepared_offset_field_start(sys_flag: i32) -> usize {
     let host_bytes = |ipv6_flag| if sys_flag & ipv6_flag != 0 { 20 } else { 8 };
     48 + host_bytes(BORN_HOST_V6) + 8 + host_bytes(STORE_HOST_V6) + 4
@@ -154,14 +155,14 @@ mod tests {
     // encodes a message as a record with that PHYSICALOFFSET.
     const SEGMENT_BYTES: i64 = 1024;
 
-    fn view(bytes: &[u8]) -> RecordView<'_> {
+    fn parse_record(bytes: &[u8]) -> RecordView<'_> {
         RecordView::parse(bytes, BodyCrc::Check).unwrap()
     }
 
     /// Relocates a record and returns its new position and bytes.
     fn relocate(relocator: &mut Relocator, bytes: &[u8]) -> (Relocation, Vec<u8>) {
         let mut out = BytesMut::new();
-        let relocation = relocator.relocate(&view(bytes), &mut out);
+        let relocation = relocator.relocate(&parse_record(bytes), &mut out);
         (relocation, out.to_vec())
     }
 
@@ -232,6 +233,7 @@ mod tests {
 
     #[test]
     fn ipv6_hosts_shift_the_prepared_offset_field() {
+        // In the system flag, 0x10 is `BORN_HOST_V6` and 0x20 is `STORE_HOST_V6`.
         assert_eq!([0, 0x10, 0x20, 0x30].map(prepared_offset_field_start), [76, 88, 88, 100]);
     }
 

@@ -9,6 +9,7 @@ use crate::protocol::dledger_entry::EntryId;
 /// The election state and committed index of one member of the DLedger group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
+    /// The term and index of the last entry in the member's log, or `None` if the log is empty.
     pub(super) last_entry: Option<EntryId>,
     /// Number of supplied members whose last vote was for this member. The last leader won a majority, so more votes
     /// make it more likely that this member was that leader.
@@ -20,7 +21,8 @@ pub(super) struct Candidate {
     pub(super) committed_index: i64,
 }
 
-/// Returns the position in `members` of the member to import. The first member wins a tie.
+/// Returns the position in `members` of the member to import. Members are ranked by their last entry, then by the
+/// evidence that they were the last leader. The first member wins a tie.
 pub(super) fn index_of_newest(members: &[Candidate]) -> usize {
     let rank = |index: usize| (members[index].last_entry, members[index].votes, members[index].self_vote_term);
     (1..members.len()).fold(0, |best, index| if rank(index) > rank(best) { index } else { best })

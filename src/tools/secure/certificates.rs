@@ -20,7 +20,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub(super) struct Authority(Issuer<'static, KeyPair>);
 
 impl Authority {
-    /// Generates an authority. Also returns its certificate and key as PEM.
+    /// Generates an authority, and returns it with its certificate and its private key, both as PEM. `now` is the time
+    /// since the Unix epoch.
     pub(super) fn generate(now: Duration) -> Result<(Authority, String, String), Error> {
         let (mut params, key) = (authority_params(), KeyPair::generate()?);
         set_validity(&mut params, now, AUTHORITY_DAYS);
@@ -28,7 +29,7 @@ impl Authority {
         Ok((Authority(Issuer::new(params, key)), certificate, key_pem))
     }
 
-    /// Loads an authority that `generate` created.
+    /// Loads an authority that `generate` created. Any other certificate or key yields `Error::ForeignAuthority`.
     pub(super) fn load(certificate_pem: &str, key_pem: &str) -> Result<Authority, Error> {
         let key = KeyPair::from_pem(key_pem).map_err(|_| Error::ForeignAuthority)?;
         let (_, pem) =
@@ -72,6 +73,7 @@ pub(super) fn host_names(listed: &[String], local_address: IpAddr) -> Result<Vec
 fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(AUTHORITY_NAME);
+    // A path length of 0 lets the authority issue only leaf certificates, not intermediate authorities.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

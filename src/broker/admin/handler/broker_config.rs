@@ -37,6 +37,7 @@ impl Core {
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
         let update = self.context.config.plan_update(text).map_err(config_update_error)?;
         let remarks = Remarks { on_success: update.remark(), on_failure: update.remark_on_failed_write() };
+        // Even a valid request may be applied only in part: some of its keys may be skipped or may not be saved.
         let is_partial = update.is_partial();
         let (config, mut changes) = (update.config, update.applied);
         // Change the Raft voters only if the request sets `dLegerPeers` or `raft.learners`. The configured list may be
@@ -61,6 +62,7 @@ impl Core {
         changes.extend(update.after_restart);
         let previous_permission = self.context.config.requests.permission;
         if !changes.is_empty() {
+            // The configuration's `DataVersion` does not use the state version, so that part stays 0.
             self.config_version.next(now, 0);
             self.context.reconfigure(Arc::new(config));
             actions.push(Action::Reconfigure { config: Arc::clone(&self.context.config) });

@@ -7,8 +7,7 @@
 //! consumer status (223)   send GET_CONSUMER_STATUS_FROM_CLIENT to each client -> merge their responses
 //! ```
 //!
-//! `reply_to` is the administrator's request, which gets the response.
-//! `Outcome::Deferred` means that a separate action
+//! `reply_to` is the administrator's request, which gets the response. `Outcome::Deferred` means that a separate action
 //! sends the response.
 
 use std::sync::Arc;

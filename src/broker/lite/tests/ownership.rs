@@ -7,17 +7,17 @@
 //!
 //! `pop` polls once, and `consume` also acknowledges the messages. `ack_or_change_time` sends an ack, or changes the
 //! invisible time if it is given extra fields. PARTIAL_ADD is an explicit subscription, and COMPLETE_ADD is the full
-//! list that a client repeats periodically.
+//! list that a client repeats periodically. The invisible time is 5 s, and a lite topic expires after 60 s.
 
 use super::*;
 
 /// Returns the clients that were notified to unsubscribe since the last call.
 fn take_notified_clients(broker: &mut TestBroker) -> Vec<String> {
-    let client = |action| match action {
+    let notified_client = |action| match action {
         Action::NotifyClient { command, .. } => command.ext.get("clientId").map(str::to_owned),
         _ => None,
     };
-    broker.recorded_actions.drain(..).filter_map(client).collect()
+    broker.recorded_actions.drain(..).filter_map(notified_client).collect()
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_receipt_handle_has_no_effect_once_its_delivery_is_over() {
 fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
     // Pops a message, calls `before_ack`, and acknowledges with the old handle. Returns the ack's response code and the
     // result of the next pop.
-    let run = |attributes, before_ack: fn(&mut LiteFixture)| {
+    let ack_after = |attributes, before_ack: fn(&mut LiteFixture)| {
         let broker = &mut lite_fixture(PROMPT_EXPIRY_CONFIG, attributes);
         subscribe(broker, "one", "PARTIAL_ADD", "a", "");
         send(broker, "a");
@@ -116,15 +116,15 @@ fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
         (code, pop(broker, "one", &[]))
     };
     let redelivered = (208, "a0".to_owned());
-    assert_eq!(run("", |fixture| restart_cleanly(fixture)), (0, POLLING_TIMEOUT.to_owned()));
+    assert_eq!(ack_after("", |fixture| restart_cleanly(fixture)), (0, POLLING_TIMEOUT.to_owned()));
     // An exclusive group rejects the handle, because the subscriber may have changed before the restart.
-    assert_eq!(run(EXCLUSIVE, |fixture| restart_cleanly(fixture)), redelivered);
+    assert_eq!(ack_after(EXCLUSIVE, |fixture| restart_cleanly(fixture)), redelivered);
     // An offset reset ends the delivery.
     let restart_and_reset = |broker: &mut LiteFixture| {
         restart_cleanly(broker);
         reset_offsets(broker, 0, &[]);
     };
-    assert_eq!(run("", restart_and_reset), redelivered);
+    assert_eq!(ack_after("", restart_and_reset), redelivered);
     // After the lite topic has expired and been created again, `a0` is a different message.
     let expire_recreate_and_restart = |broker: &mut LiteFixture| {
         broker.advance_millis(61_000);
@@ -132,7 +132,7 @@ fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
         assert_eq!(pop(broker, "one", &[]), "a0");
         restart_cleanly(broker);
     };
-    assert_eq!(run("", expire_recreate_and_restart), redelivered);
+    assert_eq!(ack_after("", expire_recreate_and_restart), redelivered);
 }
 
 #[test]
@@ -150,6 +150,7 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_with_partial_add() {
     assert_eq!(take_notified_clients(broker), ["one", "one"]);
     restart_cleanly(broker);
     assert_eq!(["one", "two", "one"].map(|client| resubscribe_and_receive(broker, client)), [false, true, false]);
+    // Subscriptions end after 180 s of inactivity (`liteSubscriptionCheckTimeoutMills`).
     broker.advance_millis(200_000);
     assert!(!resubscribe_and_receive(broker, "one"), "the eviction must outlast the new owner's subscription");
     subscribe(broker, "one", "PARTIAL_ADD", "a", "");

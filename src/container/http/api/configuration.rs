@@ -1,5 +1,6 @@
-//! `/api/v1/config`: the configuration in force. `effective()` returns every key of a component with its current value,
-//! except secrets. GET_BROKER_CONFIG and the corresponding NameServer and Controller requests report the same values.
+//! `/api/v1/config`: the effective configuration of one component, which is the container, NameServer, Controller,
+//! Proxy or a broker. It lists every key with its current value, except secrets. GET_BROKER_CONFIG and the
+//! corresponding NameServer and Controller requests report the same values.
 
 use std::collections::BTreeMap;
 
