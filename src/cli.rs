@@ -250,6 +250,7 @@ fn secure(arguments: &secure::Arguments) -> ExitCode {
     }
 }
 
+/// Runs the `run` subcommand, which starts the container and serves until a signal stops it.
 fn run(file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
     let env_filter = std::env::var("RUST_LOG").ok();
     let host_env = container::host_env();
@@ -280,8 +281,8 @@ fn run_java_command(command: java_commands::Command, log_filter: Option<&str>) -
 /// defines.
 fn health() -> ExitCode {
     match container::check_health() {
-        Ok((true, report)) => print(&report),
-        Ok((false, report)) => {
+        Ok((is_healthy, report)) if is_healthy => print(&report),
+        Ok((_, report)) => {
             print(&report);
             ExitCode::FAILURE
         }
@@ -313,6 +314,7 @@ fn report_config_errors(errors: &config::Errors) -> ExitCode {
     ExitCode::from(EXIT_CONFIG)
 }
 
+/// Runs the `check` subcommand, which validates the configuration, its store directories and its TLS files.
 fn check(file: Option<&Path>) -> ExitCode {
     match load_config(file, &container::host_env()) {
         Ok((config, warnings)) => {

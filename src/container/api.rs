@@ -88,7 +88,7 @@ impl Container {
     /// starting when this returns. Raises the process's open file limit as far as permitted.
     ///
     /// Commit log appends run on the runtime's worker threads. The `mqcontainer` binary keeps a spare worker thread in
-    /// case an append blocks. An embedded container has none, so a hung disk may block all tasks of the runtime.
+    /// case an append blocks. An embedded container has no spare, so a hung disk may block all tasks of the runtime.
     ///
     /// # Errors
     /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. A broker

@@ -1,7 +1,7 @@
 //! The embedded Controller: its port, its status on the HTTP endpoint and its metrics.
 //!
-//! Controllers form a Raft group, and `config.me` is this one's member number. A `GroupStatus` describes a different
-//! kind of group: the replicas of one broker name.
+//! Controllers form a Raft group, and `config.me` is this Controller's member number. A `GroupStatus` describes a
+//! different kind of group: the replicas of one broker name.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::protocol::requests::Port;
 use crate::raft::Role;
 use crate::remoting;
 
-/// Owner name of the Controller's port, used in logs and metrics.
+/// The name that identifies the Controller as the owner of its port in logs and metrics.
 pub(super) const OWNER: &str = "controller";
 
 /// The Controller of this process.
@@ -44,8 +44,8 @@ impl Controller {
     ) -> Result<(Controller, OpenPort), StartError> {
         let address = SocketAddr::new(config.bind, config.port());
         // Check first that the port is free. This Controller may take over the log of a Java Controller, but only after
-        // that one has stopped. A running Java Controller holds no file lock, so its open port is the only sign that it
-        // is running.
+        // the Java Controller has stopped. A Java Controller holds no file lock, so its open port is the only sign that
+        // it is running.
         let bind_error = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
         drop(remoting::bind(address, remoting::BACKLOG).map_err(bind_error)?);
         let handle = controller::start(config, security, env, dispatch.transport()).await?;

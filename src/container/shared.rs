@@ -17,8 +17,8 @@ use crate::cluster::escape::EscapeContext;
 use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 
-/// Resources passed to every broker's lifecycle task, which starts, restarts and stops that broker. None of them
-/// belongs to a single broker.
+/// Resources passed to every broker's lifecycle task, which starts, restarts and stops that broker. All brokers of the
+/// container use the same resources.
 pub(crate) struct Shared {
     pub(crate) env: Env,
     /// The table of the process's listening ports. Each broker opens its ports through it.
@@ -33,8 +33,8 @@ pub(crate) struct Shared {
     pub(crate) link_security: LinkSecurity,
     /// Carries messages between the members of DLedger groups.
     pub(crate) dledger_transport: DledgerTransport,
-    /// Holds the connections for the brokers' own requests. It has no credentials. `broker_client` and
-    /// `namesrv_and_controller_client` return clients that sign their requests.
+    /// Holds the connections for the requests that the brokers send. This client has no credentials. `broker_client`
+    /// and `namesrv_and_controller_client` derive clients from it that sign their requests.
     pub(crate) client: Client,
     /// The container's credentials and the settings of its ports.
     pub(crate) security: Security,

@@ -18,14 +18,14 @@ use crate::replication::link::security::LinkSecurity;
 pub(crate) struct ContainerTls {
     /// Serves the remoting ports.
     pub(super) remoting_server: TlsServer,
-    /// Serves the HA and DLedger ports. It has its own handshake queue, so that a flood of client handshakes cannot
-    /// delay the connections that a failover needs.
+    /// Serves the HA and DLedger ports. It has its own `HandshakeLimiter`, so that a flood of client handshakes
+    /// cannot delay the connections that a failover needs.
     link_server: TlsServer,
     /// Serves the HTTP port.
     pub(super) http_server: TlsServer,
     /// `None` if no outgoing connection uses TLS.
     pub(super) client: Option<TlsClient>,
-    /// The queue that limits and counts the TLS handshakes of `remoting_server` and `http_server`.
+    /// Limits and counts the TLS handshakes of `remoting_server` and `http_server`.
     pub(super) handshakes: Arc<HandshakeLimiter>,
 }
 
@@ -48,6 +48,7 @@ impl ContainerTls {
         Ok(ContainerTls { remoting_server, link_server, http_server, client, handshakes })
     }
 
+    /// Returns the TLS settings of incoming and outgoing remoting connections.
     pub(super) fn for_remoting(&self, config: &Config) -> TransportSecurity {
         let client = self.client.clone().filter(|_| config.tls.is_enabled);
         TransportSecurity::new(Some((config.tls.mode, self.remoting_server.clone())), client)
@@ -108,7 +109,7 @@ mod tests {
     use crate::env::SystemDisk;
 
     #[test]
-    fn replication_and_remoting_ports_share_the_certificate_but_not_the_handshake_queue() {
+    fn replication_and_remoting_ports_share_the_certificate_but_not_the_handshake_limiter() {
         let (config, _) =
             Config::load(Path::new("container.toml"), b"[namesrv]", &crate::container::host_env()).unwrap();
         let tls = ContainerTls::read(&config, &SystemDisk).unwrap();

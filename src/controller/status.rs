@@ -1,5 +1,5 @@
 //! Status and statistics of a Controller. An "entry" is an entry of the Controllers' Raft log, and holds the state of
-//! all broker groups.
+//! all broker groups. The "state file" is the file in which a Controller stores that log.
 
 use crate::quorum::RaftStatus;
 
@@ -37,9 +37,9 @@ pub struct GroupStatus {
     pub master_address: Option<String>,
     /// The master epoch, which increases with every election and whenever the group loses its master.
     pub master_epoch: i32,
-    /// The SyncStateSet.
+    /// The ids of the replicas in the SyncStateSet.
     pub in_sync: Vec<i64>,
-    /// The replicas whose heartbeats reach this Controller.
+    /// The ids of the replicas whose heartbeats reach this Controller.
     pub alive: Vec<i64>,
     /// Counts of the elections that this Controller has run for the group.
     pub elections: ElectionCounts,

@@ -4,15 +4,16 @@
 //!
 //! ```text
 //! the lane's own limit       caps what one broker has in flight
-//! its share of all memory    keeps brokers with hung disks from starving others (`Transport::set_lane_count`)
+//! the lane's memory share    keeps brokers with hung disks from starving others (`Transport::set_lane_count`)
 //! a connection's share       keeps one client from starving the others in the lane
 //! ```
 //!
 //! A large request to a broker is not rejected for its size. Instead, its connection waits until memory is reserved for
 //! the request in the send lane, and only then reads it from the socket (`large_requests`).
 //!
-//! An admitted request gets a `Ticket`, which is attached to its reply slot. When the request is finished, the slot
-//! passes the ticket to `Gate::leave`, which releases the capacity and records the latency.
+//! An admitted request gets a `Ticket`, which is attached to its `ReplySlot`, the handle for sending the response. When
+//! the request is finished, the slot passes the ticket to `Gate::leave`, which releases the capacity and records the
+//! latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -124,8 +125,8 @@ struct IncomingRequest {
 /// budget.
 ///
 /// Polls (fetch requests) are held for a long time, so the polls of one connection may use only as much memory as
-/// remains free in the lane's share. A connection's first poll is exempt unless it is unusually large. Greedy consumers
-/// thus cannot lock out the others.
+/// remains free in the lane's share. A connection's first poll is exempt unless it is unusually large. A consumer with
+/// many polls therefore cannot lock out other consumers. Each poll counts `POLL_OVERHEAD_BYTES` on top of its frame.
 fn exceeds_memory_share(incoming: IncomingRequest, memory: usize) -> bool {
     let IncomingRequest { lane, bytes, connection_requests, memory_share, .. } = incoming;
     match lane {
@@ -223,7 +224,7 @@ impl Admission {
     }
 
     /// Admits and counts a request, or returns the reason for its rejection. An empty lane admits a request of any
-    /// size, so that none is rejected forever.
+    /// size, so that no request is rejected forever for its size.
     fn try_admit(&self, incoming: IncomingRequest) -> Result<(), String> {
         let IncomingRequest { lane, bytes, connection_requests, memory_share, has_reservation } = incoming;
         let usage = &self.lanes[lane as usize];
@@ -264,7 +265,7 @@ impl Admission {
     }
 
     /// Reserves memory for a large request while the send lane is at most three quarters full. The rest is left to
-    /// small sends, which cannot wait.
+    /// small sends, which are rejected instead of delayed when the lane is full.
     fn try_reserve(&self, connection: &Connection, bytes: usize) -> Option<Reservation> {
         let lane = &self.lanes[Lane::Send as usize];
         let used = self.reserved_bytes.load(Ordering::SeqCst) + lane.bytes.load(Ordering::Relaxed);
@@ -317,6 +318,7 @@ impl Service for AdmissionService {
             connection.set_on_probation(false);
         }
         let (lane, polls) = (policy.lane, connection.long_polls_in_flight());
+        // `in_flight` already includes this request. `polls` includes it only after `count_as_poll` below.
         let connection_requests =
             if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
         let (memory_share, has_reservation) =
@@ -404,11 +406,11 @@ mod tests {
     const AMPLE_MEMORY_SHARE: usize = 1 << 30;
 
     /// Checks the admission of a request of `bytes` bytes that is the only one on its connection.
-    fn check(admission: &Admission, lane: Lane, bytes: usize, expected: Result<(), &str>) {
-        check_with_connection_requests(admission, lane, (bytes, 1), expected);
+    fn assert_admission(admission: &Admission, lane: Lane, bytes: usize, expected: Result<(), &str>) {
+        assert_admission_on_connection(admission, lane, (bytes, 1), expected);
     }
 
-    fn check_with_connection_requests(
+    fn assert_admission_on_connection(
         admission: &Admission,
         lane: Lane,
         (bytes, connection_requests): (usize, usize),
@@ -424,15 +426,15 @@ mod tests {
     #[test]
     fn full_lane_does_not_affect_other_lanes() {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
-        check(&admission, Lane::Send, 10, Ok(()));
-        check(&admission, Lane::Send, 10, Ok(()));
+        assert_admission(&admission, Lane::Send, 10, Ok(()));
+        assert_admission(&admission, Lane::Send, 10, Ok(()));
         let reason = "the broker has 2 send requests in flight, limit 2 (the lower of sendThreadPoolQueueCapacity and \
                       limits.inflight_requests)";
-        check(&admission, Lane::Send, 10, Err(reason));
-        check(&admission, Lane::Fetch, 10, Ok(()));
-        check(&admission, Lane::Control, 10, Ok(()));
+        assert_admission(&admission, Lane::Send, 10, Err(reason));
+        assert_admission(&admission, Lane::Fetch, 10, Ok(()));
+        assert_admission(&admission, Lane::Control, 10, Ok(()));
         admission.release(Lane::Send as usize, 10);
-        check(&admission, Lane::Send, 10, Ok(()));
+        assert_admission(&admission, Lane::Send, 10, Ok(()));
         assert_eq!(admission.in_flight(Lane::Send), (2, 20));
         assert_eq!(admission.refused(Lane::Send), 1);
     }
@@ -440,18 +442,18 @@ mod tests {
     #[test]
     fn the_byte_limit_applies_unless_the_lane_is_empty() {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
-        check(&admission, Lane::Send, 4000, Ok(()));
+        assert_admission(&admission, Lane::Send, 4000, Ok(()));
         let reason = |lane_bytes| {
             format!(
                 "the broker holds {lane_bytes} bytes of send requests in flight, limit 100 (half of \
                  limits.inflight_bytes)"
             )
         };
-        check(&admission, Lane::Send, 1, Err(&reason(4000)));
+        assert_admission(&admission, Lane::Send, 1, Err(&reason(4000)));
         admission.release(Lane::Send as usize, 4000);
-        check(&admission, Lane::Send, 60, Ok(()));
-        check(&admission, Lane::Send, 41, Err(&reason(60)));
-        check(&admission, Lane::Send, 40, Ok(()));
+        assert_admission(&admission, Lane::Send, 60, Ok(()));
+        assert_admission(&admission, Lane::Send, 41, Err(&reason(60)));
+        assert_admission(&admission, Lane::Send, 40, Ok(()));
         assert_eq!(admission.in_flight(Lane::Send), (2, 100));
     }
 
@@ -488,7 +490,7 @@ mod tests {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         let reason = "this connection has 2 requests in flight, more than its share of the limits of 1 fetch requests \
                       (pullThreadPoolQueueCapacity) and 100 bytes (a quarter of limits.inflight_bytes)";
-        check_with_connection_requests(&admission, Lane::Fetch, (10, 2), Err(reason));
-        check_with_connection_requests(&admission, Lane::Send, (10, 3), Ok(()));
+        assert_admission_on_connection(&admission, Lane::Fetch, (10, 2), Err(reason));
+        assert_admission_on_connection(&admission, Lane::Send, (10, 3), Ok(()));
     }
 }

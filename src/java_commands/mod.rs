@@ -7,7 +7,8 @@
 //! conf_dir -----------+                                       '--> boot_lines, on stdout and in the log file
 //! ```
 //!
-//! Parsing and planning do no I/O: they see the host through `HostEnv` and `conf_dir::Directories`.
+//! `plan` works out which configuration a command asks for, and `boot_lines` are the success messages that Java prints
+//! at startup. Parsing and planning do no I/O: they see the host through `HostEnv` and `conf_dir::Directories`.
 
 pub mod arguments;
 mod boot_lines;
@@ -109,7 +110,7 @@ pub(crate) fn mqadmin_host_env() -> Result<HostEnv, Error> {
 /// The names under which Java knows one kind of server.
 struct ServerNames {
     command: &'static str,
-    /// The argument of `mqshutdown`.
+    /// The argument with which `mqshutdown` stops this kind of server.
     role: &'static str,
     /// The file in `~/logs/rocketmqlogs`.
     log_file: &'static str,

@@ -432,7 +432,7 @@ mod tests {
         for family in ALL {
             let has_total_suffix = family.name.ends_with("_total");
             assert_eq!(has_total_suffix, family.kind == Kind::Counter, "{}", family.name);
-            // A histogram's name must not end with one of these suffixes. The exporter would then not append that
+            // A histogram's name must not end with one of these suffixes. Otherwise the exporter would not append that
             // suffix, and the series would have the wrong name.
             let has_suffix = ["bucket", "sum", "count"].iter().any(|suffix| family.name.ends_with(suffix));
             assert!(family.kind != Kind::Histogram || !has_suffix, "{}", family.name);

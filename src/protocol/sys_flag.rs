@@ -69,7 +69,7 @@ pub mod perm {
     pub const WRITE: i32 = 0x2;
     /// Messages may be read.
     pub const READ: i32 = 0x4;
-    /// Java's `PERM_PRIORITY` bit.
+    /// Java's `PERM_PRIORITY` bit, which is accepted but unused.
     pub const PRIORITY: i32 = 0x8;
 
     /// Whether messages may be read.

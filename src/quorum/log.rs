@@ -82,7 +82,7 @@ impl ReplicatedLog {
 
     /// Reports the result of appending the term's marker (its first entry): the marker's end offset, or an error.
     /// Without the marker this leader can never commit anything, because Raft commits older entries only together with
-    /// one of the current term.
+    /// an entry of the current term.
     pub fn on_marker_appended(
         &mut self,
         extent: LogExtent,
@@ -96,7 +96,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// Returns the log's last epoch and end offset, which elections compare.
+    /// Returns `end` with the epoch of the log's last byte. Raft elections use this pair to compare the members' logs.
     fn log_end(&self, end: PhysicalOffset) -> LogEnd {
         let last_byte = PhysicalOffset(end.0 - 1);
         let epoch = if end.0 > 0 { self.epoch_log.epochs().number_at(last_byte).unwrap_or(0) } else { 0 };

@@ -1,10 +1,10 @@
-//! Users for the unit tests.
+//! Helpers for the unit tests of access control, which create and describe ACL users.
 
 use super::ledger::Ledger;
 use crate::auth::{AccessTable, User};
 use crate::protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo};
 
-/// Returns a normal user who may publish to the topics.
+/// Returns a normal user (not a super user) who may publish to `topics`.
 pub(super) fn user(name: &str, password: &str, topics: &[&str]) -> User {
     let entry = |topic| PolicyEntryInfo {
         actions: vec!["Pub".to_owned()],
@@ -23,9 +23,9 @@ pub(super) fn user(name: &str, password: &str, topics: &[&str]) -> User {
 pub(super) fn describe(ledger: &Ledger) -> Vec<String> {
     let (table, omitted) = ledger.to_table();
     assert_eq!(omitted, []);
-    let describe = |user: &User| {
+    let describe_user = |user: &User| {
         let resources: String = user.entries.iter().map(|entry| format!(" {}", entry.resource)).collect();
         format!("{}:{}{resources}", user.name, user.secret.expose())
     };
-    table.users().map(describe).collect()
+    table.users().map(describe_user).collect()
 }

@@ -18,7 +18,7 @@ pub struct ClientIds {
     cached_json: Option<Bytes>,
 }
 
-/// The borrowing form of `ConsumerIdList`, the response body of GET_CONSUMER_LIST_BY_GROUP.
+/// The response body of GET_CONSUMER_LIST_BY_GROUP. It serializes like `ConsumerIdList`, but borrows the ids.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct BorrowedIdList<'a> {

@@ -3,8 +3,9 @@
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
 //! POP or transactions. A turn is the handling of one batch of events.
-//! `ScheduledMessages` holds the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the
-//! monotonic time (`steady`).
+//!
+//! `Now` holds both the wall clock time (`wall`) and the monotonic time (`steady`). A value named `then` was attached
+//! to an action and has returned with its result. It says what the core does with that result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,6 +118,7 @@ pub struct Core {
     pub(crate) lite: Lite,
     pub(crate) consumer_state: ConsumerState,
     pub(crate) pop: PopState,
+    /// The delayed and timer messages.
     pub(crate) schedule: ScheduledMessages,
     /// High-availability state: how the role is decided, and the progress of the group's other replicas.
     pub ha: HaState,
@@ -127,6 +129,7 @@ pub struct Core {
     pub(crate) turn_budget: TurnBudget,
     /// The topic table's change count when the metrics last checked for new topics.
     pub(crate) metrics_topic_revision: Option<u64>,
+    /// The offset queries and offset resets that must wait until the max offsets of the queues are up to date.
     pub(crate) deferred_queries: DeferredQueries,
     pub(crate) unique_ids: UniqueKeyGenerator,
     /// The round-robin counter for sends that let the broker choose the queue.
@@ -160,8 +163,8 @@ impl Core {
         let mut offsets = offsets.map_err(error_in_file(MetadataFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
         if config.dledger.is_none() {
-            // Only a DLedger member saves a commit log position with its consumer offsets, which says how much of the
-            // log they reflect. The file may still hold one if the store once belonged to a member.
+            // Only a DLedger member saves its consumer offsets together with the commit log position up to which they
+            // are current. The file may still hold such a position if the store once belonged to a DLedger member.
             offsets.set_log_position(None);
         }
         let modes =

@@ -1,7 +1,7 @@
 //! Responses to deletions and offset resets, held until their effects on POP consumers are durable in the commit log. A
 //! response is sent after these steps:
 //!
-//! 1. The changed topic or group table is durable, which `broker/responses/` waits for.
+//! 1. The changed topic or group table is durable. The code in `broker/responses/` waits for this step.
 //! 2. The consumer offsets and the topic table are in their files, or in the log of a DLedger group. The topic table
 //!    matters because it records which retry messages the operation has discarded (`Discard` in `filter/retry.rs`).
 //! 3. The broker appends acks for the affected in-flight messages to the commit log, so that they are not redelivered.
@@ -32,14 +32,17 @@ pub(super) struct PendingAdminRequest {
     /// Identifies the run of the POP service (from one start until it stops) that applies the operation. If that run
     /// ends early, the acks of step 3 may be missing from the commit log.
     pub(super) run_id: u64,
-    /// The files that must still be saved before the response is sent. They are awaited from last to first.
+    /// The files that must still be saved before the response is sent. The request waits for one file at a time,
+    /// starting with the last in the list.
     pub(super) unsaved_files: Vec<MetadataFile>,
 }
 
+/// The response to a request that has passed steps 1 and 2, and waits for step 3.
 #[derive(Debug)]
 pub(super) struct HeldResponse {
     pub(super) request_id: RequestId,
     pub(super) response: Command,
+    /// See `PendingAdminRequest::run_id`.
     pub(super) run_id: u64,
     pub(super) held_since: Moment,
     /// A token for `ConsumerOffsets::is_logged` that stands for all consumer offset changes made up to `held_since`. A

@@ -14,10 +14,11 @@ pub const MODES_MAX: usize = 100_000;
 /// The request modes that operators have configured.
 #[derive(Debug, Default)]
 pub struct RequestModes {
-    /// Shared with the computations that serialize it, and copied if it changes while one of them runs.
+    /// Shared with the computations that serialize it, and copied if it changes while one of them runs. A `Computation`
+    /// is CPU work that runs on another thread if it is large.
     table: Arc<MessageRequestModeTable>,
     mode_count: usize,
-    /// The hash of the JSON that the table was parsed from, unless a mode has been set since.
+    /// The hash of the JSON that the table was parsed from, or `None` if a mode has been set since.
     content_hash: Option<u64>,
     changes: ChangeCounter,
 }
@@ -68,8 +69,8 @@ impl RequestModes {
     }
 
     /// Replaces the table with the master's. Modes are never deleted, so an empty table is taken to mean that the
-    /// master lost its data, and is ignored. Freeing a large table is slow, so the table that is no longer needed is
-    /// dropped by the returned computation.
+    /// master lost its data, and is ignored. Freeing a large table is slow, so the returned computation drops the
+    /// table that is no longer needed: the replaced one, or the master's if it is ignored or equal to the current one.
     pub fn adopt(&mut self, master: ParsedRequestModes) -> Computation<()> {
         if master.mode_count == 0 || self.content_hash == Some(master.content_hash) {
             return Computation::new(master.mode_count, move || drop(master));

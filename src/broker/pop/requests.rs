@@ -1,8 +1,8 @@
 //! Dispatch of all POP requests, including acks. Also validates POP_MESSAGE (200050), PEEK_MESSAGE (200052),
 //! NOTIFICATION (200054) and POLLING_INFO (200055), and builds their empty responses.
 //!
-//! A *poll* is a pop, notification or peek that may wait for messages. The *write buffer* writes POP checkpoints and
-//! acks to the revive topic, and delays each response until its records are written.
+//! A *poll* is a pop, notification or peek request. A poll is *held* while it waits for messages. The *write buffer*
+//! writes POP checkpoints and acks to the revive topic, and delays each response until its records are written.
 
 use std::sync::Arc;
 
@@ -70,6 +70,8 @@ impl PopService {
         Ok(())
     }
 
+    /// Validates a poll and adds it to `polls`, to be answered later. A pop that arrives too late, and any poll
+    /// during shutdown, gets an empty response at once.
     fn accept_poll(
         &mut self,
         request_id: RequestId,
@@ -85,6 +87,7 @@ impl PopService {
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
         }
         let (tags, sql_filter) = parse_filters(&header, cx)?;
+        // A negative queue id stands for all queues of the topic.
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
         let age_millis =
             if header.born_time == 0 { 0 } else { cx.broker.time.wall.since(Millis(header.born_time)).max(0) };
@@ -181,7 +184,7 @@ impl PopService {
 /// nothing.
 ///
 /// `LeaseTime` is a header field that mqcontainer's Proxy adds if the Proxy will keep extending the messages' invisible
-/// time. The field overrides `invisibleTime` here, and a Java broker ignores it.
+/// time. In this broker, the field overrides `invisibleTime`. A Java broker ignores the field.
 fn decode_as_pop(command: &Command) -> Result<(PollKind, PopRequest<'_>), Error> {
     Ok(match command.code {
         request::NOTIFICATION => {
@@ -235,6 +238,8 @@ pub(super) fn check_readable(
     Ok((TopicGroup { topic, group }, config, settings))
 }
 
+/// Parses the subscription expression into a tag filter or an SQL92 filter. With an SQL92 filter, the tag filter
+/// accepts all messages.
 fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
     let Some(expression) = header.exp.filter(|expression| !expression.is_empty()) else {
         return Ok((TagFilter::All, None));
@@ -284,7 +289,8 @@ pub(super) fn empty_response(poll: &Poll, context: &BrokerContext) -> PopEffect 
     });
     let code = match poll.kind {
         PollKind::Notification => {
-            let response = Command { remark, ..notification_response(false, poll.is_over_limit) };
+            let has_msg = false;
+            let response = Command { remark, ..notification_response(has_msg, poll.is_over_limit) };
             return PopEffect::Reply { to: poll.request_id, response };
         }
         PollKind::Peek => response::PULL_NOT_FOUND,

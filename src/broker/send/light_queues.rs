@@ -15,8 +15,8 @@ const BROKER_PROPERTIES_BYTES: usize = 1_024;
 /// Checks that a message for `topic` can be added to all LMQs that its properties list.
 ///
 /// # Errors
-/// A name is invalid, the limit on LMQs is reached, or the properties have no space for the message's offset in each
-/// LMQ, which the store adds.
+/// A name is invalid, the limit on LMQs is reached, or the properties would become too long when the store adds the
+/// message's offset in each LMQ to them.
 pub(super) fn check_dispatch_list(context: &BrokerContext, topic: &str, properties: &str) -> Result<(), Error> {
     // `topic_feeds_non_lite_lmqs` is false for topics whose messages are never added to LMQs, such as retry topics.
     if !context.config.store.multi_dispatch || !lmq::topic_feeds_non_lite_lmqs(topic) {
@@ -39,7 +39,7 @@ pub(super) fn check_dispatch_list(context: &BrokerContext, topic: &str, properti
         }
     }
     check_capacity(context, lmq::split_list(list))?;
-    // The size check does not apply if the list names only the queues of lite topics.
+    // A lite topic is stored as an LMQ. The size check does not apply if the list names only lite topics.
     let has_non_lite_lmq = lmq::split_list(list).any(lmq::is_non_lite_lmq);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
     if has_non_lite_lmq && size > properties::LENGTH_MAX {

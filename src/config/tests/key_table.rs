@@ -43,9 +43,9 @@ fn every_key_is_unique_and_has_a_valid_default() {
                 default_value(key, text);
             }
         }
-        // A refused key is an unimplemented Java key for which only one value is accepted.
-        let refused = section.fixed_value_keys().iter().map(|refused| refused.name);
-        for name in refused {
+        // A fixed-value key is an unimplemented Java key for which only one value is accepted.
+        let fixed_value_names = section.fixed_value_keys().iter().map(|key| key.name);
+        for name in fixed_value_names {
             assert!(!names.contains(name), "{name} is both implemented and refused in {}", section.title());
         }
         for name in section.unimplemented_java_keys() {
@@ -81,6 +81,7 @@ fn assert_only_cross_key_errors(errors: &Errors, key: &Key) {
     assert!(!text.contains("expected") && !text.contains("unknown"), "{}: {text}", key.name);
 }
 
+/// Returns valid values of `key` in TOML syntax, including the lowest and highest value if it has a range.
 fn sample_toml_values(key: &Key) -> Vec<String> {
     match key.kind {
         Kind::Bool => vec!["true".into(), "false".into()],
@@ -116,6 +117,7 @@ fn commented_lines_of_container_toml_show_defaults() {
     let mut section = None;
     let mut prefix = "";
     for line in BUILT_IN.lines() {
+        // Remove a trailing comment, which follows two spaces.
         let line = line.split("  #").next().unwrap_or(line).trim_end();
         if let Some(table) = line.strip_prefix('[') {
             (section, prefix) = match table.trim_matches(['[', ']']) {
@@ -134,6 +136,7 @@ fn commented_lines_of_container_toml_show_defaults() {
         let Some((name, value)) = line.strip_prefix("# ").and_then(|line| line.split_once(" = ")) else {
             continue;
         };
+        // Skip the `include` example, and prose that happens to contain " = ".
         if name == "include" || name.contains([' ', '`']) {
             continue;
         }

@@ -116,6 +116,7 @@ pub(crate) fn run_with_options(config: Config, host_env: HostEnv, options: Proce
     outcome
 }
 
+/// Starts the container, prints the banner, waits for a stop signal and shuts the container down.
 async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: &Env) -> Outcome {
     env.tasks.start_spare_worker();
     let mut signals = match Signals::listen() {
@@ -238,7 +239,7 @@ struct Signals {
     quit: Signal,
 }
 
-/// Signals within this interval count as one stop request. One request can arrive twice, because the `timeout` command,
+/// Signals within this interval count as one stop request. A signal can arrive twice, because the `timeout` command,
 /// a terminal and `cargo run` signal both the process and its process group.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);
 

@@ -16,7 +16,7 @@ use crate::protocol::json::{from_java, to_java};
 
 /// Asserts that `received`, the JSON that a peer sends, decodes to `value`. Also asserts that `value` encodes to
 /// `written` and decodes from it.
-fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(received: &str, value: &T, written: &str) {
+fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(received: &str, value: &T, written: &str) {
     assert_eq!(&from_java::<T>(received.as_bytes()).unwrap(), value);
     assert_eq!(String::from_utf8(to_java(value)).unwrap(), written);
     assert_eq!(&from_java::<T>(written.as_bytes()).unwrap(), value);
@@ -44,7 +44,7 @@ fn an_encoded_route_omits_null_fields_and_quotes_broker_ids() {
         }],
         ..Default::default()
     };
-    check(
+    assert_round_trip(
         r#"{"brokerDatas":[{"brokerAddrs":{0:"127.0.0.1:10911",1:"127.0.0.1:10921"},"brokerName":"b","cluster":"c","enableActingMaster":false}],"filterServerTable":{},"orderTopicConf":null,"queueDatas":[{"brokerName":"b","perm":6,"readQueueNums":8,"topicSynFlag":0,"writeQueueNums":8}]}"#,
         &route,
         r#"{"brokerDatas":[{"brokerAddrs":{"0":"127.0.0.1:10911","1":"127.0.0.1:10921"},"brokerName":"b","cluster":"c","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[{"brokerName":"b","perm":6,"readQueueNums":8,"topicSysFlag":0,"writeQueueNums":8}]}"#,
@@ -61,18 +61,18 @@ fn maps_keyed_by_message_queue_round_trip() {
         )]),
     };
     let java_json = r#"{"consumeTps":1.5,"offsetTable":{{"brokerName":"b","queueId":0,"topic":"t"}:{"brokerOffset":10,"consumerOffset":4,"lastTimestamp":9,"pullOffset":5}}}"#;
-    check(java_json, &stats, java_json);
+    assert_round_trip(java_json, &stats, java_json);
     let reset = progress::ResetOffsetBody { offset_table: BTreeMap::from([(queue(0), 7), (queue(1), -1)]) };
     let java_json = r#"{"offsetTable":{{"brokerName":"b","queueId":0,"topic":"t"}:7,{"brokerName":"b","queueId":1,"topic":"t"}:-1}}"#;
-    check(java_json, &reset, java_json);
+    assert_round_trip(java_json, &reset, java_json);
     let list = r#"{"offsetTable":[{"brokerName":"b","offset":7,"queueId":0,"topic":"t"},{"brokerName":"b","offset":-1,"queueId":1,"topic":"t"}]}"#;
-    check(list, &progress::ResetOffsetBodyForC::from(&reset), list);
+    assert_round_trip(list, &progress::ResetOffsetBodyForC::from(&reset), list);
     let status = progress::ConsumerStatusBody {
         consumer_table: BTreeMap::from([("id".into(), progress::QueueOffsets(BTreeMap::from([(queue(2), 3)])))]),
         ..Default::default()
     };
     let java_json = r#"{"consumerTable":{"id":{{"brokerName":"b","queueId":2,"topic":"t"}:3}},"messageQueueTable":{}}"#;
-    check(java_json, &status, java_json);
+    assert_round_trip(java_json, &status, java_json);
 }
 
 #[test]
@@ -98,26 +98,26 @@ fn heartbeats_of_java_go_and_cpp_clients_are_parsed() {
         ..Default::default()
     };
     let written = r#"{"clientID":"c","consumerDataSet":[{"consumeFromWhere":"CONSUME_FROM_FIRST_OFFSET","consumeType":"CONSUME_PASSIVELY","groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{"classFilterMode":false,"codeSet":[-98,97],"expressionType":"TAG","subString":"a || b","subVersion":5,"tagsSet":["a","b"],"topic":"t"}],"unitMode":false}],"heartbeatFingerprint":0,"producerDataSet":[{"groupName":"p"}],"withoutSub":false}"#;
-    check(written, &heartbeat, written);
+    assert_round_trip(written, &heartbeat, written);
     // The JSON fields are in a different order, and `filterClassSource` is an unknown field that is null.
-    check(
+    assert_round_trip(
         r#"{"producerDataSet":[{"groupName":"p"}],"clientID":"c","consumerDataSet":[{"groupName":"g","consumeType":"CONSUME_PASSIVELY","messageModel":"CLUSTERING","consumeFromWhere":"CONSUME_FROM_FIRST_OFFSET","subscriptionDataSet":[{"classFilterMode":false,"topic":"t","subString":"a || b","tagsSet":["b","a"],"codeSet":[97,-98],"subVersion":5,"expressionType":"TAG","filterClassSource":null}],"unitMode":false}]}"#,
         &heartbeat,
         written,
     );
     // The Go client quotes the numbers in `codeSet`.
-    check(
+    assert_round_trip(
         r#"{"producerDataSet":[{"groupName":"p"}],"clientID":"c","consumerDataSet":[{"groupName":"g","consumeType":"CONSUME_PASSIVELY","messageModel":"CLUSTERING","consumeFromWhere":"CONSUME_FROM_FIRST_OFFSET","subscriptionDataSet":[{"classFilterMode":false,"topic":"t","subString":"a || b","tagsSet":["b","a"],"codeSet":["97","-98"],"subVersion":5,"expressionType":"TAG"}],"unitMode":false}]}"#,
         &heartbeat,
         written,
     );
     // The C++ client writes enums as ordinals and quotes `subVersion`.
-    check(
+    assert_round_trip(
         r#"{"producerDataSet":[{"groupName":"p"}],"clientID":"c","consumerDataSet":[{"groupName":"g","consumeType":1,"messageModel":1,"consumeFromWhere":4,"subscriptionDataSet":[{"classFilterMode":false,"topic":"t","subString":"a || b","tagsSet":["b","a"],"codeSet":[97,-98],"subVersion":"5","expressionType":"TAG"}],"unitMode":"false"}]}"#,
         &heartbeat,
         written,
     );
-    check(
+    assert_round_trip(
         r#"{"clientID":"c","producerDataSet":null,"consumerDataSet":null}"#,
         &heartbeat::HeartbeatData { client_id: "c".into(), ..Default::default() },
         r#"{"clientID":"c","consumerDataSet":[],"heartbeatFingerprint":0,"producerDataSet":[],"withoutSub":false}"#,
@@ -126,14 +126,17 @@ fn heartbeats_of_java_go_and_cpp_clients_are_parsed() {
 
 #[test]
 fn an_inconvertible_value_is_an_error_with_its_position() {
-    let check = |body: &str, expected: &str| {
+    let assert_error = |body: &str, expected: &str| {
         let error = from_java::<heartbeat::HeartbeatData>(body.as_bytes()).unwrap_err();
         assert_eq!(error.to_string(), expected);
     };
     let body_with_code_set =
         |codes: &str| format!(r#"{{"consumerDataSet":[{{"subscriptionDataSet":[{{"codeSet":{codes}}}]}}]}}"#);
-    check(&body_with_code_set(r#"["x"]"#), r#"JSON body: invalid type: string "x", expected i32 at line 1 column 59"#);
-    check(
+    assert_error(
+        &body_with_code_set(r#"["x"]"#),
+        r#"JSON body: invalid type: string "x", expected i32 at line 1 column 59"#,
+    );
+    assert_error(
         &body_with_code_set(r#"["4294967296"]"#),
         "JSON body: invalid value: integer `4294967296`, expected i32 at line 1 column 68",
     );
@@ -161,21 +164,21 @@ fn connections_serialize_their_language_by_name() {
         }],
     };
     let java_json = r#"{"connectionSet":[{"clientAddr":"127.0.0.1:1","clientId":"c","language":"GO","version":317}]}"#;
-    check(java_json, &connections, java_json);
+    assert_round_trip(java_json, &connections, java_json);
 }
 
 #[test]
 fn lock_topic_list_and_offset_bodies_round_trip() {
     let lock = lock::LockResponse { locked: BTreeSet::from([queue(0)]) };
     let java_json = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
-    check(java_json, &lock, java_json);
+    assert_round_trip(java_json, &lock, java_json);
     let topics = topic::TopicList { broker_addr: None, topic_list: BTreeSet::from(["a".into(), "b".into()]) };
-    check(r#"{"topicList":["b","a"]}"#, &topics, r#"{"topicList":["a","b"]}"#);
+    assert_round_trip(r#"{"topicList":["b","a"]}"#, &topics, r#"{"topicList":["a","b"]}"#);
     let offsets = progress::ConsumerOffsetTable {
         offset_table: BTreeMap::from([("t@g".into(), BTreeMap::from([(0, 5), (10, 6)]))]),
         ..Default::default()
     };
-    check(
+    assert_round_trip(
         r#"{"offsetTable":{"t@g":{0:5,10:6}}}"#,
         &offsets,
         r#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":0},"offsetTable":{"t@g":{"0":5,"10":6}}}"#,
@@ -202,6 +205,7 @@ fn data_versions_are_ordered_by_state_version_then_counter_then_time() {
     assert_eq!(advanced_version, version(0, 1, 6));
 }
 
+/// Returns a registration with two topics and one static topic mapping.
 fn registration() -> RegisterBrokerBody {
     let mut body = RegisterBrokerBody::default();
     let wrapper = &mut body.topic_config_serialize_wrapper;
@@ -241,6 +245,7 @@ fn malformed_registrations_are_errors() {
     };
     let decode = |bytes: &[u8]| RegisterBrokerBody::decode(bytes, true, version::CURRENT);
     assert!(matches!(decode(b"no zlib"), Err(RegisterError::Inflate(_))));
+    // The first four bytes give a huge length for the data version, but only four bytes follow.
     assert!(matches!(decode(&compress(&[0x7F; 8])), Err(RegisterError::Length { part: "data version", left: 4, .. })));
     // The parts are the data version `{}`, a huge topic count, and a topic line with too few fields.
     let topics = [&2_u32.to_be_bytes()[..], b"{}", &[0x7F; 4], &3_u32.to_be_bytes(), b"x y"].concat();

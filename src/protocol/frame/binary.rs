@@ -52,7 +52,8 @@ fn read_envelope(reader: &mut Reader<'_>) -> Result<Command, FrameError> {
 fn read_fields(mut reader: Reader<'_>) -> Result<ExtFields, FrameError> {
     let mut ext = ExtFields::default();
     if !reader.bytes.is_empty() {
-        ext = ExtFields::with_capacity(16, reader.bytes.len());
+        let expected_fields = 16;
+        ext = ExtFields::with_capacity(expected_fields, reader.bytes.len());
     }
     while !reader.bytes.is_empty() {
         let name = reader.read_i16_prefixed_str("field name")?;
@@ -128,7 +129,8 @@ pub(super) fn encode(command: &Command, out: &mut BytesMut) {
     out.put_i32(command.opaque);
     out.put_i32(command.flag);
     write_i32_prefixed_str(out, command.remark.as_deref().unwrap_or_default());
-    let fields_at = out.len();
+    // Write a placeholder for the length of the fields, and fill it in once they are written.
+    let length_position = out.len();
     out.put_i32(0);
     for (name, value) in command.ext.iter() {
         let Ok(name_length) = i16::try_from(name.len()) else {
@@ -138,8 +140,8 @@ pub(super) fn encode(command: &Command, out: &mut BytesMut) {
         out.put_slice(name.as_bytes());
         write_i32_prefixed_str(out, value);
     }
-    let fields_length = (out.len() - fields_at - 4) as u32;
-    out[fields_at..fields_at + 4].copy_from_slice(&fields_length.to_be_bytes());
+    let fields_length = (out.len() - length_position - 4) as u32;
+    out[length_position..length_position + 4].copy_from_slice(&fields_length.to_be_bytes());
 }
 
 fn write_i32_prefixed_str(out: &mut BytesMut, text: &str) {

@@ -156,6 +156,7 @@ async fn accept_calls(
     // Polling `cancelled()` takes the task group's lock. Each connection therefore uses its own child group, so that
     // connections do not contend for one lock whenever they wake.
     let tasks = peer.shared.env.tasks.child();
+    // `timer` fires for each idle check or, once `is_closing` is set, at the end of the grace period.
     let (mut shutdown, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
     let mut pings = connection.ping_pong();
     let (mut had_new_call, mut is_closing) = (false, false);
@@ -193,6 +194,7 @@ async fn accept_calls(
                 }
             }
         }
+        // The Proxy is stopping or the connection is idle. Send GOAWAY, and give the open calls time to finish.
         is_closing = true;
         connection.graceful_shutdown();
         timer.set(sleep(GOAWAY_GRACE_PERIOD));

@@ -67,6 +67,8 @@ fn call_status(entries: &[SendResultEntry]) -> Option<api::Status> {
     Some(if java_send_status_name(status.code()).is_some() { with_code_prefix(status) } else { status })
 }
 
+/// Returns the status of a message that failed. For a flush or replication failure, the text starts like the Java
+/// Proxy's.
 fn failure_status(error: &Error) -> api::Status {
     match java_send_status_name(error.code()) {
         Some(name) => error.with_prefix(&format!("send message failed, sendStatus={name}")).status(),
@@ -85,6 +87,8 @@ fn java_send_status_name(code: Code) -> Option<&'static str> {
     }
 }
 
+/// Checks that the topic accepts messages of type `kind`, if that check is enabled. Retry and dead letter topics accept
+/// all types.
 async fn check_message_type(shared: &Shared, topic: &str, route: &Route, kind: MessageType) -> Result<(), Error> {
     if shared.options.checks_message_type && !topic_name::is_retry(topic) && !topic_name::is_dlq(topic) {
         let (types, name) = (metadata::message_types(shared, topic, route, CACHE_MAX_AGE).await?, kind.as_str_name());
@@ -141,6 +145,7 @@ async fn send_to_broker(
     let request = command(request::SEND_MESSAGE_V2, |ext| header.encode_v2(ext));
     let request = Command { body: message.body.clone().into(), serialization: Serialization::Binary, ..request };
     let (min_timeout, max_timeout) = SEND_TIMEOUT_RANGE;
+    // Leave a sixteenth of the client's remaining time as a margin, so that the Proxy times out first.
     let timeout = caller.time_left().map_or(max_timeout, |left| (left - left / 16).clamp(min_timeout, max_timeout));
     let response = shared.brokers.send(&caller.requester, master, request, timeout).await?;
     let response_header = SendResponse::decode(&response.ext).map_err(Error::malformed_broker_data)?;

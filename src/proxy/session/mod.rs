@@ -45,6 +45,7 @@ pub(super) use maintenance::{drop_finished_leases, end_session, renew_before_shu
 /// All sessions, by user and client id.
 pub(super) struct Sessions {
     table: Mutex<HashMap<Arc<str>, Arc<Session>>>,
+    /// The maximum number of sessions.
     limit: usize,
     /// Hashes a user's secret for the session key, so that the key does not contain the secret itself.
     secret_hasher: RandomState,
@@ -66,15 +67,17 @@ pub(super) struct Session {
 
 #[derive(Default)]
 struct State {
+    /// When the client last called this Proxy. All times in this struct are readings of the monotonic clock.
     last_contact: Duration,
     /// The number of open telemetry streams and long polls.
     open_streams: usize,
     /// When the session was last seen with an open stream.
     last_stream_seen: Duration,
-    /// Whether a telemetry stream or long poll was aborted.
-    has_aborted_stream: bool,
-    /// Whether the Proxy has unregistered the client from its brokers, because the client aborted a stream or stopped
-    /// calling. The client's next call clears the flag.
+    /// Whether the client must be unregistered from its brokers when its last open stream ends. Set when a telemetry
+    /// stream ends or a long poll is aborted.
+    unregisters_when_idle: bool,
+    /// Whether the Proxy has unregistered the client from its brokers, because the client's streams ended or it
+    /// stopped calling. The client's next call clears the flag.
     is_unregistered: bool,
     /// The liveness check that runs while the client makes no calls to this Proxy but still holds messages.
     liveness_check: Option<liveness::LivenessCheck>,
@@ -217,9 +220,10 @@ impl Session {
         !state.has_ended
     }
 
-    /// Handles a broken connection from `peer` by flagging the leases whose messages may not have reached the
-    /// client. `last_call` is the start of that connection's last call. The Proxy calls this when a telemetry stream is
-    /// aborted. Behind a load balancer, that is how the Proxy learns that the client's own connection broke.
+    /// Handles a broken connection from `peer` by flagging the leases whose messages may not have reached the client.
+    /// `last_call` is the start of that connection's last call. The Proxy calls this when a telemetry stream is
+    /// aborted, because behind a load balancer the abort is how it learns that the client's connection to the balancer
+    /// broke.
     pub(super) fn on_connection_lost(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
         self.state().leases.on_connection_lost(peer, last_call, now);
     }
@@ -244,16 +248,17 @@ impl State {
         (self.is_unregistered, self.next_heartbeat) = (true, Duration::ZERO);
     }
 
+    /// Returns the outbox of the newest telemetry stream that is still open.
     fn outbox(&self) -> Option<Arc<TelemetryOutbox>> {
         self.telemetry_outboxes.iter().rev().find_map(Weak::upgrade)
     }
 }
 
 impl StreamGuard<'_> {
-    /// Marks the stream as aborted. The session's links will be closed when its last stream ends, so that brokers hold
-    /// no polls for a departed client.
+    /// Ends this stream, and closes the session's links as soon as it has no other open stream, so that brokers hold no
+    /// polls for a departed client.
     pub(super) fn close_and_unregister_when_idle(self) {
-        self.0.state().has_aborted_stream = true;
+        self.0.state().unregisters_when_idle = true;
     }
 }
 
@@ -261,7 +266,7 @@ impl Drop for StreamGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state();
         state.open_streams -= 1;
-        if state.open_streams == 0 && std::mem::take(&mut state.has_aborted_stream) {
+        if state.open_streams == 0 && std::mem::take(&mut state.unregisters_when_idle) {
             state.unregister();
         }
     }

@@ -36,12 +36,14 @@ const PENDING_REQUESTS_MAX: usize = 16;
 /// Handles the requests that a broker sends over the connection that the Proxy has opened to it for one client.
 pub(super) struct TelemetryRelay {
     pub(super) session: Weak<Session>,
+    /// The broker at the other end of the connection.
     pub(super) master: Master,
     pub(super) access: Arc<Access>,
     pub(super) clock: Arc<dyn Clock>,
 }
 
-/// A broker request that awaits the client's response. If it is dropped first, the broker receives an error.
+/// A broker request that awaits the client's response. If this value is dropped before the client responds, the broker
+/// receives an error.
 pub(super) struct PendingRequest {
     /// Identifies the request. The client repeats it in its response.
     nonce: String,
@@ -49,6 +51,7 @@ pub(super) struct PendingRequest {
     pub(super) deadline: Duration,
 }
 
+/// What the Proxy does with a request from a broker.
 enum RelayAction {
     /// The Proxy responds to the broker itself.
     Respond(Command),

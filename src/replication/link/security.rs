@@ -79,7 +79,8 @@ pub struct AcceptedLink {
 }
 
 impl LinkSecurity {
-    /// Creates the settings from `[security]` and from the TLS settings for incoming and outgoing links.
+    /// Creates the settings from the `[security]` section of the configuration, and from the TLS settings for incoming
+    /// and outgoing links.
     #[must_use]
     pub fn new(
         env: &Env,
@@ -110,7 +111,8 @@ impl LinkSecurity {
         self.0.audit.get_or_init(|| Box::new(audit));
     }
 
-    /// Returns the acceptor of a port, and the limits within which its connections must complete their handshakes.
+    /// Returns the acceptor for `port`, and the limiter that bounds the number of its pending handshakes and gives each
+    /// `timeout` to complete. `owner` names the broker that the port belongs to.
     #[must_use]
     pub fn listen(port: TcpListener, owner: &Arc<str>, timeout: Duration) -> (Acceptor, Arc<HandshakeLimiter>) {
         // The connection limit is twice the handshake limit, because an evicted connection keeps its connection permit
@@ -122,7 +124,7 @@ impl LinkSecurity {
     /// Performs the TLS handshake and the challenge of an accepted connection, if the peer starts them.
     ///
     /// # Errors
-    /// The TLS mode refuses the peer, one of the two steps fails, or the connection ends.
+    /// The TLS mode refuses the peer, the TLS handshake or the challenge fails, or the connection ends.
     pub async fn accept(&self, mut stream: Stream) -> io::Result<AcceptedLink> {
         if let Some((mode, server)) = &self.0.tls_server {
             stream = server.negotiate(*mode, stream).await?;
@@ -147,7 +149,7 @@ impl LinkSecurity {
             // Sent alone by a server, `CHALLENGE_START_BYTE` asks the peer for credentials.
             stream.write_all(&[CHALLENGE_START_BYTE]).await?;
             stream.shutdown().await?;
-            // Closing with unread input would reset the connection, which can discard that byte.
+            // Closing with unread input would reset the connection, and the peer might then not receive that byte.
             tokio::io::copy(&mut (&mut stream).take(REFUSAL_BYTES_MAX), &mut tokio::io::sink()).await
         };
         let _refusal_result = tokio::time::timeout(REFUSAL_LINGER, refusal).await;
@@ -160,7 +162,7 @@ impl LinkSecurity {
     /// Performs the TLS handshake and the challenge, each only if it is needed, on an outgoing connection to `address`.
     ///
     /// # Errors
-    /// One of the two steps fails, or the connection ends.
+    /// The TLS handshake or the challenge fails, or the connection ends.
     pub async fn secure_outgoing(&self, kind: LinkKind, address: &str, mut stream: Stream) -> io::Result<Stream> {
         if let Some(tls) = &self.0.tls_client {
             stream = tls.connect(address, stream).await?;
@@ -180,7 +182,8 @@ impl LinkSecurity {
     /// Sends the first `message` of the link's own protocol to `address`, and waits until a response begins.
     ///
     /// # Errors
-    /// The connection ends, or the peer asks for credentials, which the next connection to `address` then presents.
+    /// The connection ends, or the peer asks for credentials. In the latter case, the next connection to `address`
+    /// presents the container's credentials, if there are any.
     pub async fn send_first_message(&self, address: &str, stream: &mut Stream, message: &[u8]) -> io::Result<()> {
         stream.write_all(message).await?;
         stream.flush().await?;

@@ -19,8 +19,8 @@ use crate::store::dispatch::dispatcher::DispatchHashes;
 /// `PreparedMessage` values would take more memory than the request itself.
 const MESSAGES_MAX: usize = 4096;
 
-/// Properties up to this size need no heap allocation. It suffices for those that standard clients and the broker add
-/// to every message.
+/// Properties up to this size need no heap allocation. The size suffices for the properties that standard clients and
+/// the broker add to every message.
 const USUAL_PROPERTIES_BYTES: usize = 256;
 
 /// One message or a client's batch, without the record fields that all its messages share, such as the topic, the queue
@@ -66,8 +66,8 @@ impl PreparedMessages {
         })
     }
 
-    /// Prepares a batch. Returns `None` if it is malformed, empty or too long, or if dispatch must parse one of its
-    /// messages.
+    /// Prepares a batch. Returns `None` if it is malformed, empty or longer than `MESSAGES_MAX` messages, or if
+    /// dispatch must parse one of its messages.
     #[must_use]
     pub fn batch(topic: &str, bytes: Bytes) -> Option<PreparedMessages> {
         let range_of = |part: &[u8]| {
@@ -90,8 +90,8 @@ impl PreparedMessages {
         Some(PreparedMessages { bytes, properties: None, messages })
     }
 
-    /// Adds properties to a single message. They must not be present already, and must not affect the consume queue or
-    /// the index.
+    /// Adds the encoded properties `extra` to a single message, and does nothing for a batch. The properties must not
+    /// be present already, and must not affect the consume queue or the index.
     pub fn add_properties(&mut self, extra: &str) {
         let Some(properties) = &mut self.properties else { return };
         if properties.last().is_some_and(|last| *last != PAIR_SEPARATOR) {

@@ -64,8 +64,9 @@ pub(crate) fn names_and_offsets<'p>(topic: &str, properties: &'p [u8]) -> SmallV
 }
 
 /// Returns a copy of `append` in which each message that lists LMQs has a property with its offsets in them, or `None`
-/// if there is no such message. The offsets are not reserved, so `append` must be the next thing written.
+/// if there is no such message. The offsets are not reserved, so no other append may be written before this one.
 pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<Append> {
+    // Return before the copy if no message lists an LMQ.
     append.messages.iter().find_map(|message| dispatch_list(&message.topic, &message.properties))?;
     let (mut updated, mut assigned_counts) = (append.clone(), BTreeMap::<&str, i64>::new());
     for (original, message) in append.messages.iter().zip(&mut updated.messages) {
@@ -107,9 +108,9 @@ fn properties_with_offsets<'a>(
     let Some(offsets) = lmq::split_list(list).map(offset_in).collect::<Option<Vec<_>>>() else { return text };
     let length_without_offsets = text.len();
     properties::append(&mut text, key::INNER_MULTI_QUEUE_OFFSET, &offsets.join(","));
-    // If the offsets make the properties too long, omit them, so that the message still reaches its topic. That would
-    // not help a message for a lite topic, whose consumers do not read the parent topic. Such a message keeps its
-    // offsets, so that its append fails.
+    // If the offsets make the properties too long, omit them, so that the message still reaches its topic. A
+    // message for a lite topic would then never be consumed, because its consumers do not read the parent topic. Such a
+    // message therefore keeps its offsets, and its append fails instead.
     if text.len() > properties::LENGTH_MAX && lite::split(list).is_none() {
         text.truncate(length_without_offsets);
         return text;
@@ -153,7 +154,7 @@ impl View {
     pub fn has_capacity_for_lmqs<'n>(&self, names: impl Iterator<Item = &'n str> + Clone, limit: usize) -> bool {
         let free = limit.saturating_sub(lmq_count(&self.shared));
         let is_missing = |name: &&str| !self.has_lmq(name);
-        // Far from the limit, no lookup is needed.
+        // Look the names up only if there is not enough capacity to create all of them.
         names.clone().count() <= free || names.filter(is_missing).collect::<BTreeSet<_>>().len() <= free
     }
 

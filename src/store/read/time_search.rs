@@ -13,11 +13,11 @@ impl View {
     /// the last one stored at or before it for `Boundary::Upper`. The binary search assumes that store times increase
     /// along the queue, which holds unless the clock was set back.
     ///
-    /// The result is never below the queue's min offset. Java can return a lower one: 0, or the start of a consume
+    /// The result is never below the queue's min offset. Java can return a lower offset: 0, or the start of a consume
     /// queue file whose first messages have expired.
     ///
     /// # Errors
-    /// As [`View::record_at`].
+    /// Fails for the same reasons as [`View::record_at`].
     pub fn offset_by_time(
         &self,
         topic: &str,
@@ -28,10 +28,9 @@ impl View {
     ) -> Result<QueueOffset, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
         let range = queue.range();
-        // If an entry's message was deleted, it has no store time and counts as older than
-        // all remaining messages.
-        let is_before = |unit: ConsumeQueueEntry| -> Result<bool, ReadError> {
-            Ok(self.unit_store_time(&unit, read_mode)?.is_none_or(|store_time| match boundary {
+        // An entry whose message was deleted has no store time and counts as older than all remaining messages.
+        let is_before = |entry: ConsumeQueueEntry| -> Result<bool, ReadError> {
+            Ok(self.unit_store_time(&entry, read_mode)?.is_none_or(|store_time| match boundary {
                 Boundary::Lower => store_time < time,
                 Boundary::Upper => store_time <= time,
             }))

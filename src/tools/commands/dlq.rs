@@ -145,7 +145,8 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
     }
     let resent = resend_dead_letters(arguments, &mut resender, out).await;
     out.set_progress(Progress::hidden());
-    // Clean up the temporary consumer groups that resending may have created.
+    // Delete the temporary consumer groups that resending may have created. A broker accepts a send to a POP retry
+    // topic only if it has a group that is named after that topic.
     if let Err(error) = resender.finish().await {
         out.warn_incomplete(format_args!("a temporary group was not deleted: {error}"));
     }
@@ -162,7 +163,7 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
     Ok(())
 }
 
-/// Returns the number of dead letters that were resent, or would be.
+/// Resends dead letters at the given rate, and returns how many were resent. A dry run only prints and counts them.
 async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &mut Output) -> Result<u64, Error> {
     // Tick at most 100 times per second, because tokio's timer has a resolution of one millisecond and shorter
     // intervals would be inaccurate. A higher rate is reached by sending several messages per tick.

@@ -132,6 +132,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             {
                 return Err(error.into());
             }
+            // Warn about the errors of only one query, so that a broker that failed both is not reported twice.
             if topic.errors.is_empty() {
                 topic.errors = groups.errors;
             }
@@ -141,7 +142,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Create { topic, settings, scope } => {
             let mut settings = TopicSettings::from(settings);
             settings.read_queues = settings.read_queues.or(settings.write_queues);
-            check_queues(&settings, 0)?;
+            let current_read_queues = 0;
+            check_queues(&settings, current_read_queues)?;
             print_applied(&format!("topic {topic}"), admin.create_topic(&topic, &settings, &scope.into()).await?, out)
         }
         Action::Update { topic, settings, scope, yes } => {
@@ -183,6 +185,7 @@ async fn update(
         return Err(Error::Failed("name a setting to change, such as --queues".to_owned()));
     }
     let (current, masters) = tokio::try_join!(admin.topic(topic), admin.masters(scope))?;
+    // Count the messages in the read queues that the update removes. Consumers can no longer read those messages.
     let mut hidden_messages = 0;
     for on_broker in current
         .value

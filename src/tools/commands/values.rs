@@ -78,6 +78,7 @@ fn parse_time(text: &str) -> Option<i64> {
     Some(local.and_local_timezone(Local).earliest()?.timestamp_millis())
 }
 
+/// Parses `NAME=VALUE`. The value may be empty.
 pub(super) fn parse_pair(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').filter(|(name, _)| !name.is_empty());
     pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or_else(|| "expected NAME=VALUE".to_owned())
@@ -87,20 +88,21 @@ pub(super) fn parse_pair(text: &str) -> Result<(String, String), String> {
 mod tests {
     use super::*;
 
-    fn position(text: &str) -> Option<Position> {
+    /// Parses `text` and resolves it at a current time of 1,000,000 ms (1,000 s) after the Unix epoch.
+    fn resolved_position(text: &str) -> Option<Position> {
         parse_position(text).ok().map(|position| position.resolve(Millis(1_000_000)))
     }
 
     #[test]
     fn positions_are_names_ages_or_times() {
-        assert_eq!(position("last"), Some(Position::Last));
-        assert_eq!(position("15m"), Some(Position::Time(Millis(100_000))));
-        assert_eq!(position("99999d"), Some(Position::Time(Millis(0))));
-        assert_eq!(position("2001-09-09T03:46:40+02:00"), position("1000000000000"));
-        assert_eq!(position("2026-03-01 00:00"), position("2026-03-01"));
-        assert!(position("2026-03-01").is_some() && position("2026-03-01T14:30:00.250").is_some());
+        assert_eq!(resolved_position("last"), Some(Position::Last));
+        assert_eq!(resolved_position("15m"), Some(Position::Time(Millis(100_000))));
+        assert_eq!(resolved_position("99999d"), Some(Position::Time(Millis(0))));
+        assert_eq!(resolved_position("2001-09-09T03:46:40+02:00"), resolved_position("1000000000000"));
+        assert_eq!(resolved_position("2026-03-01 00:00"), resolved_position("2026-03-01"));
+        assert!(resolved_position("2026-03-01").is_some() && resolved_position("2026-03-01T14:30:00.250").is_some());
         for text in ["", "15", "1700000000", "-1", "2026-13-01", "yesterday"] {
-            assert_eq!(position(text), None, "{text}");
+            assert_eq!(resolved_position(text), None, "{text}");
         }
     }
 }

@@ -11,7 +11,8 @@ use crate::tools::connection::{AccessOptions, ConnectionSettings, env_var};
 
 /// Returns the connection settings, and warnings about TLS options that have no effect. `namesrv` is the value of `-n`.
 ///
-/// The `MQCONTAINER_*` variables of the other shell commands apply too, and override `conf/tools.yml`.
+/// The `MQCONTAINER_*` environment variables, which configure commands such as `mqcontainer topic`, apply too and
+/// override `conf/tools.yml`.
 pub(super) fn connection(
     namesrv: Option<String>,
     timeout: Duration,
@@ -29,8 +30,8 @@ pub(super) fn connection(
         return Ok((connection, Vec::new()));
     }
     let (tls, mut warnings) = Tls::from_java_options(host).map_err(|errors| Error::Failed(errors.to_string()))?;
-    // The tool keeps only the warnings about client options. When it runs in a broker's environment, such as its Docker
-    // container, JAVA_OPT and JAVA_OPT_EXT also hold the broker's TLS options.
+    // Keep only the warnings about client options. When `mqadmin` runs in a broker's environment, such as the broker's
+    // Docker container, JAVA_OPT and JAVA_OPT_EXT also hold the broker's TLS options.
     warnings.0.retain(|warning| warning.key.starts_with("tls.client."));
     // If Java's TLS options name no trusted certificates, the client accepts any server. Such options must not replace
     // the TLS settings of the connection file (`MQCONTAINER_CONNECTION` or `conf/tools.yml`), which may verify the

@@ -8,7 +8,7 @@
 //!
 //! A pre-online broker is not registered with the NameServers. It rejects requests that would make its state differ
 //! from that of the other members, such as sends, but does exchange commit log offsets with them. An acting master also
-//! rejects sends. It serves consumers, locks queues, and has another master store the delayed messages that come due
+//! rejects sends. It serves consumers, locks queues, and forwards the delayed messages that come due to another master
 //! (`escape.rs`).
 //!
 //! There is no election: each slave decides from the members that its NameServers report. Two slaves may therefore both
@@ -16,7 +16,7 @@
 //! slaves step down (`handler/step_down.rs`).
 //!
 //! Invariants:
-//! - A broker never returns to the pre-online phase, and delivers nothing during it.
+//! - A broker never returns to the pre-online phase, and delivers no messages during that phase.
 //! - A master is never an acting master.
 //! - A pre-online master lets no slave replicate from it and starts no epoch until it has all data that its slaves
 //!   have.
@@ -35,7 +35,8 @@ use known_slaves::{KnownSlaves, SlavesFile};
 use pre_online::{AwaitedSlaves, PreOnline};
 
 /// Returns whether the configuration makes the broker go through the pre-online phase at every start (Java:
-/// `BrokerController` starts it as isolated). A master that must wait for its previous slaves does so regardless.
+/// `BrokerController` starts it as isolated). A master that must wait for its previous slaves starts pre-online
+/// regardless of the configuration.
 #[must_use]
 pub fn always_starts_pre_online(config: &crate::config::Broker) -> bool {
     // `acting_master` is the setting `enableSlaveActingMaster`, and `total` is `totalReplicas`.
@@ -59,9 +60,9 @@ pub struct GroupState {
     has_own_epoch: bool,
     /// Whether this slave is the acting master.
     acting: bool,
-    /// Set while this slave has stepped down so that its master can take over.
+    /// Set while this slave has stepped down as acting master, so that its returning master can take over.
     stepped_down: Option<SteppedDown>,
-    /// The status that was last reported to the container: pre-online, online or diverged.
+    /// The status that was last reported to the container: pre-online, online or diverged (see `OnlineStatus`).
     pub(super) reported_status: Option<OnlineStatus>,
     /// The slaves of this broker, if it is a master.
     pub(crate) slaves: KnownSlaves,

@@ -1,9 +1,9 @@
 //! Connects a [`Replica`], the state machine of Controller mode, to the broker. Passes the broker's state to the
 //! replica, and turns the replica's effects (the operations that it requests) into broker actions.
 //!
-//! `Core` is the state of the whole broker.
-//! A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may read the log. A
-//! revision is a metadata table's change count.
+//! `Core` is the state of the whole broker. A `Term` is a master epoch here. The confirm offset is the offset up to
+//! which consumers may read the log. A revision is a metadata table's change count. A handover is the planned transfer
+//! of the master role to a slave.
 
 use smallvec::SmallVec;
 
@@ -189,7 +189,8 @@ impl Core {
         if self.ha.controller_replica.as_mut().is_some_and(|replica| replica.on_marker_appended(term)) {
             self.ha.links.divergence_reason = None;
             self.metadata.topics.become_master(self.context.time.wall, term.0.into());
-            // Consumer offsets are synced separately from the commit log, so they may be ahead of it.
+            // Consumer offsets are synced separately from the commit log, so they may be ahead of this replica's
+            // queues. Clamp them to the queues' max offsets.
             let (topics, view) = (&self.metadata.topics, &self.context.view);
             let is_known = |topic: &str| {
                 topics.get(crate::protocol::lite::parent_or_self(topic)).is_some() || self.context.serves_lmq(topic)
@@ -266,9 +267,9 @@ impl HaState {
     }
 }
 
-/// Returns how many slaves must have a new topic or group before it is acknowledged in Controller mode, or `None` if
-/// this mode adds no requirement. `is_send` is true if the response is for a sent message rather than an admin
-/// request.
+/// Returns how many slaves must have a new topic or group before the master responds in Controller mode, or `None` if
+/// this mode adds no requirement. The value `ALL_IN_SYNC_STATE_SET` stands for all slaves in the SyncStateSet.
+/// `is_send` is true if the response is for a sent message rather than an admin request.
 pub(in crate::broker) fn controller_mode_required_slaves(context: &BrokerContext, is_send: bool) -> Option<usize> {
     let controller_config = context.config.controller_mode.as_ref()?;
     (controller_config.all_ack || !is_send).then_some(ALL_IN_SYNC_STATE_SET)
@@ -286,9 +287,9 @@ pub(in crate::broker) fn handle_replica_greeting(
         return;
     };
     replica.on_greeting(&greeting).encode(&mut response.ext);
-    // A master sets `promise` to ask its peer not to become master for a short time. A greeting without it comes from a
-    // slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on, this slave
-    // also counts among those that must receive a metadata change before it is acknowledged.
+    // A master sets `promise` to ask its peer not to become master for a short time. A greeting without `promise`
+    // comes from a slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on,
+    // the master acknowledges a metadata change only after this slave, too, has received the change.
     if replica.is_leading() && !greeting.promise {
         responses.slave_sync.expect_watch(context.time.steady, greeting.broker_id);
     }

@@ -111,7 +111,7 @@ impl Actor {
 }
 
 /// Saves one metadata file. Each file is a separate job, because the container extends its shutdown deadline only while
-/// jobs keep finishing. One long job would make a slow disk look hung.
+/// jobs keep finishing. One long job would make a slow disk look hung. `share` is this broker's share of the I/O pool.
 async fn save_file(
     share: &PoolShare,
     disk: Arc<dyn Disk>,

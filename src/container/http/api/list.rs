@@ -13,8 +13,8 @@ const DEFAULT_LIMIT: usize = 50;
 /// Maximum number of items in a page.
 const LIMIT_MAX: usize = 500;
 
-/// A value of the query parameter `sort`, and the function that returns an item's sort key. The highest key comes
-/// first.
+/// A value of the query parameter `sort`, and the function that returns an item's sort key. The item with the highest
+/// key comes first.
 pub(super) type SortOrder<R> = (&'static str, fn(&R) -> f64);
 
 /// An item of a list.
@@ -42,8 +42,10 @@ pub(super) struct Rows<R> {
 /// The body of a list response.
 #[derive(Serialize)]
 pub(super) struct Page<'a, R> {
+    /// The number of matching items on all pages.
     total: usize,
     offset: usize,
+    /// False if items may be missing (`Rows::is_complete`).
     complete: bool,
     /// The time since the list was collected.
     age_ms: u128,
@@ -70,7 +72,7 @@ impl<R: Row> ListQuery<R> {
             }
         };
         let sort_key = match query_parameter(query, "sort").as_deref() {
-            None => R::SORT_ORDERS.first().map(|(_, value)| *value),
+            None => R::SORT_ORDERS.first().map(|(_, sort_key)| *sort_key),
             Some("name") => None,
             Some(order) => Some(Self::find_sort_order(order)?),
         };
@@ -93,15 +95,16 @@ impl<R: Row> ListQuery<R> {
         })
     }
 
-    /// Selects the requested page of `rows`, which must be in name order. Items that tie stay in that order.
+    /// Selects the requested page of `rows`, which must be in name order. Items with equal sort keys keep that order.
+    /// `age` is the time since `rows` was collected.
     pub(super) fn page<'a>(&self, rows: &'a [R], is_complete: bool, age: Duration) -> Page<'a, R> {
         let is_match = |row: &&R| {
             (self.includes_system || !row.is_system())
                 && row.searchable().any(|text| contains_ignoring_case(text, &self.search))
         };
         let mut matches: Vec<&R> = rows.iter().filter(is_match).collect();
-        if let Some(value) = self.sort_key {
-            matches.sort_by(|one, other| value(other).total_cmp(&value(one)));
+        if let Some(sort_key) = self.sort_key {
+            matches.sort_by(|one, other| sort_key(other).total_cmp(&sort_key(one)));
         }
         let total = matches.len();
         let items = matches.into_iter().skip(self.offset).take(self.limit).collect();

@@ -11,7 +11,7 @@ use crate::protocol::codes::language;
 use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::scan;
 
-/// Initial field capacity: enough for a send request, with some to spare.
+/// The initial capacity of `extFields`, in fields: enough for a send request, with some to spare.
 const EXPECTED_FIELDS: usize = 16;
 
 pub(super) fn decode(header: &[u8]) -> Option<Command> {
@@ -40,6 +40,7 @@ pub(super) fn decode(header: &[u8]) -> Option<Command> {
             cursor.read_rest_of_string(&mut remark)?;
             command.remark = Some(remark);
         } else if command.ext.is_empty() && cursor.take_key(b"\"extFields\":") {
+            // If a second `extFields` follows a non-empty one, the header is left to the fallback parser.
             command.ext = cursor.read_fields()?;
         } else {
             return None;
@@ -94,7 +95,7 @@ impl<'h> Cursor<'h> {
             self.position += 1;
         }
         let digits = self.position - start;
-        // JSON forbids leading zeros, and the tolerant parser does not read -0 as an integer.
+        // JSON forbids leading zeros, and the fallback parser does not read -0 as an integer.
         if digits == 0 || self.text.as_bytes()[start] == b'0' && (digits > 1 || is_negative) {
             return None;
         }
@@ -146,7 +147,7 @@ impl<'h> Cursor<'h> {
         let (character, length) = match self.text.as_bytes().get(self.position..)? {
             // Shortcut for `\u0001` and `\u0002`, which separate message properties and so occur in every send.
             [b'u', b'0', b'0', b'0', digit @ b'0'..=b'9', ..] => (char::from(digit - b'0'), 5),
-            // A surrogate is not a `char`, so surrogate pairs fall back to the tolerant parser.
+            // A surrogate is not a `char`, so surrogate pairs are left to the fallback parser.
             [b'u', a, b, c, d, ..] => (char::from_u32(hex(*a)? << 12 | hex(*b)? << 8 | hex(*c)? << 4 | hex(*d)?)?, 5),
             [b'n', ..] => ('\n', 1),
             [b't', ..] => ('\t', 1),
