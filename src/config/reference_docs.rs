@@ -79,6 +79,8 @@ The remaining configuration keys of Java 5.5.0.
 /// Returns the contents of docs/reference/configuration.md.
 #[must_use]
 pub fn document() -> String {
+    // A dot in a key's name separates the sub-table from the key. `[tls]` is skipped, because Java's own TLS keys
+    // contain dots.
     let keys = Section::ALL.into_iter().filter(|section| *section != Section::Tls).flat_map(Section::keys);
     let tables: BTreeSet<String> = keys.filter_map(|key| Some(format!("`{}`", key.name.split_once('.')?.0))).collect();
     let tables: Vec<String> = tables.into_iter().collect();
@@ -138,6 +140,7 @@ fn heading(section: Section) -> &'static str {
     }
 }
 
+/// Appends the Markdown table row that describes `key`.
 fn push_row(out: &mut String, key: &Key) {
     let default = match key.default {
         Default::Value(text) => code_span(text),

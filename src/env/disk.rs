@@ -75,7 +75,8 @@ pub trait LockGuard: Send + Sync {}
 
 /// The file system.
 ///
-/// Every call may block, so callers that must not block run it on [`super::IoPool`]. Errors come from the kernel.
+/// Every call may block, so callers that must not block make their calls on [`super::IoPool`]. Errors come from the
+/// kernel.
 pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
@@ -209,14 +210,14 @@ pub trait Volume: Send + Sync {
     /// fsync of any file. Reports errors that occurred since the volume was opened (Linux 5.8 and later).
     fn sync(&self) -> io::Result<()>;
 
-    /// Returns whether `sync` can replace per-file fsyncs: it makes every file durable, costs no more than they do, and
-    /// reports all errors.
+    /// Returns whether `sync` can replace per-file fsyncs: it makes every file durable, costs no more than those
+    /// fsyncs, and reports all errors.
     fn can_replace_file_syncs(&self) -> bool {
         false
     }
 }
 
-/// An open file. Positions are bytes from its start.
+/// An open file. Offsets count bytes from the start of the file.
 pub trait File: Send + Sync {
     /// Fills the buffer; an end of file before that is `UnexpectedEof`.
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;

@@ -138,6 +138,7 @@ impl Brokers {
         )
     }
 
+    /// Returns whether no call to `master` has failed within the last `FAILURE_BACKOFF` (see `record_outcome`).
     pub(super) fn is_healthy(&self, master: &Master) -> bool {
         !locked(&self.failed_until)
             .iter()
@@ -149,6 +150,7 @@ impl Brokers {
         locked(&self.permits).contains_key(name)
     }
 
+    /// Returns the semaphores of `master`'s pooled connections, creating them on first use.
     fn permits_for(&self, master: &Master) -> Arc<Pools<Semaphore>> {
         let mut permits = locked(&self.permits);
         if permits.len() >= BROKER_NAMES_MAX {
@@ -158,6 +160,8 @@ impl Brokers {
         Arc::clone(permits.entry(Arc::clone(&master.name)).or_insert_with(new_permits))
     }
 
+    /// Authorizes and signs `command`, and sends it on the first pooled connection that has enough free permits. A
+    /// response with a code other than SUCCESS is returned as an error.
     async fn call(
         &self,
         kind: CallKind,
@@ -166,8 +170,8 @@ impl Brokers {
         mut command: Command,
         timeout: Duration,
     ) -> CallResult {
-        // `authorize_and_sign` returns the quotas that fetched messages
-        // would be charged to. That result is ignored here, because no pooled request fetches messages.
+        // `authorize_and_sign` returns the quotas that fetched messages would be charged to. That result is ignored
+        // here, because no pooled request fetches messages.
         self.access.authorize_and_sign(requester, master, &mut command).await?;
         let permits = self.permits_for(master);
         let permit_count = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_PERMIT).unwrap_or(u32::MAX);

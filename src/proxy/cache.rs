@@ -30,6 +30,7 @@ pub(super) struct Cache<V> {
 }
 
 struct Entry<V> {
+    /// Empty until the first lookup has succeeded. Concurrent callers wait on this cell and so share that lookup.
     value: Arc<OnceCell<V>>,
     last_load_started_at: Duration,
 }
@@ -62,6 +63,8 @@ impl<V: Clone> Cache<V> {
         locked(&self.entries).get(name)?.value.get().cloned()
     }
 
+    /// Runs the lookup and caches its result. If a refresh fails or times out, returns the stale value. If the result
+    /// is "not found", or the first lookup fails, removes the entry and returns the error.
     async fn load_or_refresh(&self, name: &str, cell: &OnceCell<V>, load: LoadFuture<'_, V>) -> Result<V, Error> {
         let outcome = match cell.get() {
             Some(cached) => match timeout(REFRESH_TIMEOUT, load).await {
@@ -105,18 +108,18 @@ mod tests {
     use super::*;
 
     /// Reads the cache at time `second`, with a maximum age of 5 s. `loaded` is the result of a lookup, if one is made.
-    async fn get(cache: &Cache<u8>, second: u64, loaded: Result<u8, Error>) -> Option<u8> {
+    async fn get_at(cache: &Cache<u8>, second: u64, loaded: Result<u8, Error>) -> Option<u8> {
         cache.get("t", Duration::from_secs(second), Duration::from_secs(5), || Box::pin(async { loaded })).await.ok()
     }
 
     #[tokio::test]
     async fn a_value_survives_a_failed_refresh_but_not_a_not_found_response() {
         let cache = Cache::default();
-        assert_eq!(get(&cache, 0, Ok(1)).await, Some(1));
-        assert_eq!(get(&cache, 4, Ok(2)).await, Some(1));
-        assert_eq!(get(&cache, 5, Ok(3)).await, Some(3));
-        assert_eq!(get(&cache, 10, Err(Error::Unreachable(String::new()))).await, Some(3));
-        assert_eq!(get(&cache, 15, Err(Error::NoRoute(String::new()))).await, None);
-        assert_eq!(get(&cache, 15, Ok(4)).await, Some(4));
+        assert_eq!(get_at(&cache, 0, Ok(1)).await, Some(1));
+        assert_eq!(get_at(&cache, 4, Ok(2)).await, Some(1));
+        assert_eq!(get_at(&cache, 5, Ok(3)).await, Some(3));
+        assert_eq!(get_at(&cache, 10, Err(Error::Unreachable(String::new()))).await, Some(3));
+        assert_eq!(get_at(&cache, 15, Err(Error::NoRoute(String::new()))).await, None);
+        assert_eq!(get_at(&cache, 15, Ok(4)).await, Some(4));
     }
 }

@@ -135,6 +135,7 @@ impl LeaderTask {
                 let (acceptor, handshakes) = LinkSecurity::listen(port, &self.broker_label, timeout);
                 (acceptor, Some(handshakes))
             }
+            // The DLedger transport has accepted and authenticated these connections on the member's port.
             Listener::Forwarded(streams) => {
                 (Acceptor::from_handoff(streams, &self.broker_label, &self.connection_limit), None)
             }
@@ -223,6 +224,7 @@ impl LeaderTask {
             }
         };
         let (dialect, replica, term, first_report) = match follower_hello {
+            // `TermMismatch` is also the close reason while this broker does not accept followers.
             FollowerHello::Java(_) if !self.log_state.borrow().accepts_followers => {
                 return self
                     .log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
@@ -241,12 +243,12 @@ impl LeaderTask {
                 if let Err(error) = send_welcome.await {
                     return self.log_rejection(remote, &error);
                 }
-                let replica_with_id = if follower_hello == FollowerHello::Native(hello) {
+                let identity_from_id = if follower_hello == FollowerHello::Native(hello) {
                     FollowerIdentity::Broker
                 } else {
                     FollowerIdentity::Learner
                 };
-                (Dialect::Ours, replica_with_id(hello.broker), hello.term, None)
+                (Dialect::Ours, identity_from_id(hello.broker), hello.term, None)
             }
         };
         let reports = ReportSource::Tcp(tcp::ReportSource::new(reader, dialect));
@@ -335,6 +337,8 @@ impl LeaderTask {
         Ok(Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info })
     }
 
+    /// Replicates to one follower until the link closes, and then logs the reason and notifies the broker.
+    /// `first_report` is set for a Java slave, which opens its link with a report instead of a hello.
     async fn run_session(
         self: Arc<Self>,
         dialect: Dialect,
@@ -409,6 +413,7 @@ struct ActiveSession<'a> {
     peer: (FollowerIdentity, Option<SocketAddr>, Option<Term>),
     sender: Sender,
     traffic: Arc<Traffic>,
+    /// Whether `LinkEvent::FollowerSessionOpened` was sent, which happens on the follower's first report.
     is_announced_to_broker: bool,
 }
 

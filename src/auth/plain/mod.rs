@@ -122,6 +122,7 @@ impl Account {
             Permission::Refused => Err(RightsError::NoRule(code).into()),
             Permission::Create | Permission::Delete | Permission::ClusterUpdate => require_admin(),
             _ if (request::AUTH_CREATE_USER..=request::AUTH_LIST_ACL).contains(&code) => require_admin(),
+            // Of the requests that need Sub or Get, ACL 1.0 checks only these two, in the arm for `SubOrGet` below.
             Permission::SubOrGet if !matches!(code, request::QUERY_MESSAGE | request::GET_CONSUMER_LIST_BY_GROUP) => {
                 Ok(())
             }
@@ -167,6 +168,8 @@ impl PlainAcl {
         self.admit(signature, source, |account| account.authorize(rights))
     }
 
+    /// Allows a request from a whitelisted address without further checks. For any other request, verifies the
+    /// signature and then calls `authorize` with the account that signed it.
     fn admit<'a>(
         &self,
         signature: Result<Signature<'a>, AuthenticationError>,

@@ -53,6 +53,7 @@ const TOPIC_ATTRIBUTES: &[AttributeSpec] = &[
         ),
     },
     AttributeSpec { name: "reserve.time", changeable: true, values: AllowedValues::Number(-1, i64::MAX) },
+    // The maximum is 30 days, in minutes.
     AttributeSpec { name: "lite.topic.expiration", changeable: true, values: AllowedValues::Number(-1, 43_200) },
 ];
 

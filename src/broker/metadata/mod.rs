@@ -50,9 +50,9 @@ use crate::protocol::command::Command;
 /// The broker's topic and group tables, and the bookkeeping for changes to them.
 #[derive(Debug)]
 pub struct Metadata {
-    /// `topics.json`.
+    /// The topic table, which is saved in `topics.json`.
     pub topics: Topics,
-    /// `subscriptionGroup.json`.
+    /// The consumer group table, which is saved in `subscriptionGroup.json`.
     pub groups: Groups,
     /// Changes that the DLedger group has not committed yet.
     pub uncommitted: UncommittedChanges,

@@ -1,7 +1,8 @@
 //! Tests of how deleting a topic or reducing its queues affects its timers, delayed messages and open transactions.
 //!
-//! Each message body is one letter, and `bodies` concatenates the bodies in a topic.
-//! Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
+//! Each message body is one letter, and `bodies` concatenates the bodies in a topic. The id of a transaction is the
+//! body of its half message, and a "check" is the broker's check-back with the producer. Response code 0 is SUCCESS and
+//! 604 is ILLEGAL_OPERATION.
 //!
 //! A turn is one batch of requests. A message is "copied forward" when retention re-appends it because its commit log
 //! file expires.
@@ -73,7 +74,7 @@ fn transaction_metrics_are_removed_with_their_topic() {
     let mut broker = broker_with_topic("");
     let half = send_half_message(&mut broker, "a", &[]);
     assert_eq!(end_transaction(&mut broker, &half, COMMIT), 0);
-    let commits = |broker: &mut TestBroker| -> Vec<u64> {
+    let commit_counts = |broker: &mut TestBroker| -> Vec<u64> {
         broker
             .metrics_snapshot()
             .transactions
@@ -81,12 +82,12 @@ fn transaction_metrics_are_removed_with_their_topic() {
             .map(|(_, counts)| counts.commit_latency_buckets.iter().sum())
             .collect()
     };
-    assert_eq!(commits(&mut broker), [1]);
+    assert_eq!(commit_counts(&mut broker), [1]);
     let id = broker.send(delete_topic_request());
     assert_eq!(broker.take_response(id).unwrap().code, 0);
-    assert!(commits(&mut broker).is_empty());
+    assert!(commit_counts(&mut broker).is_empty());
     broker.create_topic("t");
-    assert_eq!(commits(&mut broker), [0]);
+    assert_eq!(commit_counts(&mut broker), [0]);
 }
 
 #[test]
@@ -129,6 +130,7 @@ fn acting_master_forwards_no_messages_of_a_deleted_topic() {
     recreate_topic(&mut master);
     send_pending_messages(&mut master, "xyz");
     let mut slave = slave_of(&master);
+    // The slave is the only member left in its group, so it acts as master.
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     let mut forwarded = Vec::new();
     for _ in 0..40 {
@@ -191,6 +193,7 @@ fn topic_deletion_rejects_a_commit_in_the_same_turn_and_responds_after_fsync() {
     broker.send_together(&[timer, delete_topic_request(), end_request(&half, COMMIT, &[])], use_fast_path);
     let take_codes =
         |broker: &mut TestBroker| broker.replies.drain(..).map(|(_, response)| response.code).collect::<Vec<_>>();
+    // The commit is rejected at once. The timer and the deletion get their responses after the fsync.
     assert_eq!(take_codes(&mut broker), [response::SYSTEM_BUSY]);
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);

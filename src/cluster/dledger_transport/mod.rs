@@ -1,6 +1,6 @@
 //! Message transport between members (brokers) of DLedger groups. Delivery is direct within a container. Between two
 //! containers, one connection, called a stream, carries all groups. An envelope is a Raft message with its group,
-//! sender and recipient. The actor is the transport's own task, which leaves its decisions to `plan`.
+//! sender and recipient. The actor is the transport's own task, and `plan.rs` holds its decision logic.
 //!
 //! ```text
 //!  broker --Envelope--\                                     /--> broker of this process (deliver, on_peer_stopped)
@@ -60,8 +60,9 @@ const EVENTS_WAITING_MAX: usize = 256;
 /// Maximum number of replication connections queued for a member's broker.
 const HANDOFF_QUEUE_MAX: usize = 16;
 
-/// Passes replication connections to a member's broker. Streams and replication share the member's port, so every
-/// connection that is not a stream is passed on.
+/// Passes replication connections to a member's broker. Replication shares the member's port with this transport, so
+/// every connection that does not belong to the transport is passed on. The type `Stream` is any network connection,
+/// not a stream between containers.
 pub(crate) type HandoffSender = Sender<Stream>;
 
 /// Creates the channel that passes replication connections to a broker.
@@ -165,7 +166,8 @@ impl DledgerTransport {
         drop(tasks.spawn(TaskKind::Listener, owner, member_listener.run(listener)));
     }
 
-    /// Registers a member that has started.
+    /// Registers a member that has started. `sink` receives its Raft messages, and `local_link` lets other members in
+    /// this process replicate from it without a connection.
     pub(crate) async fn register(
         &self,
         group_member: &GroupMemberKey,

@@ -1,4 +1,4 @@
-//! The sources and defaults of `[tls]`.
+//! Tests of where the `[tls]` settings come from, their defaults, and the warnings about them.
 
 use std::path::Path;
 
@@ -6,6 +6,7 @@ use super::fake_host;
 use crate::config::Config;
 use crate::env::{ClientAuth, TlsMode};
 
+/// The contents of the host's `tls.properties`.
 const PROPERTIES: &str = "tls.server.certPath=file.crt \ntls.server.keyPath=file.key\ntls.server.keyPassword=sesame\n\
                           tls.server.need.client.auth=require \ntls.server.mode=disabled\ntls.client.certPath=\n";
 

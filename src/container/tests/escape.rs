@@ -90,12 +90,13 @@ impl Fixture {
         Fixture { shared, brokers, lifecycles }
     }
 
+    /// Starts the slave's escape bridge, passes it one message, and returns the result of forwarding it to a master.
     async fn escape(&self, message: NewMessage) -> Result<(), String> {
         let tasks = self.shared.lifecycle_tasks.child();
-        let escapes =
+        let bridge_mailbox =
             escape::start(|| self.shared.escape_context(&self.brokers[0]), &self.brokers[0], &tasks, &"a".into());
         let (result_sender, outcome) = oneshot::channel();
-        escapes
+        bridge_mailbox
             .send(EscapeRequest { message, write_queues: 8, result_sender })
             .await
             .unwrap_or_else(|_| panic!("the escape bridge closed its mailbox"));

@@ -99,7 +99,7 @@ impl SyncQueue {
 impl Device {
     /// Queues an fsync request and returns a pool job that serves it, unless another job has done so first.
     pub fn queue_sync(self: &Arc<Device>, callback: SyncCallback) -> Job {
-        let mut queue = self.queue();
+        let mut queue = self.lock_queue();
         queue.last_id += 1;
         let id = queue.last_id;
         queue.waiting.insert(id, callback);
@@ -109,7 +109,7 @@ impl Device {
 
     /// Serves request `id`, together with the other waiting requests if one `syncfs` can cover them all.
     fn run_sync(&self, id: u64) {
-        let callbacks = self.queue().take(id);
+        let callbacks = self.lock_queue().take(id);
         self.sync_count.fetch_add(u64::from(!callbacks.is_empty()), Ordering::Relaxed);
         let mut is_durable = false;
         if callbacks.len() > 1 {
@@ -120,7 +120,7 @@ impl Device {
                     |error| tracing::warn!(%error, "syncfs failed; files on this device will be fsynced individually"),
                 )
                 .is_ok();
-            self.queue().may_start_syncfs = is_durable;
+            self.lock_queue().may_start_syncfs = is_durable;
         }
         // A panic in one callback must not keep the other brokers' callbacks from running.
         let panics =
@@ -130,12 +130,12 @@ impl Device {
         }
     }
 
-    fn queue(&self) -> MutexGuard<'_, SyncQueue> {
+    fn lock_queue(&self) -> MutexGuard<'_, SyncQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A job's entry in the sync queue, removed if the job is dropped without running.
+/// A guard that removes a job's request from the sync queue if the job is dropped without running.
 struct SyncTicket {
     device: Arc<Device>,
     id: u64,
@@ -143,7 +143,7 @@ struct SyncTicket {
 
 impl Drop for SyncTicket {
     fn drop(&mut self) {
-        let callback = self.device.queue().waiting.remove(&self.id);
+        let callback = self.device.lock_queue().waiting.remove(&self.id);
         drop(callback);
     }
 }
@@ -166,7 +166,7 @@ mod tests {
         }
     }
 
-    fn device() -> (Arc<CountingVolume>, Arc<Device>) {
+    fn device_with_counting_volume() -> (Arc<CountingVolume>, Arc<Device>) {
         let volume = Arc::new(CountingVolume::default());
         let queue = Mutex::new(SyncQueue { may_start_syncfs: true, ..SyncQueue::default() });
         (Arc::clone(&volume), Arc::new(Device { id: DeviceId(1), volume, sync_count: Arc::default(), queue }))
@@ -174,7 +174,7 @@ mod tests {
 
     /// Submits `syncs` fsync requests and runs their jobs. `expected` lists the callbacks in the order in which they
     /// must run, each as (request number, whether a `syncfs` served the request).
-    fn check(device: &Arc<Device>, syncs: usize, expected: &[(usize, bool)]) {
+    fn check_callbacks(device: &Arc<Device>, syncs: usize, expected: &[(usize, bool)]) {
         let results: Arc<Mutex<Vec<(usize, bool)>>> = Arc::default();
         let job = |number: usize| {
             let results = Arc::clone(&results);
@@ -187,29 +187,29 @@ mod tests {
 
     #[test]
     fn waiting_syncs_share_one_syncfs() {
-        let (volume, device) = device();
-        check(&device, 2, &[(0, false), (1, false)]);
+        let (volume, device) = device_with_counting_volume();
+        check_callbacks(&device, 2, &[(0, false), (1, false)]);
         assert_eq!((volume.sync_count.load(Ordering::Relaxed), device.sync_count.load(Ordering::Relaxed)), (0, 2));
-        check(&device, 4, &[(0, true), (1, true), (2, true), (3, true)]);
+        check_callbacks(&device, 4, &[(0, true), (1, true), (2, true), (3, true)]);
         assert_eq!((volume.sync_count.load(Ordering::Relaxed), device.sync_count.load(Ordering::Relaxed)), (1, 3));
     }
 
     #[test]
     fn files_are_synced_individually_after_a_syncfs_failure() {
-        let (volume, device) = device();
+        let (volume, device) = device_with_counting_volume();
         volume.fails.store(true, Ordering::Relaxed);
         let synced_individually = [(0, false), (1, false), (2, false)];
-        check(&device, 3, &synced_individually);
+        check_callbacks(&device, 3, &synced_individually);
         volume.fails.store(false, Ordering::Relaxed);
-        check(&device, 3, &synced_individually);
+        check_callbacks(&device, 3, &synced_individually);
         assert_eq!(volume.sync_count.load(Ordering::Relaxed), 1);
     }
 
     #[test]
     fn dropped_job_leaves_the_queue_and_a_panic_affects_only_its_job() {
-        let (_, device) = device();
+        let (_, device) = device_with_counting_volume();
         drop(device.queue_sync(Box::new(|_| panic!("a dropped job must not run"))));
-        assert!(device.queue().waiting.is_empty());
+        assert!(device.lock_queue().waiting.is_empty());
         let (sender, results) = crossbeam_channel::bounded(2);
         let panicking_job = device.queue_sync(Box::new(|_| panic!("deliberate test panic")));
         let others = [1, 2].map(|number| {

@@ -104,7 +104,7 @@ impl Message {
             }
             4 => Message::VoteAnswer { term, granted: reader.bool()? },
             5 => {
-                let (sent, committed) = (Moment(reader.i64()?), reader.position()?);
+                let (sent, committed) = (Moment(reader.i64()?), reader.physical_offset()?);
                 Message::Heartbeat { term, sent, committed, membership: reader.membership()? }
             }
             6 => {
@@ -116,7 +116,7 @@ impl Message {
         };
         match reader.0.len() {
             0 => Ok(message),
-            left => Err(MessageError::Long(left)),
+            trailing_bytes => Err(MessageError::Long(trailing_bytes)),
         }
     }
 
@@ -193,10 +193,10 @@ impl<'a> Reader<'a> {
         self.take().map(i64::from_be_bytes)
     }
 
-    fn position(&mut self) -> Result<PhysicalOffset, MessageError> {
+    fn physical_offset(&mut self) -> Result<PhysicalOffset, MessageError> {
         match self.i64()? {
             negative if negative < 0 => Err(MessageError::Negative),
-            position => Ok(PhysicalOffset(position)),
+            offset => Ok(PhysicalOffset(offset)),
         }
     }
 
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
     }
 
     fn log_end(&mut self) -> Result<LogEnd, MessageError> {
-        Ok(LogEnd { epoch: self.term()?, end: self.position()? })
+        Ok(LogEnd { epoch: self.term()?, end: self.physical_offset()? })
     }
 
     fn membership_id(&mut self) -> Result<MembershipId, MessageError> {
@@ -226,17 +226,18 @@ impl<'a> Reader<'a> {
 
     fn membership(&mut self) -> Result<Membership, MessageError> {
         let id = self.membership_id()?;
-        let (voters, learners) = (usize::from(self.u8()?), usize::from(self.u8()?));
-        if voters + learners > MEMBERS_MAX {
+        let (voter_count, learner_count) = (usize::from(self.u8()?), usize::from(self.u8()?));
+        if voter_count + learner_count > MEMBERS_MAX {
             return Err(MessageError::Members);
         }
-        let membership = Membership { id, voters: self.members(voters)?, learners: self.members(learners)? };
+        let membership = Membership { id, voters: self.members(voter_count)?, learners: self.members(learner_count)? };
         match membership.voters.is_disjoint(&membership.learners) {
             true => Ok(membership),
             false => Err(MessageError::Members),
         }
     }
 
+    /// Reads `count` member ids, which must be in strictly ascending order.
     fn members(&mut self, count: usize) -> Result<BTreeSet<MemberId>, MessageError> {
         let mut members = BTreeSet::new();
         for _ in 0..count {

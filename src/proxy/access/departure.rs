@@ -1,4 +1,4 @@
-//! Access checks, quotas and signing for a request that the Proxy is about to send to one broker.
+//! Access checks, quotas and signing on "departure", that is, when the Proxy is about to send a request to one broker.
 //!
 //! A broker or Proxy is "protected" if it requires credentials. A local broker is one that runs in this process, and
 //! `master` is the destination broker. A `Requester` says on whose behalf the request is sent. An account is a client's
@@ -111,7 +111,8 @@ impl Access {
 
     /// Decides how the requests of a remoting client are signed for `master`. For a protected local broker, they are
     /// signed with the client's credentials and sent over a connection that reports the client's address, so that the
-    /// broker can apply its own access control to that client.
+    /// broker can apply its own access control to that client. For a broker in another process, they are signed with
+    /// the Proxy's own credentials if it has any, and otherwise with the client's if those are known.
     pub(in crate::proxy) fn signing(&self, requester: &Requester, master: &Master) -> Signing {
         let client_credentials = || requester.user().map(|(name, secret)| Credentials::new(name, secret.clone()));
         let credentials = match self.local_broker(master) {
@@ -142,7 +143,7 @@ impl Access {
         self.check_cached(requester, master)
     }
 
-    /// Like `check`, but without I/O.
+    /// Like `check`, but uses only cached accounts and therefore does no I/O.
     fn check_cached(&self, requester: &Requester, master: &Master) -> Result<(), Error> {
         match requester {
             Requester::Client(client) => {

@@ -13,10 +13,14 @@ use crate::proxy::api::reflection::{
 };
 use crate::proxy::api::{Code, DESCRIPTORS};
 
-// Field numbers from google/protobuf/descriptor.proto.
+// Field numbers from google/protobuf/descriptor.proto. `DESCRIPTORS` is an encoded `FileDescriptorSet`.
+/// `FileDescriptorSet.file`.
 const FILE_FIELD: u32 = 1;
+/// The `name` of a file, message, enum or service descriptor.
 const NAME_FIELD: u32 = 1;
+/// `FileDescriptorProto.package`.
 const PACKAGE_FIELD: u32 = 2;
+/// `FileDescriptorProto.dependency`: the names of the imported files.
 const IMPORT_FIELD: u32 = 3;
 /// The fields of a file descriptor that list its messages, enums and services.
 const DEFINITION_FIELDS: [u32; 3] = [4, 5, 6];
@@ -24,6 +28,7 @@ const DEFINITION_FIELDS: [u32; 3] = [4, 5, 6];
 /// The gRPC status code NOT_FOUND.
 const NOT_FOUND: i32 = 5;
 
+/// Serves the `ServerReflectionInfo` stream, with one response for each request.
 pub(super) async fn serve(call: &mut Call) -> Result<Code, GrpcFailure> {
     call.responses.open()?;
     while let Some(request) = call.requests.next::<ServerReflectionRequest>().await? {

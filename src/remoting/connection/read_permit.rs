@@ -6,8 +6,9 @@
 //! ReadPermit (an estimate) --read--> OutboundCharge (the bytes read) --dropped--> the response is in the outbox
 //! ```
 //!
-//! The outbox is the connection's queue of commands to write. Permits and charges count against the same limits as the
-//! store reads of pull requests: the peer's own limit and the process-wide `Limits::outbound_bytes`.
+//! The outbox is the connection's queue of commands to write, and its `throttle` tracks the peer's reserved and charged
+//! bytes. Permits and charges count against the same limits as the store reads of pull requests: the peer's own limit
+//! and the process-wide `Limits::outbound_bytes`.
 
 use super::{Connection, ConnectionId, wake};
 use crate::protocol::frame::MAX_FRAME;
@@ -16,7 +17,7 @@ use crate::protocol::frame::MAX_FRAME;
 #[derive(Debug)]
 pub(crate) struct ReadPermit {
     connection: Connection,
-    /// The number of bytes read, once known.
+    /// The number of bytes read, once known. When the permit is dropped, this becomes the estimate for the next read.
     bytes_read: Option<usize>,
 }
 

@@ -74,6 +74,7 @@ pub(crate) struct PrehashedRecord {
 
 /// The outcome of appending a batch.
 pub(crate) struct AppendOutcome {
+    /// One result for each entry (message or message batch), in input order.
     pub(crate) results: Vec<Result<Appended, AppendError>>,
     /// The bytes that were written, in log order.
     pub(crate) chunks: SmallVec<[Chunk; 1]>,
@@ -91,7 +92,9 @@ pub(crate) struct Writer {
     shared: Arc<Shared>,
     /// The file being written, with its base offset.
     file: Option<(i64, Arc<dyn File>)>,
+    /// Records that are encoded but not yet written.
     buffer: BytesMut,
+    /// The end of the written log, where the contents of `buffer` will go.
     end: PhysicalOffset,
     /// Start and length of a failed write that may have left bytes behind. They must be erased before the next write.
     failed_write: Option<(PhysicalOffset, usize)>,
@@ -198,7 +201,8 @@ impl Writer {
             };
             if outcome.failure.is_none() && !self.fits(size) {
                 self.encode_end_of_file_blank();
-                self.write(&mut pending, &mut outcome, true);
+                let rolls_file = true;
+                self.write(&mut pending, &mut outcome, rolls_file);
             }
             if outcome.failure.is_some() {
                 // `Stopping` is only a placeholder here. It is replaced below with the real error for every entry that
@@ -218,7 +222,8 @@ impl Writer {
                 outcome.zero_sector_end = Some(self.position());
             }
         }
-        self.write(&mut pending, &mut outcome, false);
+        let rolls_file = false;
+        self.write(&mut pending, &mut outcome, rolls_file);
         if let Some(failure) = &outcome.failure {
             let reason = failure.to_string();
             // `StoreFailed` means that the store accepts no further writes.
@@ -483,6 +488,7 @@ impl Writer {
         file.write_all_at(file_offset, bytes).map_err(|error| Error::io("write", &self.shared.log.path_of(base))(error))
     }
 
+    /// Returns the file with the base offset `base` and makes it the current file. Creates the file if it is missing.
     fn file_at(&mut self, base: i64) -> Result<Arc<dyn File>, Error> {
         if let Some((open_base, file)) = &self.file
             && *open_base == base

@@ -97,7 +97,7 @@ impl QueueEndsFile {
         }
         let content = disk.read(&self.path).map_err(Error::io("read", &self.path))?;
         self.is_partial.store(content.starts_with(PARTIAL_HEADER.as_bytes()), Ordering::Release);
-        for (end, queue, topic) in String::from_utf8_lossy(&content).lines().filter_map(parse) {
+        for (end, queue, topic) in String::from_utf8_lossy(&content).lines().filter_map(parse_line) {
             queues.get_or_create(topic, queue, || topic.into()).set_reported_end(end);
             self.is_used.store(true, Ordering::Release);
         }
@@ -130,8 +130,8 @@ pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     if disk.exists(path) { disk.remove(path).map_err(Error::io("delete", path)) } else { Ok(()) }
 }
 
-/// Parses one line. Returns `None` if it is malformed.
-fn parse(line: &str) -> Option<(i64, QueueId, &str)> {
+/// Parses one line into max offset, queue id and topic. Returns `None` for any other line, such as `PARTIAL_HEADER`.
+fn parse_line(line: &str) -> Option<(i64, QueueId, &str)> {
     let mut fields = line.splitn(3, ' ');
     let (end, queue) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
     let topic = fields.next().filter(|topic| layout::check_topic(topic).is_ok())?;

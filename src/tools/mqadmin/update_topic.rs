@@ -82,7 +82,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 /// about a second passes while its JVM exits and the next one starts.
 async fn wait_for_route(updated_brokers: &[&Broker], config: &TopicConfig, admin: &AdminClient, out: &mut Output) {
     let shows_update = |broker: &Broker, queues: &QueueData| {
-        // The name of a broker that was selected by its address is unknown.
+        // The name of a broker that was selected by its address is unknown. The route may show fewer permissions than
+        // the topic has, because a broker limits them to its own `brokerPermission`.
         (broker.name.is_empty() || broker.name == queues.broker_name)
             && (queues.read_queue_nums, queues.write_queue_nums) == (config.read_queue_nums, config.write_queue_nums)
             && queues.perm & !config.perm == 0
@@ -118,8 +119,9 @@ async fn put_queue_order_for_broker(
     Ok(format!("set broker orderConf. isOrder=true, orderConf=[{entry}]"))
 }
 
-/// Puts `entry` into a queue order, `broker:queues;broker:queues`. The other brokers keep their positions, because
-/// producers select a queue by its position.
+/// Returns the queue order `order` (`broker:queues;broker:queues`) with `entry` in place of the same broker's entry, or
+/// appended if that broker has none. The other brokers keep their positions, because producers select a queue by its
+/// position.
 fn with_entry(order: &str, entry: &str) -> String {
     let mut entries: Vec<&str> = order.split_terminator(';').collect();
     match entries.iter_mut().find(|old| old.split(':').next() == entry.split(':').next()) {

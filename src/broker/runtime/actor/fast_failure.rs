@@ -100,10 +100,11 @@ mod tests {
     #[test]
     fn a_large_message_may_take_longer_to_write() {
         let millis = Duration::from_millis;
+        let send_wait_limit = millis(200);
         let mut stalls = WriteStalls::default();
         for (started_at, elapsed, bytes) in [(0, 400, 4_000_000), (1_000, 500, 4_000_000), (2_000, 30, 1_000)] {
             stalls.note_request_size(bytes);
-            stalls.record_write(millis(started_at), millis(elapsed), millis(200));
+            stalls.record_write(millis(started_at), millis(elapsed), send_wait_limit);
         }
         // A 4 MB request is allowed 400 ms, so the three writes count as stalls of 0, 100 and 30 ms.
         assert_eq!(stalls.prune_and_sum_since(Duration::ZERO), millis(100 + 30));
@@ -112,18 +113,20 @@ mod tests {
     #[test]
     fn only_time_spent_in_write_stalls_counts() {
         let millis = Duration::from_millis;
+        let send_wait_limit = millis(200);
         let mut stalls = WriteStalls::default();
+        // The first write is no stall, because it takes less than a tenth of the limit.
         for (started_at, elapsed) in [(100, 19), (200, 150), (400, 20)] {
-            stalls.record_write(millis(started_at), millis(elapsed), millis(200));
+            stalls.record_write(millis(started_at), millis(elapsed), send_wait_limit);
         }
-        let mut check = |received_at: u64, expected: u64| {
+        let mut check_stalled_since = |received_at: u64, expected: u64| {
             assert_eq!(stalls.prune_and_sum_since(millis(received_at)), millis(expected), "{received_at}");
         };
-        check(0, 170);
-        check(300, 70);
-        check(360, 20);
-        check(420, 0);
+        check_stalled_since(0, 170);
+        check_stalled_since(300, 70);
+        check_stalled_since(360, 20);
+        check_stalled_since(420, 0);
         // The previous call forgot all stalls, because they had all ended by 420 ms.
-        check(0, 0);
+        check_stalled_since(0, 0);
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 13 MESSAGE_ILLEGAL, 16 NO_PERMISSION, 17
 //! TOPIC_NOT_EXIST, 29 INVALID_PARAMETER. In message properties, `\u{1}` ends a name and `\u{2}` ends a value. A
-//! permission of 4 means read-only, and 6 read and write. The test broker's cluster is named `c`.
+//! permission of 4 means read-only, and 6 read and write. The test broker's cluster is named `c`. Delay levels 1,
+//! 2 and 3 wait for 1, 5 and 10 s, and a message with level n waits in queue n - 1 of SCHEDULE_TOPIC_XXXX.
 
 mod batch;
 mod fast_path;
@@ -38,9 +39,10 @@ fn max_offset(broker: &TestBroker, topic: &str, queue: i32) -> i64 {
 /// Returns the property `name` of the last message in a queue.
 fn last_message_property(broker: &TestBroker, topic: &str, queue: i32, name: &str) -> Option<String> {
     let last = QueueOffset(max_offset(broker, topic, queue) - 1);
-    let unit =
+    let entry =
         broker.machine.core.context.view.queue_entry(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
-    let record = broker.machine.core.context.view.record_at(unit.physical_offset, ReadMode::Blocking).unwrap().unwrap();
+    let record =
+        broker.machine.core.context.view.record_at(entry.physical_offset, ReadMode::Blocking).unwrap().unwrap();
     let message = RecordView::parse(&record, BodyCrc::Check).unwrap();
     message.property(name).map(str::to_owned)
 }
@@ -151,6 +153,7 @@ fn the_broker_adds_system_properties_and_response_fields() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     let response = send(&mut broker, "t", &[("i", "KEYS\u{1}k\u{2}POP_CK\u{1}x\u{2}")], "x");
+    // The id encodes the address 127.0.0.1, the port 10911 and the commit log offset 0.
     assert_eq!(response.ext.get("msgId"), Some("7F00000100002A9F0000000000000000"));
     assert_eq!((response.ext.get("MSG_REGION"), response.ext.get("TRACE_ON")), (Some("DefaultRegion"), Some("true")));
     let names = ["KEYS", "MSG_REGION", "TRACE_ON", "CLUSTER", "POP_CK"];
@@ -198,7 +201,7 @@ fn a_delayed_message_is_counted_in_the_stats_of_its_real_topic_on_delivery() {
     assert_eq!(send(&mut broker, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
     let names = ["TOPIC_PUT_NUMS", "TOPIC_PUT_SIZE"];
     let put_totals = |broker: &mut TestBroker, topic: &str| names.map(|name| stat_total(broker, name, topic));
-    let scheduled_bytes = put_totals(&mut broker, "SCHEDULE_TOPIC_XXXX")[1];
+    let [_, scheduled_bytes] = put_totals(&mut broker, "SCHEDULE_TOPIC_XXXX");
     assert_eq!(
         scheduled_bytes,
         broker.machine.core.context.view.usage().log_bytes.unsigned_abs(),
@@ -241,6 +244,7 @@ fn put_latency_includes_the_batch_write() {
         broker.advance_millis(1_000);
         let response = broker.call(GET_BROKER_RUNTIME_INFO, &[], "");
         let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
+        // The first 52 characters of the histogram cover the buckets up to 100 ms.
         (table["putMessageDistributeTime"][..52].to_owned(), table["putMessageEntireTimeMax"].clone())
     };
     // Two appends are measured: the message and its delayed delivery. With ASYNC_FLUSH, both latencies equal the
@@ -319,6 +323,7 @@ fn send_back_waits_for_neither_flush_nor_replication() {
 /// Returns the message count of each read queue of a topic, and the total in its other queues.
 fn message_counts(broker: &TestBroker, topic: &str) -> (Vec<i64>, i64) {
     let readable = broker.machine.core.metadata.topics.get(topic).unwrap().1.read_queue_nums;
+    // No topic in these tests has ever had more than 16 queues.
     let in_unreadable_queues = (readable..16).map(|queue| max_offset(broker, topic, queue)).sum();
     ((0..readable).map(|queue| max_offset(broker, topic, queue)).collect(), in_unreadable_queues)
 }
@@ -340,7 +345,8 @@ fn delayed_and_retried_messages_go_to_readable_queues() {
     }
     set_queue_count(&mut broker, "4");
     // The retry topic already exists with one queue when the group is configured for four.
-    broker.machine.core.metadata.topics.get_or_create(START, "%RETRY%g", 1, false, 0);
+    let (queue_count, is_ordered, sys_flag) = (1, false, 0);
+    broker.machine.core.metadata.topics.get_or_create(START, "%RETRY%g", queue_count, is_ordered, sys_flag);
     let group = r#"{"groupName":"g","retryQueueNums":4}"#;
     assert_eq!(broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group).code, 0);
     for _ in 0..8 {
@@ -382,5 +388,6 @@ fn batches_are_split_into_messages() {
         .filter(|counts| counts.messages > 0)
         .map(|counts| (&*counts.topic, counts.kind.as_str(), counts.messages, counts.sizes.count()))
         .collect();
+    // The batch counts as two messages, but as one sample in the size histogram.
     assert_eq!(counts, [("t", "normal", 2, 1)]);
 }

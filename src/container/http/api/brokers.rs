@@ -50,6 +50,7 @@ struct BrokerMetrics {
     writable: bool,
     in_per_second: f64,
     out_per_second: f64,
+    /// The rate of stored messages in the last `HISTORY_LEN` intervals, oldest first.
     in_history: Vec<f64>,
     topics: usize,
     log_bytes: i64,
@@ -167,7 +168,7 @@ fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(Health, String
 /// Returns the most severe problem that a broker's metrics show. `Snapshot::fulfills_role` means that a master accepts
 /// messages, a DLedger follower knows its leader, or a slave can serve reads.
 fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
-    let (disk_state, percent) = (disk_health(snapshot), disk_used_ratio(snapshot) * 100.0);
+    let (disk_severity, percent) = (disk_health(snapshot), disk_used_ratio(snapshot) * 100.0);
     let (in_sync, expected) = (snapshot.replicas_in_sync, snapshot.replicas_expected);
     // Only a slave reports whether it is connected to a master.
     let is_master = snapshot.is_connected_to_master.is_none();
@@ -175,15 +176,15 @@ fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
         (is_master && in_sync < expected).then(|| format!("{in_sync} of {expected} replicas are in sync"));
     if let Some(failure) = &snapshot.failure {
         Some((Health::Error, format!("the store has failed: {failure}")))
-    } else if disk_state == Health::Error {
-        Some((disk_state, format!("the disk is {percent:.0} % full, so new messages are rejected")))
+    } else if disk_severity == Health::Error {
+        Some((disk_severity, format!("the disk is {percent:.0} % full, so new messages are rejected")))
     } else if !snapshot.fulfills_role && is_master {
         let cause = replica_shortage.map(|replicas| format!(": {replicas}")).unwrap_or_default();
         Some((Health::Error, format!("does not accept messages{cause}")))
     } else if !snapshot.fulfills_role {
         Some((Health::Error, "follows no master or leader".to_owned()))
-    } else if disk_state == Health::Warning {
-        Some((disk_state, format!("the disk is {percent:.0} % full, so messages are deleted before they expire")))
+    } else if disk_severity == Health::Warning {
+        Some((disk_severity, format!("the disk is {percent:.0} % full, so messages are deleted before they expire")))
     } else {
         replica_shortage.map(|description| (Health::Warning, description))
     }

@@ -91,8 +91,8 @@ impl Core {
             }
             LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
-                // A follower with an empty log fetches the max offsets of the leader's queues. Discard them if the
-                // epochs have changed, because they may belong to another log.
+                // A follower with an empty log fetches the max offsets of the leader's queues. Discard those offsets if
+                // the epochs have changed, because the offsets may belong to another log.
                 let own_epochs = self.ha.log.epoch_log.epochs();
                 self.ha.queue_ends_fetcher.on_epochs_adopted(&self.context, own_epochs, &epochs, actions);
                 self.ha.log.epoch_log.adopt(epochs);
@@ -127,6 +127,7 @@ impl Core {
 
     /// Returns whether this broker currently accepts messages.
     pub(crate) fn accepts_messages(&self) -> bool {
+        let wait_store_ok = true;
         let leads = self.ha.log.raft_member.as_ref().map_or(!self.context.is_slave(), Member::has_leader_lease);
         leads
             && !self.ha.group.is_pre_online()
@@ -134,7 +135,7 @@ impl Core {
             && !self.ha.is_fenced(&self.context)
             && self.store_failure.is_none()
             && self.context.view.has_disk_space()
-            && self.ha.required_durability(&self.context, true).is_ok()
+            && self.ha.required_durability(&self.context, wait_store_ok).is_ok()
     }
 
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
@@ -187,7 +188,8 @@ impl HaState {
 
     /// Returns the number of followers that are in sync.
     pub(crate) fn replicas_in_sync(&self, context: &BrokerContext) -> usize {
-        self.log.progress.in_sync_count(context.view.log_range().1, context.config.replication.max_gap_not_in_sync)
+        let (_, log_end) = context.view.log_range();
+        self.log.progress.in_sync_count(log_end, context.config.replication.max_gap_not_in_sync)
     }
 
     /// Returns the expected followers and their acknowledged offsets. A disconnected follower stays listed for as long
@@ -303,14 +305,14 @@ impl HaState {
             alive: self.alive_member_count(context),
             in_sync: self.log.progress.in_sync_count(context.view.log_range().1, options.max_gap_not_in_sync),
         });
-        let replicas = match self.controller_replica() {
+        let required_acks = match self.controller_replica() {
             Some(replica) => replica.required_slave_acks(options.in_sync as usize, wait_store_ok)?,
             None => ack::required_slave_acks(context.role, options, replica_counts, wait_store_ok)?,
         };
-        Ok(Durability { flush: wait_store_ok && context.waits_for_flush(), replicas, commit: false })
+        Ok(Durability { flush: wait_store_ok && context.waits_for_flush(), replicas: required_acks, commit: false })
     }
 
-    /// Returns whether this master started with an empty commit log and still waits for the other brokers of its name,
+    /// Returns whether this master started with an empty commit log and still waits for the other brokers of its group,
     /// which may have older messages. It waits until the NameServers have listed them and they have connected.
     #[must_use]
     pub fn awaits_replicas_after_empty_start(&self) -> bool {
@@ -328,7 +330,8 @@ impl HaState {
         if context.is_slave() || self.group.is_pre_online() || self.controller_replica().is_some() {
             return;
         }
-        self.divergence.on_handshake(slave, end, context.view.log_range().1);
+        let (_, log_end) = context.view.log_range();
+        self.divergence.on_handshake(slave, end, log_end);
         self.update_divergence(context);
     }
 

@@ -44,6 +44,7 @@ fn replicate_timer(slave: &mut TestBroker, topic: &str, delay: i64, extra_proper
 
 /// Lets the slave act as master for ten seconds, and returns how many timers it forwards to other masters.
 fn act_as_master(slave: &mut TestBroker) -> usize {
+    // The slave is the only member left in its group, so it acts as master.
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     let mut forwarded = 0;
     for _ in 0..10 {
@@ -147,6 +148,7 @@ fn promoted_slave_delivers_skipped_timers_without_duplicates() {
     slave.machine.core.context.set_role(Role::AsyncMaster, BrokerId::MASTER);
     (0..5).for_each(|_| slave.advance_millis(1_000));
     let view = slave.machine.store.view();
+    // The two revive timers were skipped earlier, those for "t" were already forwarded, and "u" became due only now.
     assert_eq!([REVIVE_TOPIC, "t", "u"].map(|topic| view.queue_range(topic, QueueId(0)).max.0), [2, 0, 1]);
 }
 
@@ -176,8 +178,9 @@ fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
 fn timer_counts_by_topic_are_collected_in_chunks() {
     let mut slave = TestBroker::with_config(SLAVE_CONFIG);
     let topics: Vec<String> = (0..=CHUNK_SIZE_MAX).map(|number| format!("t{number:04}")).collect();
+    let (queue_count, is_ordered, sys_flag) = (1, false, 0);
     for topic in &topics {
-        slave.machine.core.metadata.topics.get_or_create(START, topic, 1, false, 0);
+        slave.machine.core.metadata.topics.get_or_create(START, topic, queue_count, is_ordered, sys_flag);
         replicate_timer(&mut slave, topic, 3_600_000, &[]);
     }
     (0..3).for_each(|_| slave.advance_millis(10_000));
