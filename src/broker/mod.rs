@@ -22,7 +22,7 @@
 //! metadata/      topics, groups and their files    offsets/    consumer offsets and resets
 //! filter/        SQL92 and retry filters           metrics/    statistics, lag, snapshots
 //! error.rs       errors and their response codes
-//! engine/        only context, effects, event, request, scan, change_counter and internal_messages
+//! engine/        only its modules context, effects, event, request, scan, change_counter and internal_messages
 //! ```
 //!
 //! **Wiring modules** connect the features and shared modules: `engine/` holds all state and fixes the order of

@@ -37,8 +37,10 @@ pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
 pub(crate) struct LocalMaster {
     /// The addresses and the local link through which this process reaches the master.
     upstream: MasterAddresses,
-    /// The master's advertised addresses: first for requests, then for replication.
-    advertised: [String; 2],
+    /// The address that the master advertises for requests.
+    advertised_address: String,
+    /// The address that the master advertises for replication.
+    advertised_ha_address: String,
     /// Whether it has finished the pre-online phase.
     is_online: bool,
 }
@@ -68,7 +70,8 @@ impl LocalMasters {
         if is_configured_master(broker) {
             let master = LocalMaster {
                 upstream: local_upstream(broker, bind_ip, local_link),
-                advertised: [broker.client_endpoint(), broker.ha_endpoint()],
+                advertised_address: broker.client_endpoint(),
+                advertised_ha_address: broker.ha_endpoint(),
                 is_online,
             };
             self.by_name.send_modify(|masters| drop(masters.insert(group_key(&broker.identity), master)));
@@ -107,8 +110,8 @@ impl LocalMaster {
         let matches = |reported: &Option<String>, local: &Option<String>, advertised: &String| {
             reported.is_some() && (reported == local || reported.as_ref() == Some(advertised))
         };
-        matches(&reported.address, &local.address, &self.advertised[0])
-            || matches(&reported.ha_address, &local.ha_address, &self.advertised[1])
+        matches(&reported.address, &local.address, &self.advertised_address)
+            || matches(&reported.ha_address, &local.ha_address, &self.advertised_ha_address)
     }
 }
 
@@ -194,8 +197,9 @@ mod tests {
 
     fn master(name: &str, local_link: &LocalLink, is_online: bool) -> LocalMaster {
         let upstream = MasterAddresses { local_link: Some(local_link.clone()), ..upstream(name) };
-        let advertised = [format!("{name}-outside"), format!("{name}-ha-outside")];
-        LocalMaster { upstream, advertised, is_online }
+        let advertised_address = format!("{name}-outside");
+        let advertised_ha_address = format!("{name}-ha-outside");
+        LocalMaster { upstream, advertised_address, advertised_ha_address, is_online }
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub trait Service: Send + Sync + 'static {
     /// respond immediately or later from any task. A panic closes only this connection.
     fn request(&self, request: Request);
 
-    /// The connection has ended; called once, after its last request.
+    /// Handles the end of a connection. It is called once, after the connection's last request.
     fn closed(&self, connection: &Connection);
 
     /// Called before a frame of 64 KiB or more is received. If it returns a future, the connection reads nothing until
@@ -148,7 +148,8 @@ impl ReplySlot {
     /// Sends the response, after setting its `opaque`, response flag, header serialization, version and language. The
     /// response to a oneway request is dropped.
     pub fn respond(mut self, response: Command) {
-        self.finish(response, false, Writer::ConnectionTask);
+        let was_dropped = false;
+        self.finish(response, was_dropped, Writer::ConnectionTask);
     }
 
     /// Former name of [`Self::respond`].
@@ -159,7 +160,8 @@ impl ReplySlot {
 
     /// Like `respond`, but the connection's task builds the response.
     pub fn respond_lazily(mut self, response: Box<dyn LazyResponse>) {
-        self.deliver(Outgoing::Lazy(self.echo, response), false, Writer::ConnectionTask);
+        let was_dropped = false;
+        self.deliver(Outgoing::Lazy(self.echo, response), was_dropped, Writer::ConnectionTask);
     }
 
     /// Former name of [`Self::respond_lazily`].
@@ -176,7 +178,8 @@ impl ReplySlot {
             Some(Target::Connection(connection)) if expects_response => Some(connection.clone()),
             _ => None,
         };
-        self.finish(response, false, Writer::Responder);
+        let was_dropped = false;
+        self.finish(response, was_dropped, Writer::Responder);
         connection.map(|connection| UnsentResponse(Some(connection)))
     }
 
@@ -336,9 +339,10 @@ impl Drop for ReplySlot {
             let remark = "the request was given up before a response was sent, because its handler is stopping or has \
                  failed; try again";
             let code = response::SYSTEM_ERROR;
+            let was_dropped = true;
             self.finish(
                 Command { code, remark: Some(remark.to_owned()), ..Command::default() },
-                true,
+                was_dropped,
                 Writer::ConnectionTask,
             );
         }

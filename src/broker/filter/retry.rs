@@ -143,7 +143,8 @@ impl RetryFilter {
         RetryFilter { topic: Arc::clone(topic), pop_group: None, may_hold_pull_retries: true, discards }
     }
 
-    /// Creates the filter for a group whose POP retries the topic holds.
+    /// Creates the filter for a group whose POP retries the topic holds. A discard of pull retries in `attributes`
+    /// shows that the topic may hold pull retries, even if `may_hold_pull_retries` is false.
     #[must_use]
     pub fn for_pop_group(
         topic: &Arc<str>,

@@ -105,6 +105,7 @@ impl QueueLease {
     }
 }
 
+/// The leases of all lite topics, at most one per queue and group.
 #[derive(Default)]
 pub(super) struct Leases {
     /// All leases. Expired ones are kept because they hold the delivery counts of their messages.
@@ -164,7 +165,7 @@ impl Leases {
         self.by_expiry.first().map(|(expires_at, _)| *expires_at)
     }
 
-    /// Returns the queue and group of an expired lease. Each expiry is reported once.
+    /// Returns the queue and group of an expired lease. Each expiry is reported once, and the lease itself is kept.
     pub(super) fn pop_expired(&mut self, now: Moment) -> Option<TopicGroup> {
         self.next_deadline().filter(|expires_at| *expires_at <= now)?;
         self.clock.tick();

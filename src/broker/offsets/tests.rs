@@ -3,7 +3,7 @@
 //! `table` builds the offsets of queue 0 of topic `t` from (group, offset) pairs. Groups are named after what happens
 //! to them: `reset` is reset by an operator, `back` commits a lower offset, `gone` is deleted, `again` is deleted and
 //! recreated, and `on` keeps consuming. `%LMQ%$t$a` is lite topic `a` of topic `t`. `merge_from_slave` returns the
-//! number of changes that it made.
+//! number of changes that it made, and its argument `|_| true` says that every topic exists.
 //!
 //! In a DLedger group, the leader writes offset changes to the commit log as records, and a change is "unlogged" until
 //! then. A table's log position is the commit log offset up to which it reflects those records. The offset of
@@ -17,7 +17,7 @@ use super::*;
 const QUEUE: QueueId = QueueId(0);
 
 #[test]
-fn reads_what_java_writes() {
+fn an_offset_file_written_by_java_is_read() {
     let java = br#"{
 	"dataVersion":{"counter":1,"stateVersion":0,"timestamp":1700000000000},
 	"groupTopicMap":{"g":["t"]},
@@ -255,6 +255,7 @@ fn a_slow_reset_does_not_undo_a_later_clone_or_deletion() {
     use crate::protocol::codes::request::*;
 
     let clone_to = |group| vec![("srcGroup", "source"), ("destGroup", group), ("topic", "t"), ("offline", "true")];
+    // Each case is the code and fields of a request that overtakes the reset, and whether the reset still succeeds.
     let cases = [
         (CLONE_GROUP_OFFSET, clone_to("g"), false),
         (CLONE_GROUP_OFFSET, clone_to("other"), true),

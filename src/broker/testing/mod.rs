@@ -106,7 +106,7 @@ fn open_machine(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &LoadedMetada
     Machine::new(store, core)
 }
 
-/// Returns the client on this connection. Its port is 40000 plus the connection id.
+/// Returns the client with this connection id. Its port is 40000 plus the connection id.
 pub(super) fn client(connection: u64) -> Client {
     let port = 40_000 + u16::try_from(connection).unwrap();
     Client { connection: ConnectionId(connection), remote: SocketAddr::from(([127, 0, 0, 1], port)) }
@@ -193,7 +193,7 @@ impl TestBroker {
         (id, self.single_turn(vec![Event::Request { id, client: client(1), command }]))
     }
 
-    /// Sends requests from client 1 in one turn. If `use_fast_path` is false, requests that send messages bypass the
+    /// Sends requests on connection 1 in one turn. If `use_fast_path` is false, requests that send messages bypass the
     /// fast path and go to the general send handler.
     pub(super) fn send_together(&mut self, commands: &[Command], use_fast_path: bool) {
         for command in commands.iter().cloned() {

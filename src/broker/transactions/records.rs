@@ -32,9 +32,10 @@ const COPY_KEYS: [&str; 2] = [key::TRANSACTION_CHECK_TIMES, key::TRANSACTION_PRE
 /// example one that it consumed earlier, the old values are removed.
 const BROKER_SET_KEYS: [&str; 5] =
     [key::TRANSACTION_ID, DESTINATION_KEYS[0], DESTINATION_KEYS[1], COPY_KEYS[0], COPY_KEYS[1]];
-/// The maximum number of bytes that the check count adds to the properties of a copy.
+/// The maximum number of bytes that the check count adds to the properties of a copy: the property's name, two
+/// separators and up to ten digits.
 const CHECK_COUNT_BYTES_MAX: usize = key::TRANSACTION_CHECK_TIMES.len() + 12;
-/// The maximum size of one half message offset in an op record.
+/// The maximum size of one half message offset in an op record: 19 digits and a comma.
 const OP_ENTRY_BYTES_MAX: usize = 20;
 
 /// A hash that identifies a transaction. It is the same for the half message, its copies and the committed message. It
@@ -110,7 +111,7 @@ pub(super) struct ParsedHalf {
 }
 
 impl ParsedHalf {
-    /// Builds the pending message from a half message that was read from the commit log.
+    /// Parses a half message that was read from the commit log, and readdresses it to its real topic and queue.
     /// `context` supplies this broker's address as the store host.
     pub(super) fn from_half(context: &BrokerContext, half: NewMessage) -> ParsedHalf {
         let props = TransactionProperties::parse(&half.properties);
@@ -146,8 +147,8 @@ impl Default for RecordBuilder {
 }
 
 impl RecordBuilder {
-    /// Replaces `message` with its half message, and returns the message to store on commit. Check-backs go to `group`,
-    /// unless the message's properties name another producer group.
+    /// Replaces `message` with its half message. The result holds the message to store on commit. Check-backs go to
+    /// `group`, unless the message's properties name another producer group.
     pub(super) fn make_half(&self, message: &mut NewMessage, group: &str) -> Result<Box<ParsedHalf>, Error> {
         let props = TransactionProperties::parse(&message.properties);
         let group = if props.group.is_empty() { group } else { props.group };
@@ -231,8 +232,8 @@ pub(super) fn with_rollback_key(op_record: NewMessage, fingerprint: Fingerprint)
 }
 
 /// Returns the half message offsets in an op record's body: a single offset before RocketMQ 5.0, and a list since.
-pub(super) fn parse_op_offsets(op_record: &[u8]) -> impl Iterator<Item = QueueOffset> {
-    let list = std::str::from_utf8(op_record).unwrap_or_default();
+pub(super) fn parse_op_offsets(body: &[u8]) -> impl Iterator<Item = QueueOffset> {
+    let list = std::str::from_utf8(body).unwrap_or_default();
     list.split(',').filter_map(|offset| offset.parse().ok().map(QueueOffset))
 }
 

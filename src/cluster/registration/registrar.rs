@@ -53,8 +53,10 @@ pub struct Registrar {
 enum Event {
     Update(Box<RegistrationUpdate>, oneshot::Sender<()>),
     Remove(BrokerIdentity, oneshot::Sender<()>),
+    /// Stops trying to unregister a removed broker, because `UNREGISTER_TIMEOUT` has passed.
     AbandonUnregister(BrokerIdentity),
     QueryMembers(BrokerIdentity),
+    /// The flag is whether this slave has lost its master.
     SetMasterLost(BrokerIdentity, bool),
     RemoveAll(oneshot::Sender<()>),
     SetNameServers(Vec<String>),
@@ -104,7 +106,7 @@ impl Registrar {
             masters_sender,
             members_sender,
             duplicates_sender,
-            size_limit_errors: size_limit_errors_sender,
+            size_limit_errors_sender,
             tasks: tasks.clone(),
             owner: Arc::clone(&owner),
         };
@@ -198,8 +200,8 @@ impl Registrar {
     /// failure lasts until an operator acts.
     #[must_use]
     pub fn size_limit_error(&self, identity: &BrokerIdentity) -> Option<String> {
-        let failures = self.size_limit_errors.borrow();
-        let ((_, server), reason) = failures.iter().find(|((broker, _), _)| broker == identity)?;
+        let errors = self.size_limit_errors.borrow();
+        let ((_, server), reason) = errors.iter().find(|((broker, _), _)| broker == identity)?;
         Some(format!("cannot register with the NameServer {server}: {reason}"))
     }
 
@@ -310,8 +312,9 @@ struct RegistrarActor {
     masters_sender: watch::Sender<BTreeMap<BrokerIdentity, MasterAddresses>>,
     members_sender: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
     duplicates_sender: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
-    size_limit_errors: watch::Sender<SizeLimitErrors>,
+    size_limit_errors_sender: watch::Sender<SizeLimitErrors>,
     tasks: Tasks,
+    /// The owner name under which the actor spawns its tasks.
     owner: Arc<str>,
 }
 
@@ -353,7 +356,7 @@ impl RegistrarActor {
             }
             Event::Remove(identity, done) => {
                 self.plan.remove(&identity);
-                self.size_limit_errors.send_modify(|failures| failures.retain(|(broker, _), _| *broker != identity));
+                self.size_limit_errors_sender.send_modify(|errors| errors.retain(|(broker, _), _| *broker != identity));
                 self.removal_waiters.push((vec![identity], done));
             }
             Event::AbandonUnregister(identity) => self.plan.abandon_unregister(&identity),
@@ -369,7 +372,8 @@ impl RegistrarActor {
             Event::SetNameServers(list) => {
                 self.connections.retain(|server, _| list.contains(server));
                 self.warned_networks.retain(|(server, _)| list.contains(server));
-                self.size_limit_errors.send_modify(|failures| failures.retain(|(_, server), _| list.contains(server)));
+                self.size_limit_errors_sender
+                    .send_modify(|errors| errors.retain(|(_, server), _| list.contains(server)));
                 self.plan.set_name_servers(&list, now);
             }
             Event::CallCompleted { call, result } => self.complete_call(&call, result, now),
@@ -412,7 +416,7 @@ impl RegistrarActor {
         let key = (call.payload.registration.identity.clone(), call.server.clone());
         let Some(reason) = size_limit_error else {
             if call.kind == CallKind::Register && matches!(outcome, Outcome::Done | Outcome::SlaveRegistered(_)) {
-                self.size_limit_errors.send_modify(|failures| drop(failures.remove(&key)));
+                self.size_limit_errors_sender.send_modify(|errors| drop(errors.remove(&key)));
             }
             return;
         };
@@ -420,10 +424,10 @@ impl RegistrarActor {
         if !self.plan.brokers().contains(&key.0) || self.plan.status().iter().all(|server| server.address != key.1) {
             return;
         }
-        if !self.size_limit_errors.borrow().contains_key(&key) {
+        if !self.size_limit_errors_sender.borrow().contains_key(&key) {
             tracing::error!(broker = %key.0, name_server = key.1, reason, "the broker cannot register, so its new topics have no routes");
         }
-        self.size_limit_errors.send_modify(|failures| drop(failures.insert(key, reason)));
+        self.size_limit_errors_sender.send_modify(|errors| drop(errors.insert(key, reason)));
     }
 
     fn handle_closed_connections(&mut self) {
@@ -485,6 +489,7 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
     let encode = Computation::new(item_count, move || EncodedBody::new(&payload.registration, payload.topics.as_ref()));
     let body = body.get_or_init(|| compute_pool.run(encode)).await.clone()?;
     // Signing hashes the whole body, so with credentials a large request is also built on the compute pool.
+    // Without credentials, the item count 0 makes the computation run inline.
     let (item_count, payload) =
         (if registration.credentials.is_some() { item_count } else { 0 }, Arc::clone(&call.payload));
     let sign = Computation::new(item_count, move || calls::command(CallKind::Register, &payload.registration, &body));

@@ -422,7 +422,7 @@ fn a_slave_acts_as_master_when_there_is_none() {
 }
 
 #[test]
-fn the_table_is_bounded() {
+fn registrations_beyond_the_limits_or_with_an_invalid_name_or_id_are_refused() {
     let check =
         |limits, steps: &[Step], expected| check_with(Rules::default(), limits, steps.iter().cloned(), expected);
     let two_brokers = [register("a", 0, "h1", 1), register("b", 0, "h2", 2)];

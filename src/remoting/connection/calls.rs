@@ -46,7 +46,8 @@ impl Connection {
         let mut outbox = self.outbox();
         self.check_can_enqueue(&outbox, &command)?;
         command.opaque = outbox.next_opaque();
-        self.enqueue(&mut outbox, Outgoing::Built(command), false);
+        let is_throttled = false;
+        self.enqueue(&mut outbox, Outgoing::Built(command), is_throttled);
         wake_to_write(outbox);
         Ok(())
     }
@@ -124,7 +125,8 @@ impl Connection {
         }
         command.opaque = opaque;
         outbox.calls.insert(opaque, sender);
-        self.enqueue(&mut outbox, Outgoing::Built(command), false);
+        let is_throttled = false;
+        self.enqueue(&mut outbox, Outgoing::Built(command), is_throttled);
         wake_to_write(outbox);
         Ok(opaque)
     }
@@ -143,8 +145,8 @@ impl Connection {
             return Err(PushError::TooLong { length });
         }
         let has_too_many_frames = outbox.commands.len() >= limits.outbox_frames && !self.has_unlimited_calls();
-        // `unthrottled_bytes` excludes responses that carry messages from the store. Those responses cannot pile up,
-        // because the store is read only as fast as the peer receives them.
+        // `unthrottled_bytes` excludes responses that carry messages from the store. Those responses are throttled:
+        // they cannot pile up, because the store is read only as fast as the peer receives them.
         if has_too_many_frames || outbox.unthrottled_bytes >= limits.outbox_bytes {
             return Err(PushError::Full { remote: self.remote(), frames: outbox.commands.len(), bytes: outbox.bytes });
         }

@@ -82,8 +82,8 @@ pub(super) fn topic_or_properties_have_zero_sector(end: PhysicalOffset, topic: &
     spans_zero_sector(topic_at, topic) || spans_zero_sector(properties_at, properties)
 }
 
-/// Returns whether the record ends with a matching `enabledAppendPropCRC` checksum: ten digits, least significant
-/// first, computed over all preceding bytes. Any other property of that name is treated as client data.
+/// Returns whether the record ends with a CRC property whose checksum matches: ten digits, least significant first,
+/// computed over all preceding bytes. Any other property named `__CRC32#` is treated as client data.
 pub(crate) fn has_property_crc(record: &[u8]) -> bool {
     let Some((covered_bytes, crc_property)) = record.split_last_chunk::<CRC_PROPERTY_BYTES>() else { return false };
     *crc_property == property_crc(covered_bytes)

@@ -78,13 +78,13 @@ impl Progress {
         }
     }
 
-    /// Returns the number of log bytes scanned so far and the maximum number to scan.
+    /// Returns the number of log bytes that the replay has scanned so far, and the maximum number to scan.
     #[must_use]
     pub fn scanned_and_total_bytes(&self) -> (u64, u64) {
         (self.bytes_done.load(Ordering::Relaxed), self.bytes_total.load(Ordering::Relaxed))
     }
 
-    /// Returns the number of records scanned so far.
+    /// Returns the number of records that the replay has scanned so far.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.records.load(Ordering::Relaxed)
@@ -134,7 +134,7 @@ impl Store {
         for dir in [&store_options.root, &store_options.commit_log, &store_options.consume_queue()] {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
         }
-        let lock = lock(options, disk.as_ref())?;
+        let lock = lock_store(options, disk.as_ref())?;
         // A replica quarantines log data by copying it aside before a truncation. If a crash interrupted that, delete
         // the incomplete copy.
         remove_incomplete_quarantine(disk.as_ref(), &store_options.root);
@@ -187,7 +187,7 @@ impl LockGuard for Locks {}
 
 /// Locks the root with Java's lock file. Also locks the commit log and consume queue directories, since two stores with
 /// different roots may share these directories through a link or a mount.
-fn lock(options: &Options, disk: &dyn Disk) -> Result<Box<dyn LockGuard>, Error> {
+fn lock_store(options: &Options, disk: &dyn Disk) -> Result<Box<dyn LockGuard>, Error> {
     const ROOT_CONFIG_KEY: &str = "storePathRootDir";
     let store = &options.store;
     let mut locks = vec![disk.lock(&store.lock()).map_err(Error::lock(&store.lock(), ROOT_CONFIG_KEY))?];

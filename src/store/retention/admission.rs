@@ -1,5 +1,5 @@
 //! Admission control: checks appends against the limits from the last disk usage check (`disk_limits.rs`). The warning
-//! level is `diskSpaceWarningLevelRatio`.
+//! level (`diskSpaceWarningLevelRatio`) is the disk usage above which sends are rejected.
 //!
 //! An append has one of three priorities. `Send` (a new message) is allowed until the log reaches the position
 //! `send_limit_offset`. `PendingWork` (work that the broker has already accepted, such as the delivery of a delayed
@@ -115,6 +115,7 @@ impl Store {
         let limits = QueueLimits::new(inodes, self.shared.settings().retention.disk_warning_percent, queues_with_files);
         let lacks_inodes = self.shared.queues.created_count() >= limits.refuse_at_queue_count;
         let root = self.shared.options.store.root.display();
+        // Log only when a shortage of inodes begins or ends.
         match (self.admission.lacks_inodes, inodes.filter(|_| lacks_inodes)) {
             (false, Some(Inodes { total, available })) => tracing::warn!(
                 %root,
@@ -134,7 +135,8 @@ impl Store {
     /// queues, so that the disk usage check counts their inodes.
     pub(crate) fn check_disk_limits(&mut self) {
         if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.send_limit_offset {
-            self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK_DESCRIPTION)), &mut Vec::new());
+            let mut ignored_events = Vec::new();
+            self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK_DESCRIPTION)), &mut ignored_events);
         }
         if self.shared.queues.created_count() >= self.admission.queue_limits.checkpoint_at_queue_count {
             self.admission.queue_limits.checkpoint_at_queue_count = u64::MAX;

@@ -3,8 +3,7 @@
 //!
 //! A new master's users may be outdated: a Raft election compares only commit logs, and a restarted master has missed
 //! the changes made on its slaves. It could then allow access that was revoked, so it delays its clients' requests
-//! until enough replicas have reported their users. This phase is called collecting. Afterwards the master's users are
-//! "current".
+//! until enough replicas have reported their users. This phase is called collecting.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -88,7 +87,7 @@ pub(super) struct RoleSession {
     pub(super) id: i64,
     /// The role that the broker has during this session.
     pub(super) role: SyncRole,
-    /// On a master, whether it has finished collecting.
+    /// On a master, whether it has finished collecting the users of its replicas.
     pub(super) has_collected_users: bool,
     /// On a slave, the state of its replication of users.
     pub(super) sync_state: UserSyncState,
@@ -232,8 +231,8 @@ impl UserService {
         self.leading_term().is_some_and(|term| term != self.users_complete_in_term.load(Ordering::Acquire))
     }
 
-    /// Holds a request until the users are current. If they have not changed meanwhile, the request proceeds. Otherwise
-    /// it is refused as busy, so that the client's retry is checked against the new users.
+    /// Holds a request until collecting has finished. If the users have not changed meanwhile, the request proceeds.
+    /// Otherwise it is refused as busy, so that the client's retry is checked against the new users.
     pub(crate) fn delay(self: &Arc<UserService>, request: Request, proceed: impl FnOnce(Request) + Send + 'static) {
         let (service, revision) = (Arc::clone(self), self.storage.snapshot().revision);
         self.spawn(async move {
@@ -280,14 +279,14 @@ pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
             expects_slave: total_replicas > 1 || is_sync && required_replicas > 1 || ha.group.is_pre_online(),
         }
     };
-    let mut links = std::collections::BTreeMap::new();
+    let mut link_ages = std::collections::BTreeMap::new();
     for (_, link) in ha.log.progress.sessions() {
         let age = Duration::from_millis(u64::try_from(context.time.steady.since(link.opened_at)).unwrap_or(0));
-        links.insert(link.replica, age);
+        link_ages.insert(link.replica, age);
     }
     let id = |replica| match replica {
         FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id) => Some(id),
         FollowerIdentity::Host(_) => None,
     };
-    ReplicaGroupView { mode, links: links.into_iter().map(|(replica, age)| (id(replica), age)).collect() }
+    ReplicaGroupView { mode, links: link_ages.into_iter().map(|(replica, age)| (id(replica), age)).collect() }
 }

@@ -3,7 +3,7 @@
 //!
 //! A *scan* is a store read that runs outside the broker's actor. The service's `write_buffer` collects a turn's
 //! responses and revive records (checkpoints and acks). Each start of the service is a new *run* with its own id, and
-//! the service is *loaded* once it has replayed the revive topic. A *lease* is the record of one in-flight message.
+//! the service is *loaded* once it has replayed the revive topic. A *lease* is the state of one in-flight message.
 
 pub(crate) mod admin;
 pub mod assignment;
@@ -142,6 +142,7 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
             respond_after_durable(core, responses, appended.end, actions);
         }
         (AppendPurpose::ReviveRecord { responses, .. }, service, result) => {
+            // The append failed, or the run of the service that requested it has ended.
             let error = result.err().unwrap_or_else(not_loaded_error);
             if service.is_some() {
                 tracing::warn!(broker = %cx.broker.identity, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
@@ -240,6 +241,7 @@ fn durable_offset_for(core: &Core, durability: Durability) -> PhysicalOffset {
 fn broker_progress(core: &Core) -> BrokerProgress {
     let (view, respondable_end) = (&core.context.view, durable_offset_for(core, response_durability(core)));
     BrokerProgress {
+        // On a slave that acts as master, commits of POP offsets do not wait for the commit log to become durable.
         durable_end: if core.context.is_slave() {
             PhysicalOffset(i64::MAX)
         } else {

@@ -135,9 +135,9 @@ impl ActorHost {
         }
     }
 
-    /// Wraps a store job for the pool. Commit log fsyncs are the only jobs for which `device()` is set. They are
-    /// combined with the fsyncs of other brokers on the same disk device. The callback's `is_durable` is true if the
-    /// shared fsync has already made this job's data durable.
+    /// Wraps a store job for the pool. Commit log fsyncs are the only jobs for which `log_sync_device()` is set.
+    /// They are combined with the fsyncs of other brokers on the same disk device. The callback's `is_durable` is true
+    /// if the shared fsync has already made this job's data durable.
     pub(super) fn wrap_store_job(&self, job: crate::store::Job) -> Job {
         let (disk, task_result_sender) =
             (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
