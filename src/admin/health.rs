@@ -62,6 +62,7 @@ pub struct BrokerHealth {
 /// What one broker reported. Only masters are asked for their replication status and configuration.
 struct Report {
     broker: Broker,
+    /// The broker's runtime statistics, or the error of the query that failed.
     runtime: Result<RuntimeInfo, Error>,
     replication: Option<HaRuntimeInfo>,
     config: BTreeMap<String, String>,
@@ -197,6 +198,7 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
+    /// Builds the report of the broker with id `id` in replica group `a`.
     fn report(id: i64, disk_used_ratio: &str) -> Report {
         let broker = Broker { cluster: "c".into(), name: "a".into(), id, address: format!("host:{id}") };
         let runtime = Ok(RuntimeInfo(table(&[("commitLogDiskRatio", disk_used_ratio)])));
@@ -204,7 +206,7 @@ mod tests {
     }
 
     /// Builds a master's report. `in_sync` has one flag for each connected slave.
-    fn master(in_sync: &[bool], config: &[(&str, &str)]) -> Report {
+    fn master_report(in_sync: &[bool], config: &[(&str, &str)]) -> Report {
         let slave = |in_sync: &bool| HaConnectionRuntimeInfo { in_sync: *in_sync, ..Default::default() };
         let ha_connection_info = in_sync.iter().map(slave).collect();
         let replication = Some(HaRuntimeInfo { master: true, ha_connection_info, ..Default::default() });
@@ -213,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_master_with_its_slave_in_sync_is_healthy() {
-        assert!(problems_of_group(&[master(&[true], &[("totalReplicas", "2")]), report(1, "0.89")]).is_empty());
+        assert!(problems_of_group(&[master_report(&[true], &[("totalReplicas", "2")]), report(1, "0.89")]).is_empty());
     }
 
     #[test]
@@ -222,10 +224,10 @@ mod tests {
         for (reports, problem) in [
             (vec![report(1, "0.5")], "a has no master, so it accepts no messages"),
             (vec![report(0, "0.95")], "the disk of a (host:0) is 95% full, so it accepts no messages"),
-            (vec![master(&[false], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
-            (vec![master(&[], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
-            (vec![master(&[], &[("totalReplicas", "2")])], "only 1 of the 2 replicas of a are registered"),
-            (vec![master(&[true], &dledger), report(2, "0.5")], "only 2 of the 3 replicas of a are registered"),
+            (vec![master_report(&[false], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
+            (vec![master_report(&[], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
+            (vec![master_report(&[], &[("totalReplicas", "2")])], "only 1 of the 2 replicas of a are registered"),
+            (vec![master_report(&[true], &dledger), report(2, "0.5")], "only 2 of the 3 replicas of a are registered"),
         ] {
             assert_eq!(problems_of_group(&reports), [problem]);
         }

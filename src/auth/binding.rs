@@ -38,7 +38,8 @@ pub fn require_topic_match(command: &mut Command) {
     }
 }
 
-/// The messages that a request may reach by commit log offset: those of one topic, or by default all.
+/// The messages that a request may reach by commit log offset: those of one topic or, for `None` (the default), those
+/// of all topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordScope(Option<Box<str>>);
 
@@ -50,7 +51,8 @@ impl RecordScope {
     }
 
     /// Returns the scope of a request that names `topic`. The scope is unrestricted if the request is not marked. It is
-    /// also unrestricted if the request names no topic, because such a request was authorized for all topics.
+    /// also unrestricted if the request names no topic, because such a request was authorized for all topics. For a
+    /// lite topic, the scope is its parent topic.
     #[must_use]
     pub fn new(command: &Command, topic: Option<&str>) -> RecordScope {
         let topic = super::rights::non_blank(topic).filter(|_| RecordScope::is_bound_to_named_topic(command));

@@ -2,8 +2,8 @@
 //!
 //! Each limit is a token bucket that holds one second's worth of tokens. A request is admitted while the bucket is not
 //! empty and is then charged in full, even if that leaves a debt. A message that is larger than the bucket therefore
-//! still passes, and a fetch can be charged after its size is known. The long-term rate is the configured one in both
-//! cases.
+//! still passes, and a fetch can be charged after its size is known. In both cases, the long-term rate is still the
+//! configured rate.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -152,7 +152,7 @@ impl fmt::Display for QuotaExceeded {
 
 impl std::error::Error for QuotaExceeded {}
 
-/// The totals of one user or topic since the start.
+/// The totals of one user or topic since the buckets were created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// The messages and bytes that were charged against the quota.
@@ -330,7 +330,8 @@ mod tests {
 
     const ONE_MESSAGE: Amount = Amount { messages: 1, bytes: 100 };
 
-    fn rates(messages: u64, bytes: u64) -> Rates {
+    /// Returns rates with a default of `messages` and `bytes` per second. Zero means unlimited.
+    fn default_rates(messages: u64, bytes: u64) -> Rates {
         Rates { default: Rate { messages, bytes }, named: BTreeMap::new() }
     }
 
@@ -353,7 +354,7 @@ mod tests {
 
     #[test]
     fn bucket_holds_one_second_and_refills_at_the_rate() {
-        let mut buckets = buckets(rates(10, 0), Rates::default());
+        let mut buckets = buckets(default_rates(10, 0), Rates::default());
         assert_eq!(count_admitted(&mut buckets, 0, ("ann", "T"), ONE_MESSAGE), 10);
         assert_eq!(count_admitted(&mut buckets, 300, ("ann", "U"), ONE_MESSAGE), 3);
         assert_eq!(count_admitted(&mut buckets, 300, ("bob", "T"), ONE_MESSAGE), 10);
@@ -362,7 +363,7 @@ mod tests {
 
     #[test]
     fn oversized_message_passes_and_its_debt_is_repaid() {
-        let mut buckets = buckets(Rates::default(), rates(0, 1000));
+        let mut buckets = buckets(Rates::default(), default_rates(0, 1000));
         assert_eq!(count_admitted(&mut buckets, 0, ("ann", "T"), Amount { messages: 1, bytes: 5000 }), 1);
         let refusal = buckets.check(Duration::from_secs(4), None, "T").unwrap_err();
         assert_eq!(refusal.to_string(), "the send quota of topic T is 1000 bytes per second");
@@ -371,7 +372,7 @@ mod tests {
 
     #[test]
     fn send_refused_by_a_topic_quota_is_not_charged_to_the_user() {
-        let mut buckets = buckets(rates(10, 0), rates(4, 0));
+        let mut buckets = buckets(default_rates(10, 0), default_rates(4, 0));
         assert_eq!(
             ["A", "A", "B", "C"].map(|topic| count_admitted(&mut buckets, 0, ("ann", topic), ONE_MESSAGE)),
             [4, 0, 4, 2]
@@ -380,7 +381,7 @@ mod tests {
 
     #[test]
     fn named_rate_replaces_the_default_and_internal_topics_are_exempt_from_the_default() {
-        let mut topics = rates(5, 0);
+        let mut topics = default_rates(5, 0);
         topics.named.insert("Free".to_owned(), Rate::default());
         topics.named.insert("%RETRY%slow".to_owned(), Rate { messages: 2, bytes: 0 });
         let mut buckets = buckets(Rates::default(), topics);
@@ -393,7 +394,7 @@ mod tests {
 
     #[test]
     fn topics_beyond_the_bucket_limit_share_one_bucket_until_idle_ones_are_evicted() {
-        let mut buckets = buckets(Rates::default(), rates(1, 0));
+        let mut buckets = buckets(Rates::default(), default_rates(1, 0));
         let admitted_per_topic = (0..BUCKETS_MAX + 50)
             .map(|number| count_admitted(&mut buckets, 0, ("ann", &format!("T{number}")), ONE_MESSAGE));
         assert_eq!(admitted_per_topic.sum::<usize>(), BUCKETS_MAX + 1, "the last 50 topics share one bucket");

@@ -109,7 +109,7 @@ fn local_broker_document(
 ) -> Option<Document> {
     let file = proxy::text_value(proxy_table, "brokerConfigPath").map(Path::new);
     let file = file.or(options.default_broker_file.as_deref());
-    let mut table = read_table(file, false, host_env, errors)?;
+    let mut table = read_table(file, /* is_json */ false, host_env, errors)?;
     // As in Java, the broker uses the Proxy's NameServers instead of those in its own file. The Proxy takes them from
     // `namesrvAddr`, or else from the environment variable NAMESRV_ADDR.
     let from_environment = (host_env.var)("NAMESRV_ADDR").filter(|addresses| !addresses.trim().is_empty());
@@ -196,6 +196,7 @@ fn take_exporter_address(table: &mut RawTable, bind: Option<&str>) -> Option<Raw
     Some(properties_entry("listen", &address, location))
 }
 
+/// Returns line 1 of `file`, or of the placeholder `NO_FILE` if there is no file.
 fn start_of_file(file: Option<&Path>) -> SourceLocation {
     SourceLocation { file: Arc::from(file.unwrap_or(Path::new(NO_FILE))), line: 1 }
 }

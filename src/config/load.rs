@@ -218,7 +218,7 @@ pub(super) fn build(
     }
     warn_overridden_name_servers(&container, &brokers, &mut diagnostics.warnings);
     let http = build_http(document, diagnostics);
-    let uses_tls = sets_use_tls(&container, namesrv.as_ref(), controller.as_ref(), &brokers);
+    let uses_tls = any_component_sets_use_tls(&container, namesrv.as_ref(), controller.as_ref(), &brokers);
     let tls = tls::build(document.tls.as_ref(), file_start, uses_tls, host_env, diagnostics)?;
     let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, &tls, host_env, diagnostics));
     if proxy::is_standalone(document) {
@@ -271,7 +271,7 @@ fn check_not_empty(file_start: &SourceLocation, document: &Document, config: &Co
     }
 }
 
-fn sets_use_tls(
+fn any_component_sets_use_tls(
     container: &Container,
     namesrv: Option<&Namesrv>,
     controller: Option<&Controller>,
@@ -395,7 +395,7 @@ fn build_http(document: &Document, diagnostics: &mut Diagnostics) -> Option<Http
 
 /// The raw configuration of one broker, without `[defaults]`.
 struct BrokerSource {
-    /// Location of the broker's keys: its `[[broker]]` table or, without one, its `.conf` file.
+    /// Location of the broker's keys: its `[[broker]]` table or, if it has no such table, its `.conf` file.
     location: SourceLocation,
     /// Location of the broker's declaration in the main file.
     declared_at: SourceLocation,
@@ -427,6 +427,7 @@ impl BrokerSource {
     }
 }
 
+/// Collects the brokers that the `[[broker]]` tables, a standalone broker's file and `brokerConfigPaths` declare.
 fn broker_sources(
     document: &Document,
     process: Option<&ProcessConfig>,
@@ -497,6 +498,7 @@ pub(super) fn resolve_relative_to(location: &SourceLocation, path: &str) -> Path
     }
 }
 
+/// Reads a `.conf` file. `referenced_at` is the location of the key that names the file, which an error refers to.
 pub(super) fn read_conf(
     path: &Path,
     referenced_at: Option<&SourceLocation>,

@@ -99,6 +99,7 @@ impl EpochLog {
 mod tests {
     use super::*;
 
+    /// Builds epochs from pairs of epoch number and start offset.
     fn epochs(list: &[(i32, i64)]) -> Epochs {
         Epochs::new(list.iter().map(|&(number, start)| Epoch { number, start: PhysicalOffset(start) }))
     }
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_are_saved_only_after_a_successful_write() {
+    fn epochs_count_as_saved_only_after_a_successful_write() {
         let mut epoch_log = EpochLog::default();
         assert_state(&mut epoch_log, true, None);
         epoch_log.adopt(epochs(&[(1, 0)]));

@@ -7,7 +7,7 @@
 //!  store view --> sender (pure) --frames-->  link  --frames--> follower (pure) --> store.append_replicated
 //!  progress <-- checked offset <--reports-- link <--reports-- appended or flushed offset
 //!     |
-//!     +--> ack: held by enough replicas --> responses to producers
+//!     +--> ack: enough replicas have the bytes --> responses to producers
 //! ```
 //!
 //! The log is a sequence of bytes with a list of [`epochs`], each of which is the range that one leader wrote. A

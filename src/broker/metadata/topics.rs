@@ -2,7 +2,7 @@
 //!
 //! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. The commit log
 //! records of the changes are built from the undo log. Updates that change nothing also enter the undo log, so that
-//! they are appended and committed like any other.
+//! they are appended and committed like real changes.
 //!
 //! The table's *version* is RocketMQ's `DataVersion`, which NameServers and slaves compare. A *revision* is a value of
 //! the table's local change counter, and is used to tell whether a change has been saved to `topics.json`.
@@ -42,7 +42,8 @@ pub struct Topics {
     /// Whether the version comes from the master, in which case local changes do not advance it. The flag has no effect
     /// while the undo log is enabled (DLedger mode), because each member then advances its own version.
     uses_master_version: bool,
-    /// The revision of the last change that concerned all topics, such as a change of role.
+    /// The revision of the last change that concerned all topics, such as a change of role. Such a change inserts its
+    /// topics with revision 0, because `revision_of` returns at least this value.
     table_wide_revision: u64,
     /// The revision up to which all changes are known to be saved in `topics.json`.
     saved_revision: u64,
@@ -465,7 +466,12 @@ mod tests {
 
     /// Asserts the queue count of topic `t` in memory and in the file, and the commit log offset up to which the file
     /// contains the committed changes.
-    fn check(topics: &Topics, queues_in_memory: Option<i32>, queues_in_file: Option<i32>, committed_offset: i64) {
+    fn assert_state(
+        topics: &Topics,
+        queues_in_memory: Option<i32>,
+        queues_in_file: Option<i32>,
+        committed_offset: i64,
+    ) {
         let file: TopicsFile = json::from_java(&topics.to_json()).unwrap();
         let actual = (
             topics.get("t").map(|(_, topic)| topic.write_queue_nums),
@@ -482,24 +488,25 @@ mod tests {
         take_dirty(&mut topics);
         topics.put(START, topic(1));
         topics.put(START, topic(2));
+        // `take_unwritten` returns the changes that still need a commit log record.
         assert_eq!(topics.take_unwritten().len(), 2);
-        check(&topics, Some(2), None, 0);
+        assert_state(&topics, Some(2), None, 0);
         assert!(!take_dirty(&mut topics), "nothing is committed");
         // The last argument of `commit` is whether the change is already in the undo log.
         topics.commit(START, PhysicalOffset(100), "t", Some(topic(1).into()), true);
-        check(&topics, Some(2), Some(1), 100);
+        assert_state(&topics, Some(2), Some(1), 100);
         assert!(take_dirty(&mut topics));
         topics.remove(START, "t");
         topics.undo(START);
-        check(&topics, Some(2), Some(1), 100);
+        assert_state(&topics, Some(2), Some(1), 100);
         topics.undo(START);
-        check(&topics, Some(1), Some(1), 100);
+        assert_state(&topics, Some(1), Some(1), 100);
         // A change made by another leader.
         topics.commit(START, PhysicalOffset(200), "t", None, false);
-        check(&topics, None, None, 200);
+        assert_state(&topics, None, None, 200);
         topics.apply_uncommitted(START, "t", Some(topic(3).into()));
         assert_eq!(topics.take_unwritten(), []);
-        check(&topics, Some(3), None, 200);
+        assert_state(&topics, Some(3), None, 200);
         assert_eq!(topics.registration(6).snapshot.version.state_version, 0);
     }
 

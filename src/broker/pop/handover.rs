@@ -37,8 +37,8 @@ pub(super) struct HandoverRecord {
 }
 
 impl PopState {
-    /// On an acting master, returns the encoded checkpoints and acks to hand over. The result is empty if there are
-    /// none or if they exceed the size limit.
+    /// On an acting master, returns the encoded checkpoints and acks to hand over, and marks them as handed over. The
+    /// result is empty if there are none. It is also empty, and nothing is marked, if they exceed the size limit.
     #[must_use]
     pub fn hand_over(&mut self, context: &BrokerContext) -> Bytes {
         let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_replay_complete)
@@ -90,6 +90,8 @@ impl PopService {
         }
     }
 
+    /// Encodes the acks and checkpoints as commit log records. Returns `None` if a record cannot be encoded or if the
+    /// records exceed `HANDOVER_BYTES_MAX`.
     fn encode_handover(&self, context: &BrokerContext) -> Option<Bytes> {
         let builder = self.record_builder(context);
         let acks = self.acks_for_master.iter().map(|(key, offset)| builder.ack(key, &[*offset]));
@@ -120,6 +122,7 @@ impl PopService {
                 }
             }
             ReviveRecord::Ack { queue, pop_time, offsets } => {
+                // An ack does not apply to a message that was popped again after `pop_time`.
                 for offset in offsets {
                     if self.pop_time_of(&queue, offset).is_some_and(|current_pop_time| current_pop_time <= pop_time) {
                         self.finish_message(&queue, offset, cx);
@@ -154,6 +157,7 @@ impl PopService {
         self.on_cursor_moved(&queue, cx);
     }
 
+    /// Returns when the message at `offset` was last popped, or `None` if it is not in flight.
     fn pop_time_of(&self, queue: &GroupQueue, offset: QueueOffset) -> Option<Millis> {
         self.leases.find(queue, offset).map(|(_, checkpoint, _)| checkpoint.key.pop_time)
     }

@@ -1,6 +1,6 @@
 //! Acks of ordered pops, which take effect in queue order (Java: `QueueLevelConsumerManager`). A *lease* is the record
-//! of one in-flight message, and to *release* it is to end it. Ordered leases are *pinned*: the group's consumer offset
-//! must not pass them.
+//! of one in-flight message, and to *release* a lease is to end it. Ordered leases are *pinned*: the group's consumer
+//! offset must not pass them.
 //!
 //! The *head* is the first ordered message in flight. An ack of a later message is deferred: the message stays in
 //! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks after it take effect. If
@@ -61,14 +61,15 @@ impl PopService {
         }
         self.add_checkpoint(checkpoint.with_deferred_ack());
         if self.leases.cursor(queue).is_some_and(|cursor| !cursor.is_blocked()) {
+            // No unacknowledged message blocks the queue any longer, so waiting long polls may pop again.
             self.polls.wake_for_physical_topic(&queue.topic_group);
         }
         true
     }
 
     /// Ends the lease of a message. If the message is the head, the deferred acks directly after it take effect too.
-    /// This stops at a message that was last delivered before the head was redelivered: that message must be consumed
-    /// again, after the head, to keep the order.
+    /// The release stops at a message that was last delivered before the head was redelivered: that message must be
+    /// consumed again, after the head, to keep the order.
     pub fn release_with_deferred_acks(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         let head_delivered_at =
             self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);

@@ -33,7 +33,7 @@ pub(super) fn without_stale_properties(
         stale.push(key::TRANSACTION_PREPARED);
     }
     // Remove the WAIT=false that a broker sets on a retry. The response to the new message must wait for the flush and
-    // for replication like any other.
+    // for replication, as for any other send.
     if properties::get(client_properties, key::RETRY_TOPIC).is_some() {
         stale.push(key::WAIT_STORE_MSG_OK);
     }
@@ -91,7 +91,7 @@ fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_proper
 /// destination. A committed message that a consumer has retried also has `REAL_TOPIC`, but together with `RETRY_TOPIC`.
 fn has_stale_transaction_flag(header: &SendRequest<'_>, client_properties: &str) -> bool {
     let has = |name| properties::get(client_properties, name).is_some();
-    let is_of_other_group = !header.producer_group.is_empty()
+    let is_from_other_group = !header.producer_group.is_empty()
         && properties::get(client_properties, key::PRODUCER_GROUP).is_some_and(|group| group != header.producer_group);
-    is_of_other_group && has(key::TRANSACTION_ID) && (!has(key::REAL_TOPIC) || has(key::RETRY_TOPIC))
+    is_from_other_group && has(key::TRANSACTION_ID) && (!has(key::REAL_TOPIC) || has(key::RETRY_TOPIC))
 }

@@ -8,9 +8,9 @@
 //! A *rescue round* only copies the half messages that retention is about to delete, without asking producers. A slave
 //! acting as master cannot write, so it forwards each half message to another master (an *escape*).
 //!
-//! A half message (a *half* in names) is *inherited* if it was stored before this broker took on its current role. A
-//! *turn* is one batch of events processed by the broker's actor. A record is *dispatched* once it is in its consume
-//! queue.
+//! A half message (a *half* in names) is *inherited* (`is_replayed`) if it was stored before this broker took on its
+//! current role. A *turn* is one batch of events processed by the broker's actor. A record is *dispatched* once it is
+//! in its consume queue.
 
 use std::collections::VecDeque;
 
@@ -107,6 +107,7 @@ impl Checker {
 }
 
 impl Transactions {
+    /// Starts a round or its next step if one is due, by requesting a read of the next batch of half messages.
     pub(super) fn advance_check_round(
         &mut self,
         context: &BrokerContext,
@@ -171,7 +172,7 @@ impl Transactions {
 
     /// Returns whether no half message is being read or forwarded to another master, and the transaction checkpoint has
     /// advanced past all forwarded ones. That checkpoint is the offset at which the next replay of the commit log would
-    /// begin. It is ignored while a replay is running.
+    /// begin. The condition on the checkpoint does not apply while a replay is running.
     #[must_use]
     pub fn is_checker_idle(&self) -> bool {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
@@ -212,6 +213,7 @@ impl Transactions {
                 context.time.steady.plus(if halves.len() < HALVES_PER_STEP_MAX { 0 } else { STEP_PAUSE_MILLIS });
         }
         let is_rescue = self.checker.running.is_some_and(|round| round.is_rescue);
+        // The disk space that remains for copies of half messages.
         let mut free_bytes = context.view.bytes_available_for_sends();
         for (offset, stored_half) in halves {
             let bytes = stored_half.as_ref().map_or(0, |stored_half| record::size_of(&stored_half.message.as_record()));

@@ -31,7 +31,8 @@ const RETRY_MILLIS: i64 = 1_000;
 /// The maximum number of half message offsets in one op record, which keeps its body within 1 KiB.
 const OFFSETS_PER_OP_RECORD_MAX: usize = 48;
 
-/// Where a chunk starts: the first at a half message, given by its queue offset, and later ones at a commit log offset.
+/// Where a chunk starts. The first chunk starts at a half message, given by its queue offset. Later chunks start at a
+/// commit log offset.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReplayStart {
     Half(QueueOffset),
@@ -50,7 +51,7 @@ enum ReplayEntry {
     Half(ReplayedHalf),
     /// An op record's mark that the half message at this queue offset is finished.
     OpRecord(QueueOffset),
-    /// A committed message, with the commit log offset of the half message that it names.
+    /// A committed message, with the commit log offset of its half message (`preparedTransactionOffset`).
     Committed(Fingerprint, PhysicalOffset),
     /// A message in the topic to which given-up transactions are moved.
     GivenUp(Fingerprint),
@@ -59,8 +60,10 @@ enum ReplayEntry {
 #[derive(Debug)]
 struct ReplayedHalf {
     topic: Arc<str>,
+    /// The half message's offsets in the half message queue and in the commit log.
     offsets: (QueueOffset, PhysicalOffset),
     store_time: Millis,
+    /// The check immunity time that the producer has set, if any.
     immunity_millis: Option<i64>,
     fingerprint: Fingerprint,
     is_copy: bool,
@@ -228,6 +231,7 @@ impl Transactions {
     }
 }
 
+/// Reads about `CHUNK_BYTES` of the commit log from `start`, but not beyond `end`, and returns the transaction records.
 pub(super) fn read_chunk(
     view: &View,
     start: ReplayStart,
@@ -239,7 +243,7 @@ pub(super) fn read_chunk(
         // If the half message's queue entry has expired or is corrupt, replay the whole commit log.
         ReplayStart::Half(offset) => view
             .queue_entry(TRANSACTION_HALF, TRANSACTION_QUEUE_ID, offset, read_mode)?
-            .map_or(PhysicalOffset(0), |unit| unit.physical_offset),
+            .map_or(PhysicalOffset(0), |entry| entry.physical_offset),
     };
     let mut entries = Vec::new();
     let next = view.walk(from..end, CHUNK_BYTES, read_mode, &mut |record| collect_entries(record, &mut entries))?;

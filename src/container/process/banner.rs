@@ -81,7 +81,7 @@ fn browsable_address(address: SocketAddr) -> SocketAddr {
 
 /// Returns the text of the ROLE column. In Controller mode, it is the elected role and the epoch. In a DLedger group,
 /// whose Raft status is in `standing`, it is the Raft role and the term. Otherwise it is the configured role.
-fn role(broker: &BrokerStatus) -> String {
+fn role_text(broker: &BrokerStatus) -> String {
     if let Some(replica) = broker.controller_mode_status() {
         return format!("{} epoch {}", broker.role_now(), replica.epoch);
     }
@@ -103,7 +103,7 @@ fn row(broker: &BrokerStatus) -> [String; 6] {
     };
     [
         broker.display_name(),
-        role(broker),
+        role_text(broker),
         broker.endpoint.clone(),
         messages,
         ready_after,

@@ -109,7 +109,7 @@ pub struct Table {
     /// The number of queue entries, one for each pair of topic and broker name.
     queue_data_count: usize,
     /// Broker names whose write permission an operator has removed with `mqadmin wipeWritePerm`; registrations do not
-    /// restore it.
+    /// restore the permission.
     unwritable: BTreeSet<Arc<str>>,
     /// Incremented whenever a route or another query result may have changed.
     revision: u64,
@@ -129,6 +129,7 @@ struct Group {
 struct Member {
     address: String,
     ha_address: String,
+    /// The broker's addresses for clients in other networks (see `networks.rs`).
     network_addresses: NetworkAddresses,
     /// The version of the topic table that the broker registered last.
     version: DataVersion,

@@ -32,6 +32,7 @@ pub struct UnreadableFrame {
 #[cold]
 pub fn skip_unreadable(input: &mut BytesMut, error: FrameError) -> Result<UnreadableFrame, FrameError> {
     let Some((serialize_type, header, frame_bytes)) = split_frame(input) else { return Err(error) };
+    // Serialize type 0 is JSON, and 1 is RocketMQ's binary format.
     let envelope = match serialize_type {
         0 => match json_envelope(header) {
             None if !is_json_object(header) => return Err(error),
@@ -56,6 +57,7 @@ fn is_json_object(header: &[u8]) -> bool {
     header.trim_ascii_start().starts_with(b"{") && json::from_request::<IgnoredAny>(header).is_ok()
 }
 
+/// Reads the envelope from a JSON header. If the header cannot be parsed, its text is searched for the fields instead.
 fn json_envelope(header: &[u8]) -> Option<Command> {
     #[derive(Default, Deserialize)]
     #[serde(default)]

@@ -127,12 +127,12 @@ fn a_frame_takes_as_many_envelopes_as_fit() {
 
 #[test]
 fn encoding_matches_the_documented_layout() {
-    let check = |message: Message, expected: &[u8]| {
+    let assert_encoding = |message: Message, expected: &[u8]| {
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         assert_eq!(bytes, expected);
     };
-    check(Message::TakeOver { term: Term(0x0102_0304) }, &[7, 1, 2, 3, 4]);
+    assert_encoding(Message::TakeOver { term: Term(0x0102_0304) }, &[7, 1, 2, 3, 4]);
     let mut membership = Membership::initial([MemberId(1), MemberId(2)]);
     membership.learners.insert(MemberId(5));
     let log = LogEnd { epoch: Term(3), end: PhysicalOffset(0x0A0B) };
@@ -142,7 +142,7 @@ fn encoding_matches_the_documented_layout() {
         &[3, 0, 0, 0, 4, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0x0A, 0x0B, 1][..],
         &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 2, 1, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 5],
     ];
-    check(Message::Vote { term: Term(4), log, membership, takes_over: true }, &expected.concat());
+    assert_encoding(Message::Vote { term: Term(4), log, membership, takes_over: true }, &expected.concat());
 }
 
 #[test]

@@ -37,7 +37,8 @@ use crate::protocol::requests;
 use crate::remoting::{Client, Connection, ConnectionId, Greeter, Request, Service, handshake};
 use relay::Relay;
 
-/// The first bytes of the HTTP/2 preface. They cannot start a remoting frame, whose length would then exceed 1 GiB.
+/// The first bytes of the HTTP/2 preface. No remoting frame starts with them: read as a frame length, they exceed
+/// 1 GiB.
 const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 
 /// Opens the Proxy's remoting port.

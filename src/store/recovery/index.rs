@@ -40,10 +40,10 @@ pub(super) fn load_index(
             // The file was created with other size settings or never finished. Losing index data is acceptable, but
             // misreading it is not.
             tracing::warn!(path = %path.display(), bytes = entry.len, expected = index.file_bytes(), "deleting an index file of the wrong size; its keys can no longer be queried");
-            remove(index, disk, name, &path)?;
+            remove_file(index, disk, name, &path)?;
             continue;
         }
-        let file = index.open(name, false)?;
+        let file = index.open(name, /* create */ false)?;
         let mut bytes = [0; Header::BYTES];
         file.read_exact_at(0, &mut bytes).map_err(Error::io("read", &path))?;
         let mut header = Header::from_bytes(&bytes);
@@ -52,7 +52,7 @@ pub(super) fn load_index(
             changed.push(name);
         }
         if header.next_item_number <= 1 {
-            remove(index, disk, name, &path)?;
+            remove_file(index, disk, name, &path)?;
             changed.retain(|other| *other != name);
         } else {
             files.push(IndexFile { name, header });
@@ -74,14 +74,14 @@ pub(in crate::store) fn truncate_index(
     let (mut changed, mut deleted) = (Vec::new(), Vec::new());
     while let Some(last) = files.pop_if(|last| last.header.end_physical_offset >= end.0) {
         let path = index.path_of(last.name);
-        let file = index.open(last.name, false)?;
+        let file = index.open(last.name, /* create */ false)?;
         let header = truncate_file(index, file.as_ref(), last.header, end).map_err(Error::io("truncate", &path))?;
         if header.next_item_number > 1 {
             changed.push(last.name);
             files.push(IndexFile { header, ..last });
             break;
         }
-        remove(index, disk, last.name, &path)?;
+        remove_file(index, disk, last.name, &path)?;
         deleted.push(last.name);
     }
     if !deleted.is_empty() {
@@ -91,13 +91,14 @@ pub(in crate::store) fn truncate_index(
     Ok((changed, deleted))
 }
 
-fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), Error> {
+fn remove_file(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), Error> {
     disk.remove(path).map_err(Error::io("delete", path))?;
     index.close(name);
     Ok(())
 }
 
-/// Keeps the items of records before `log_end` and rebuilds the slots. Returns the new header.
+/// Keeps the items of records before `log_end` and rebuilds the slots. Returns the new header. If no item remains, the
+/// file is left unchanged and the caller must delete it.
 fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalOffset) -> std::io::Result<Header> {
     let mut newest_item_per_slot = vec![0i32; index.slot_count() as usize];
     let mut header = Header { used_slots: 0, next_item_number: 1, ..old };

@@ -51,6 +51,7 @@ pub(crate) enum Truncation {
     Quarantining {
         to: PhysicalOffset,
     },
+    /// The job that truncates the files is running.
     Running,
 }
 
@@ -168,6 +169,7 @@ impl Store {
         // The queue max offsets that the master reported earlier are now outdated. Clearing `reported_ends_position`
         // makes the broker fetch them again.
         (self.truncation, self.reported_ends_position) = (None, None);
+        // Records that were already dispatched are gone, so the timer state may refer to them and must be reset.
         if result.end < self.reput.dispatched() {
             self.timers = timers::TimerScheduler::new(&self.shared);
         }

@@ -44,7 +44,7 @@ pub fn container(port: u16, namesrv: &str, confs: &[PathBuf], http: Option<&str>
 }
 
 /// Returns an mqcontainer configuration with no brokers and a NameServer that listens on `port` and keeps its data in
-/// `dir`.
+/// `dir`. `container_port` is the container's own admin port.
 pub fn namesrv(container_port: u16, port: u16, dir: &Path) -> String {
     let address = format!("127.0.0.1:{port}");
     let kv = dir.join("kvConfig.json");
@@ -58,8 +58,8 @@ pub fn java_container(port: u16, namesrv: &str, confs: &[PathBuf]) -> String {
     format!("listenPort={port}\nnamesrvAddr={namesrv}\nbrokerConfigPaths={}\n", paths.join(":"))
 }
 
-/// Builds the command that runs a Java class with default JVM options and a separate home directory for RocketMQ's log
-/// files.
+/// Builds the command that runs the Java main class `class` with the configuration file `conf` and default JVM options.
+/// RocketMQ writes its log files below `home`.
 pub fn java(class_path: &str, class: &str, conf: &Path, home: &Path) -> Command {
     let mut command = Command::new("java");
     command

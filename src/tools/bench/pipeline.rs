@@ -4,8 +4,8 @@
 //! request. The load generator must cost less than the server that it measures, so its tasks own their sockets: they
 //! queue requests into one buffer, write it at once, and decode all responses from one socket read together.
 //!
-//! Every queued request has exactly one outcome: its response, a timeout or the loss of the connection. The opaque is
-//! the request ID that a response repeats.
+//! Every queued request has exactly one outcome: its response, a timeout or the loss of the connection. A request's
+//! *opaque* is its ID, which the response repeats.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -66,7 +66,7 @@ pub(super) struct Pipeline<T> {
     last_opaque: i32,
     /// The requests that wait for a response, by opaque.
     pending: HashMap<i32, Pending<T>>,
-    /// Failed requests that the caller has not taken yet.
+    /// Failed requests that the caller has not taken yet, each with its `Pending::data` and its error.
     failed: Vec<(Option<T>, CallError)>,
     /// Fires no later than the first deadline in `pending` and the next heartbeat, so no request needs its own timer.
     timer: Pin<Box<Sleep>>,
@@ -357,13 +357,13 @@ mod tests {
         (pipeline, listener.accept().await.unwrap().0, listener)
     }
 
-    fn queue(pipeline: &mut Pipeline<&'static str>, name: &'static str, body_bytes: usize) {
+    fn enqueue_named(pipeline: &mut Pipeline<&'static str>, name: &'static str, body_bytes: usize) {
         let mut command = Command { body: vec![0; body_bytes].into(), ..Command::default() };
         pipeline.enqueue(&mut command, name, pipeline.clock.monotonic());
     }
 
     /// Waits for the next outcome, and returns the request's name with the response code or the error.
-    async fn outcome(pipeline: &mut Pipeline<&'static str>) -> (&'static str, Result<i32, CallError>) {
+    async fn await_outcome(pipeline: &mut Pipeline<&'static str>) -> (&'static str, Result<i32, CallError>) {
         loop {
             if let Some((name, outcome)) = pipeline.next_outcome() {
                 return (name, outcome.map(|response| response.code));
@@ -380,20 +380,21 @@ mod tests {
     #[tokio::test]
     async fn responses_are_matched_by_opaque_and_unknown_ones_are_ignored() {
         let (mut pipeline, mut broker, _listener) = connected_pipeline(NEVER).await;
-        queue(&mut pipeline, "first", 0);
-        queue(&mut pipeline, "second", 0);
+        enqueue_named(&mut pipeline, "first", 0);
+        enqueue_named(&mut pipeline, "second", 0);
         for (opaque, code) in [(2, 20), (2, 21), (99, 0), (1, 10)] {
             write_frame(&mut broker, opaque, FLAG_RESPONSE, code).await;
         }
-        assert_eq!(outcome(&mut pipeline).await, ("second", Ok(20)));
-        assert_eq!(outcome(&mut pipeline).await, ("first", Ok(10)));
+        assert_eq!(await_outcome(&mut pipeline).await, ("second", Ok(20)));
+        assert_eq!(await_outcome(&mut pipeline).await, ("first", Ok(10)));
         assert_eq!(pipeline.pending().count(), 0);
     }
 
     #[tokio::test]
     async fn a_request_from_the_broker_is_rejected() {
         let (mut pipeline, mut broker, _listener) = connected_pipeline(NEVER).await;
-        // Only the second request expects a response.
+        // Code 40 is NOTIFY_CONSUMER_IDS_CHANGED and 307 is GET_CONSUMER_RUNNING_INFO. Only the second request expects
+        // a response.
         write_frame(&mut broker, 6, FLAG_ONEWAY, 40).await;
         write_frame(&mut broker, 7, 0, 307).await;
         let read_frame = async {
@@ -407,23 +408,23 @@ mod tests {
         };
         tokio::select! {
             rejection = read_frame => assert_eq!((rejection.opaque, rejection.code), (7, response::SYSTEM_ERROR)),
-            unexpected = outcome(&mut pipeline) => panic!("{unexpected:?}"),
+            unexpected = await_outcome(&mut pipeline) => panic!("{unexpected:?}"),
         }
     }
 
     #[tokio::test]
     async fn an_invalid_frame_fails_the_pending_requests_and_the_next_request_reconnects() {
         let (mut pipeline, mut broker, listener) = connected_pipeline(NEVER).await;
-        queue(&mut pipeline, "lost", 0);
+        enqueue_named(&mut pipeline, "lost", 0);
         broker.write_all(b"HTTP/1.1 400").await.unwrap();
-        assert_eq!(outcome(&mut pipeline).await, ("lost", Err(CallError::Closed(CloseReason::BadFrame))));
-        queue(&mut pipeline, "next", 0);
+        assert_eq!(await_outcome(&mut pipeline).await, ("lost", Err(CallError::Closed(CloseReason::BadFrame))));
+        enqueue_named(&mut pipeline, "next", 0);
         let respond = async {
             let mut broker = listener.accept().await.unwrap().0;
             write_frame(&mut broker, 2, FLAG_RESPONSE, 0).await;
             broker
         };
-        assert_eq!(tokio::join!(outcome(&mut pipeline), respond).0, ("next", Ok(0)));
+        assert_eq!(tokio::join!(await_outcome(&mut pipeline), respond).0, ("next", Ok(0)));
     }
 
     #[tokio::test]
@@ -432,8 +433,8 @@ mod tests {
         // Together, the requests exceed the socket buffers.
         for _ in 0..8 {
             assert!(pipeline.has_capacity());
-            queue(&mut pipeline, "large", 4 << 20);
-            let (_, result) = outcome(&mut pipeline).await;
+            enqueue_named(&mut pipeline, "large", 4 << 20);
+            let (_, result) = await_outcome(&mut pipeline).await;
             assert!(matches!(result, Err(CallError::Timeout { .. })), "{result:?}");
         }
     }

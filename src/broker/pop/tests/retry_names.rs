@@ -10,6 +10,7 @@ use crate::protocol::body::topic::TopicConfig;
 
 const SHARED_RETRY_TOPIC: &str = "%RETRY%a_b_d";
 
+/// Pops `topic` as consumer group `group`, and returns the message bodies with their retry marks.
 fn pop_as(broker: &mut TestBroker, group: &str, topic: &str) -> String {
     bodies_with_retry_marks(&pop(broker, &[("consumerGroup", group), ("topic", topic)]))
 }
@@ -84,7 +85,7 @@ fn a_shared_retry_topic_is_deleted_once_no_group_uses_it() {
 }
 
 #[test]
-fn a_group_that_pops_the_retry_topic_of_another_adds_nothing_to_it() {
+fn popping_another_groups_retry_topic_adds_no_retries_to_that_topic() {
     let test_broker = &mut broker("", &[]);
     send_back(test_broker, "owner", ("t", 0), "a");
     test_broker.advance_millis(RETRY_DELAY_MILLIS);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     /// Asserts that a slice is exhausted after `expected_batches` batches of `batch_size` requests each.
-    fn check(batch_size: usize, expected_batches: usize) {
+    fn assert_exhausted_after(batch_size: usize, expected_batches: usize) {
         let mut slice = TimeSlice::default();
         let batches_until_exhausted = (1..).find(|_| {
             slice.record_requests(batch_size);
@@ -52,8 +52,8 @@ mod tests {
 
     #[test]
     fn small_batches_do_not_extend_the_time_slice() {
-        check(TURN_REQUESTS_MAX, 1);
-        check(16, 8);
-        check(1, TURN_REQUESTS_MAX);
+        assert_exhausted_after(TURN_REQUESTS_MAX, 1);
+        assert_exhausted_after(16, 8);
+        assert_exhausted_after(1, TURN_REQUESTS_MAX);
     }
 }

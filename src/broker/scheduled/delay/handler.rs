@@ -56,6 +56,7 @@ impl Core {
             }
         };
         let mut next_offset = entries.first().map_or(from, |entry| entry.offset);
+        // A gap before the first entry means that the messages from `from` on are no longer stored here.
         if next_offset > from {
             mark_missing_if_others_may_have_it(&mut self.schedule, &self.ha, &self.context, level, from);
         }
@@ -158,7 +159,7 @@ fn mark_missing_if_others_may_have_it(
 
 /// Builds the timer that replaces a delayed message whose commit log file retention is about to delete. The copy is a
 /// timer because appending it to the level's queue again would restart the delay. Returns `None` if the message need
-/// not or cannot be replaced.
+/// not or cannot be replaced, and an error if the message must not or cannot be delivered.
 fn to_replacement_timer(
     metadata: &Metadata,
     context: &BrokerContext,
@@ -362,11 +363,11 @@ mod tests {
 
     #[test]
     fn corrupt_delayed_message_is_left_to_the_next_leader() {
-        let table = |is_dledger_leader: bool| {
+        let saved_offset_table = |is_dledger_leader: bool| {
             saved_offsets_after_corruption(is_dledger_leader).split_once("offsetTable").unwrap().1.to_owned()
         };
         // Outside a DLedger group no other broker has the corrupt message, so the offset of level 1 moves past both
         // messages, to 2. The DLedger leader's offset must not pass the corrupt first message, so its table is empty.
-        assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
+        assert_eq!([true, false].map(saved_offset_table), ["\":{}}", "\":{\"1\":2}}"]);
     }
 }

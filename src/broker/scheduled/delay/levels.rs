@@ -161,12 +161,12 @@ impl Level {
     /// whether it did.
     fn remove_flushed_delivery(&mut self, flushed: PhysicalOffset) -> bool {
         let Some((offset, Some(end))) = self.pending_deliveries.front().copied() else { return false };
-        let is_safe = end <= flushed && self.first_failed.is_none_or(|failed| offset < failed);
-        if is_safe {
+        let is_durable = end <= flushed && self.first_failed.is_none_or(|failed| offset < failed);
+        if is_durable {
             self.advance_durable(offset + 1);
             self.pending_deliveries.pop_front();
         }
-        is_safe
+        is_durable
     }
 }
 
@@ -191,7 +191,7 @@ struct DelayFile {
     offset_table: BTreeMap<String, i64>,
 }
 
-/// When the first waiting message of a level is to be delivered.
+/// When a waiting message is to be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     /// Deliver it now.
@@ -228,6 +228,7 @@ impl Delays {
     ) -> Result<(), json::JsonError> {
         let file: DelayFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         self.version = file.data_version;
+        // Add the levels that are no longer configured but whose queues have held messages.
         if let Some(last) = (self.configured_count + 1..=LEVELS_MAX).rfind(|level| range(queue_of(*level)).1.0 > 0) {
             self.ensure_levels(now, last);
         }
@@ -321,6 +322,7 @@ impl Delays {
 
     /// Records that another master has stored the message at `offset`, so no local flush is needed.
     pub fn on_escaped(&mut self, now: Now, level: usize, offset: QueueOffset) {
+        // Treat the copy as ending at commit log offset 0, which always counts as flushed.
         self.on_delivered(now, level, offset, PhysicalOffset(0));
         self.on_flushed(PhysicalOffset(0));
     }
@@ -367,7 +369,7 @@ impl Delays {
         self.configured_count
     }
 
-    /// Returns each level with the offset up to which it was delivered (`scheduleMessageOffset_N`).
+    /// Returns each level with the offset of its next message to deliver (`scheduleMessageOffset_N`).
     pub fn progress(&self) -> impl Iterator<Item = (usize, QueueOffset)> {
         self.levels.iter().enumerate().map(|(index, level)| (index + 1, level.next))
     }
@@ -428,7 +430,7 @@ impl Delays {
     }
 
     /// Completes a read. Each message below `next` is either listed in `offsets_in_delivery` or was skipped. `due` is
-    /// the due time of the message at `next`.
+    /// the due time of the message at `next`, or `None` if the level may be read again at once.
     pub fn on_read_done(
         &mut self,
         level: usize,

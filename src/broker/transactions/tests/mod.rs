@@ -96,9 +96,10 @@ pub(crate) fn resume_checks(broker: &mut TestBroker, at: PhysicalOffset) -> i32 
 
 /// Advances time by `millis` and returns the check-backs that the producer received.
 pub(crate) fn collect_checks(broker: &mut TestBroker, millis: i64) -> Vec<HalfReceipt> {
+    // The heartbeat keeps the producer registered, so that it can receive check-backs.
     broker.heartbeat(1, "g", &[]);
     broker.advance_millis(millis);
-    let check = |action| match action {
+    let to_receipt = |action| match action {
         Action::CheckTransaction { command, .. } => {
             let (body, field) = (command.body.to_bytes(), |name| command.ext.get(name).unwrap().to_owned());
             let record = RecordView::parse(&body, BodyCrc::Check).unwrap();
@@ -111,7 +112,7 @@ pub(crate) fn collect_checks(broker: &mut TestBroker, millis: i64) -> Vec<HalfRe
         }
         _ => None,
     };
-    broker.recorded_actions.drain(..).filter_map(check).collect()
+    broker.recorded_actions.drain(..).filter_map(to_receipt).collect()
 }
 
 pub(crate) fn transaction_ids(halves: &[HalfReceipt]) -> String {
@@ -136,7 +137,7 @@ fn restart(broker: &mut TestBroker, added_messages: Vec<NewMessage>, replay_offs
     }
     let config = Arc::clone(&broker.machine.core.context.config);
     broker.machine.core =
-        Core::new(config, broker.machine.store.view(), &LoadedMetadata::default(), broker.now, 8).unwrap();
+        Core::new(config, broker.machine.store.view(), &LoadedMetadata::default(), broker.now, /* seed */ 8).unwrap();
     broker.commit_offset(HALF_TOPIC, CHECKPOINT_GROUP, replay_offset);
 }
 

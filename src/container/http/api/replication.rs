@@ -40,7 +40,7 @@ struct ReplicaLag {
 }
 
 impl Row for ReplicationRow {
-    // Groups without a leader come first, then those with too few replicas in sync.
+    // Groups without a leader (score 2) come first, then those with too few replicas in sync (score 1).
     const SORT_ORDERS: &'static [SortOrder<ReplicationRow>] = &[("health", |group| match group.leader {
         None => 2.0,
         Some(_) => f64::from(u8::from(group.replicas_in_sync < group.replicas_expected)),
@@ -51,6 +51,7 @@ impl Row for ReplicationRow {
     }
 }
 
+/// Returns one row for each group that the Controller or a broker of this container knows.
 pub(super) fn rows(components: &Components, sample: &MetricsSample) -> Vec<ReplicationRow> {
     let now = components.env.clock.monotonic();
     let mut rows = BTreeMap::new();

@@ -4,8 +4,8 @@
 //! The other members learn the offsets in two ways. They apply each record once it is committed and dispatched, and
 //! they fetch the leader's whole table ten times a second (`ha/slave_sync`). The fetched tables are newer than the
 //! records, so few messages are redelivered after a failover. The records are still needed, because fetched tables are
-//! only in memory, and the elected member may not have fetched one yet. A fetched table replaces the member's own, so
-//! an offset that is missing from it counts as deleted.
+//! only in memory, and a newly elected leader may not have fetched a table yet. A fetched table replaces the member's
+//! own, so an offset that is missing from the fetched table counts as deleted.
 //!
 //! Each offset table has a *position*: the commit log offset below which all records are already applied to it. Those
 //! records must not be applied again. For example, replaying an old topic deletion would remove offsets that were
@@ -88,7 +88,7 @@ pub(in crate::broker) fn retry_offsets_append(
     ha.next_offsets_record_at = context.time.steady.plus(RECORD_INTERVAL_MILLIS);
 }
 
-/// Returns when the next offset record is due.
+/// Returns when the next offset record is due, or `Moment(i64::MAX)` if this member has nothing to append.
 pub(super) fn offsets_deadline(consumer_state: &ConsumerState, ha: &HaState) -> Moment {
     let leader_with_unlogged_offsets =
         ha.log.raft_member.as_ref().filter(|member| member.has_leader_lease() && consumer_state.offsets.has_unlogged());
@@ -97,6 +97,7 @@ pub(super) fn offsets_deadline(consumer_state: &ConsumerState, ha: &HaState) -> 
 
 /// Applies an offset record that was committed or found in the local log. The record is skipped if the table already
 /// reflects it, as is always true on the leader. Returns whether `bytes` is an offset record, even if it was skipped.
+/// `start` is the record's commit log offset.
 pub(super) fn apply_if_offsets_record(
     consumer_state: &mut ConsumerState,
     ha: &HaState,
