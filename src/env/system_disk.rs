@@ -319,6 +319,7 @@ impl File for SystemFile {
     /// allocate small pages, which do not speed up writes.
     fn prefault(&self, range: std::ops::Range<u64>) {
         const CHUNK_BYTES: usize = 64 << 10;
+        // The file systems' magic numbers, as `statfs` reports them.
         const EXT4: rustix::fs::FsWord = 0xEF53;
         const XFS: rustix::fs::FsWord = 0x5846_5342;
         if rustix::fs::fstatfs(&self.file).is_ok_and(|file_system| matches!(file_system.f_type, EXT4 | XFS)) {

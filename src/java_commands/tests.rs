@@ -23,8 +23,10 @@ const STOCK_CONF: &str = "/home/rocketmq-5.5.0/conf/broker.conf";
 const MOUNTED_CONF: &str = "/home/rocketmq-5.3.1/conf/broker.conf";
 const NAMESRV_ADDR: (&str, &str) = ("NAMESRV_ADDR", "env:1");
 
+/// Files as (path, content), or environment variables as (name, value).
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
+/// A simulated file system, which maps the path of each file to its content.
 impl Directories for BTreeMap<PathBuf, String> {
     fn exists(&self, path: &Path) -> bool {
         self.keys().any(|file| file.starts_with(path))
@@ -124,7 +126,7 @@ fn name_servers_come_from_the_option_then_the_file_then_the_environment() {
 }
 
 #[test]
-fn command_decides_what_a_file_configures() {
+fn the_start_command_decides_which_server_a_file_configures() {
     let files = [("/f", "listenPort=7000"), ("/t", "[namesrv]\n")];
     assert_eq!(load(NameServer, "-c /f", &files, &[]).namesrv.unwrap().port, 7000);
     assert_eq!(load(Broker, "-c /f", &files, &[]).brokers[0].ports.main, 7000);
@@ -225,7 +227,7 @@ fn only_the_ports_that_java_opens_are_opened_unless_metrics_are_enabled() {
 }
 
 #[test]
-fn boot_lines_wait_for_their_broker_and_appear_once() {
+fn boot_success_lines_are_printed_once_after_their_broker_has_started() {
     let config = load(Broker, "--enable-proxy -n a:1;b:2", &[], &[]);
     let (mut lines, running) = (BootLines::new(Proxy, &config), [&config.brokers[0].identity]);
     assert_eq!(lines.take_due(&[], 0), "");

@@ -9,7 +9,7 @@ use crate::protocol::codes::{response, response_name};
 use crate::remoting::{CallError, PushError};
 
 /// The maximum length of a status message in characters. It needs a limit because it may quote client input.
-const REASON_CHARS_MAX: usize = 512;
+const MESSAGE_CHARS_MAX: usize = 512;
 
 /// The prefix of those error messages that the Java Proxy builds from a wrapped `ProxyException`.
 pub(super) const PROXY_EXCEPTION_PREFIX: &str = "org.apache.rocketmq.proxy.common.ProxyException: ";
@@ -90,7 +90,7 @@ impl Error {
     }
 
     pub(super) fn status(&self) -> Status {
-        Status { code: self.code().into(), message: self.message().chars().take(REASON_CHARS_MAX).collect() }
+        Status { code: self.code().into(), message: self.message().chars().take(MESSAGE_CHARS_MAX).collect() }
     }
 
     /// Returns an error with the same code whose message starts with `text`, the Java Proxy's wording.

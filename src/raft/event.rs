@@ -79,7 +79,7 @@ pub enum Event {
     MarkerAppended {
         /// The term given in [`Action::Lead`].
         term: Term,
-        /// Where the epoch begins.
+        /// The log offset at which the term's epoch begins.
         start: PhysicalOffset,
         /// End offset of the marker; greater than `start`.
         end: PhysicalOffset,
@@ -129,8 +129,8 @@ pub enum Event {
     /// A leader counts only the `Durable` events that follow its [`Action::Lead`]. The caller must therefore send one
     /// together with [`Event::MarkerAppended`], even if the offset has not changed.
     ///
-    /// A follower needs these events only if it may have lost data that it had acknowledged. They then show when the
-    /// follower has caught up again.
+    /// A follower needs these events only if it may have lost data that it had acknowledged. The events then show when
+    /// the follower has caught up again.
     Durable {
         /// The durable offset.
         end: PhysicalOffset,

@@ -31,6 +31,7 @@ fn table(entries: &[&str]) -> AccessTable {
     table
 }
 
+/// Returns whether user `u`, connecting from 10.0.0.1, may perform `action` on `resource`.
 fn allows(table: &AccessTable, action: Action, resource: &str) -> bool {
     table.decide("u", &resource.parse().unwrap(), action, ip("10.0.0.1")).is_allowed()
 }
@@ -51,6 +52,7 @@ fn custom_precedes_default_and_the_most_specific_entry_decides() {
             }
         }
     }
+    // Between equally specific entries, `Deny` wins.
     let tie = ["Custom Allow Pub Topic:t", "Custom Deny Pub Topic:t", "Custom Allow Pub Topic:t"];
     assert!(!allows(&table(&tie), Action::Pub, "Topic:t"));
 }
@@ -63,7 +65,7 @@ fn access_to_all_topics_is_refused_if_one_topic_is_denied() {
 }
 
 #[test]
-fn a_later_entry_replaces_all_entries_for_its_resource() {
+fn a_later_entry_replaces_the_entries_for_its_resource_in_the_same_policy() {
     let mut table = table(&["Custom Allow Pub Topic:t", "Custom Allow Get Topic:t", "Default Allow Update Topic:t"]);
     table.put_acl(&acl(&["Custom Allow Sub Topic:t"])).unwrap();
     let allowed = |table: &AccessTable| {

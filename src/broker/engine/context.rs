@@ -30,6 +30,7 @@ pub struct BrokerContext {
     pub started: Now,
     /// Set while the process is close to its memory limit. The actor updates it before each turn.
     pub memory_shortage: Option<MemoryShortage>,
+    /// The encoded properties that the broker adds to every message: its region, trace switch and cluster.
     added_properties: String,
 }
 

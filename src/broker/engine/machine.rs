@@ -93,7 +93,9 @@ pub enum Input {
 #[derive(Default)]
 pub struct Inputs {
     raft_events: Vec<raft::Event>,
+    /// All inputs that come neither from Raft nor from clients, such as replication events and finished jobs.
     internal_inputs: Vec<Input>,
+    /// Requests, decoded heartbeats and closed connections. A send that may take the fast path has its decoded form.
     client_events: VecDeque<(Event, Option<Box<FastPathSend>>)>,
     must_yield: bool,
 }
@@ -142,6 +144,7 @@ pub struct Machine {
     pub store: Store,
     /// The number of appends and truncations that replication requested and that could not be applied.
     rejected_writes: u64,
+    /// The reason for a fatal failure, after which the owner must stop the broker.
     failure: Option<String>,
     scratch: Scratch,
 }
@@ -308,8 +311,8 @@ impl Machine {
         self.reput(now, actions);
         self.execute_all(now, actions, host);
         self.check_store_failure(now, actions);
-        // The last append of the turn is done, so release the responses to deletions and offset resets that waited for
-        // the acks of the affected POP messages.
+        // The last append of the turn is done. Release the responses to deletions and offset resets, which had to wait
+        // until the acks for the affected POP messages were appended.
         pop::handler::admin::release_responses(&mut self.core, actions);
         self.execute_all(now, actions, host);
         self.update_timer_wheel();
@@ -333,6 +336,7 @@ impl Machine {
         self.store.set_timer_delivery(update_delivery_mode(&mut self.core.schedule, &self.core.ha, &self.core.context));
     }
 
+    /// Carries out `actions` and all actions that result from them. The appends of each round are written together.
     fn execute_all(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         while !actions.is_empty() {
             let mut current = std::mem::replace(actions, std::mem::take(&mut self.scratch.spare_actions));
@@ -446,6 +450,7 @@ impl Machine {
         self.failure = Some(reason);
     }
 
+    /// Applies an action to the store, or passes it to the host if it is external to the machine.
     fn execute(&mut self, action: Action, host: &mut impl Host) {
         match action {
             Action::DeleteTopic { topic } => self.store.delete_topic(&topic),

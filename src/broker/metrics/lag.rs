@@ -21,7 +21,7 @@ pub struct GroupLag {
     pub group: Arc<str>,
     /// The label `topic`.
     pub topic: Arc<str>,
-    /// `is_retry`: whether the topic is a retry topic.
+    /// The label `is_retry`: whether the topic is a retry topic.
     pub is_retry: bool,
     /// The label `is_system`: whether the topic or group is a system one.
     pub is_system: bool,
@@ -40,7 +40,7 @@ pub struct GroupLag {
 }
 
 impl GroupLag {
-    /// Adds the lag of another topic of the group.
+    /// Adds the lag of another pair: sums the message counts and keeps the greater ages.
     pub(super) fn merge(&mut self, other: &GroupLag) {
         self.lag_messages += other.lag_messages;
         self.inflight_messages += other.inflight_messages;
@@ -60,7 +60,9 @@ pub(crate) struct GroupProgress {
     /// parent topic.
     pub(crate) is_lite: bool,
     pub(crate) queue_count: i32,
+    /// The consumer offset of each queue.
     pub(crate) committed: QueueOffsets,
+    /// For each queue, the offset up to which messages have been delivered to the group.
     pub(crate) delivered: QueueOffsets,
     /// In-flight state of the queues consumed with POP, where an offset alone does not show what is acknowledged.
     pub(crate) pop_in_flight: BTreeMap<QueueId, InFlight>,
@@ -202,6 +204,7 @@ pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair_lag: &GroupLag) -> 
 mod tests {
     use super::*;
 
+    /// Builds the lag of topic `t{topic}` and group `g{group}`. `messages` also serves as the age in milliseconds.
     fn lag(topic: usize, group: usize, messages: i64) -> GroupLag {
         GroupLag {
             group: format!("g{group}").into(),

@@ -82,7 +82,8 @@ impl PopService {
             {
                 // The ack of an ordered message is deferred until all earlier messages are acknowledged.
                 if !self.defer_ack(&handle_key.queue, offset, cx) {
-                    // If this broker is an acting master, it passes the ack on when its master returns.
+                    // An acting master (a slave that stands in for its master) forwards the ack when the master
+                    // returns.
                     self.record_ack_for_master(&handle_key.queue, offset);
                     self.finish_message(&handle_key.queue, offset, cx);
                 }
@@ -184,6 +185,7 @@ impl PopService {
     }
 }
 
+/// Builds a `GroupQueue`. It shares the names in the topic and group tables, if present, to avoid allocating.
 fn group_queue(topic: &str, group: &str, id: QueueId, cx: &Context<'_>) -> GroupQueue {
     let topic = cx.metadata.topics.get(topic).map_or_else(|| topic.into(), |(name, _)| Arc::clone(name));
     let group = cx.metadata.groups.get(group).map_or_else(|| group.into(), |(name, _)| Arc::clone(name));

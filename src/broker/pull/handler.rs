@@ -8,9 +8,8 @@
 //! A pull with an SQL92 filter keeps reading past messages that do not match (`broker/filter/sql.rs`). The validation
 //! rules and their order follow Java's `PullMessageProcessor`.
 //!
-//! `ha` is the broker's replication state.
-//! A read is cold if its messages are too old to be in memory, and hot otherwise. A
-//! `to: RequestId` is the request to respond to.
+//! A read is cold if its messages are too old to be in memory, and hot otherwise. The parameter `ha` is the broker's
+//! replication state, and `to` identifies the request to respond to.
 
 use std::sync::Arc;
 
@@ -273,6 +272,7 @@ pub(in crate::broker) fn on_empty_pull(
     // This broker may have lost leadership since the pull arrived, so its queues may now end before the consumer's
     // offset.
     pull.response_policy.may_have_incomplete_queues |= ha.may_have_incomplete_queues(context);
+    // `OffsetOverflowOne` is Java's status for a pull from exactly the end of the queue.
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
     // If an SQL92 filter rejected all messages read, continue after them, unless `record_skipped` reports that the
     // search has reached its limits.
@@ -287,6 +287,7 @@ pub(in crate::broker) fn on_empty_pull(
     stats.pulls_missed.add(context.time.steady, 1);
     let may_hold = pull.hold_until.is_some() && PullOutcome::from_read(&pull, read).code == response::PULL_NOT_FOUND;
     if !may_hold {
+        // If an SQL92 search skipped messages before it reached the end of the queue, report that none matched.
         let has_skipped = is_at_end && pull.sql_search.as_ref().is_some_and(SqlSearch::has_skipped);
         let status = if has_skipped { GetStatus::NoMatchedMessage } else { read.status };
         let read = ReadResult { status, ..read.clone() };

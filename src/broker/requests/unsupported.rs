@@ -149,10 +149,12 @@ fn first_timer_outside_wheel(disk: &dyn Disk, context: &BrokerContext) -> Option
     let next_to_enqueue = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
     let stored_at =
         context.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;
+    // `last_read` is the time up to which the wheel has delivered its timers.
     let delivered_until = java_checkpoint.last_read;
     (delivered_until.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(next_to_enqueue)
 }
 
+/// Returns the names of the topics in the content of `STATIC_TOPICS_FILE`, or `None` if it cannot be parsed.
 fn static_topics(static_topics_json: &[u8]) -> Option<Vec<String>> {
     let file: serde_json::Value = json::from_java(static_topics_json).ok()?;
     Some(file.get("topicQueueMappingInfoMap")?.as_object()?.keys().cloned().collect())

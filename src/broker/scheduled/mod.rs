@@ -1,7 +1,7 @@
 //! Messages that are delivered later: by delay level (`delay/`) or at a given time (`timer/`).
 //!
-//! [`ScheduledMessages`] holds the state of both features. That state knows nothing about clients, topics, offsets, the
-//! broker's role or waiting responses.
+//! [`ScheduledMessages`] holds the state of both features. It does not depend on the rest of the broker's state, such
+//! as its clients, topic table, consumer offsets, role or pending responses.
 
 pub mod delay;
 pub mod timer;
@@ -27,7 +27,7 @@ pub struct ScheduledMessages {
 }
 
 impl ScheduledMessages {
-    /// Creates a schedule with the given delay levels and no timer delivery in progress.
+    /// Creates the delivery state with the given delay levels and no timer delivery in progress.
     #[must_use]
     pub fn new(delays: Delays) -> ScheduledMessages {
         ScheduledMessages {

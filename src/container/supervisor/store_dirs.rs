@@ -1,8 +1,8 @@
 //! Checks of the brokers' store directories, made before any store is opened.
 //!
-//! They detect a directory shared by two brokers, a missing commit log, and a broker that was given a new directory
-//! although its messages are in another one. The last happens, for example, when the path contains the broker id and
-//! the id has changed.
+//! They detect a directory shared by two brokers, a missing commit log, and an "overlooked store": a broker was given a
+//! new directory although its messages are in another one. A store is overlooked, for example, when its path contains
+//! the broker id and the id has changed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -59,7 +59,7 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
     brokers.map(|broker| broker.store.root.clone()).collect()
 }
 
-/// Checks whether a broker with an empty store may start.
+/// Checks whether a broker with an empty store may start. `other_roots` are the store directories of the other brokers.
 ///
 /// A master may not start if its store directory does not exist while a directory that no broker uses holds messages
 /// stored under the same broker name. That unused directory is then probably the broker's real store, and the

@@ -47,11 +47,11 @@ const ROUTE_MAX_AGE_WHILE_ABSENT: Duration = Duration::from_millis(200);
 /// layouts of further topics are updated only by sends.
 const WATCHED_TOPICS_MAX: usize = 20_000;
 
-/// The queue layouts of the topics to which this Proxy has sent messages with an ordering key. `watched` lists the
-/// topics that have an absent broker and are updated in the background.
+/// The queue layouts of the topics to which this Proxy has sent messages with a message group or lite topic.
 #[derive(Default)]
 pub(super) struct QueueLayouts {
     layouts: Cache<Arc<QueueLayout>>,
+    /// The topics that have an absent broker. Their layouts are updated in the background.
     watched: Mutex<HashSet<String>>,
 }
 
@@ -90,12 +90,12 @@ pub(super) async fn watch_absent_brokers(shared: Arc<Shared>) {
     while timeout(pause, shared.env.tasks.cancelled()).await.is_err() {
         tokio::select! {
             () = shared.env.tasks.cancelled() => return,
-            () = update_watched(&shared) => {}
+            () = update_watched_layouts(&shared) => {}
         }
     }
 }
 
-async fn update_watched(shared: &Arc<Shared>) {
+async fn update_watched_layouts(shared: &Arc<Shared>) {
     let topics: Vec<String> = locked(&shared.queue_layouts.watched).iter().cloned().collect();
     if topics.is_empty() {
         return;
@@ -161,6 +161,7 @@ async fn newly_absent_brokers_without_topic(
     timeout(max_wait, check).await.unwrap_or_default()
 }
 
+/// Returns the name and the number of write queues of each writable broker in the route.
 fn writable_brokers(route: &Route) -> impl Iterator<Item = (&str, u16)> {
     route.writable_brokers().map(|broker_queues| (&*broker_queues.master.name, broker_queues.write_queues))
 }
@@ -188,6 +189,7 @@ async fn update_layout(
     let QueueLayouts { layouts, watched } = &shared.queue_layouts;
     let absence_timeout_millis = millis(shared.options.broker_absence);
     let stored = match layouts.peek(topic) {
+        // With a timeout of 0, an absent broker is removed at once, so the Proxies need not share a layout.
         _ if absence_timeout_millis == 0 => None,
         Some(_) => timeout(REFRESH_TIMEOUT, fetch_layout(shared, topic)).await.ok().flatten(),
         None => fetch_layout(shared, topic).await,

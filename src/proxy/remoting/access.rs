@@ -48,7 +48,7 @@ fn rights<'a>(settings: &BrokerAccess, command: &'a Command, cluster: &'a str) -
     let needs_rights = match port.policy(command.code).unwrap_or_default().permission {
         _ if !settings.uses_acl_v1 => settings.authorizes && !settings.authorization_whitelist.has_code(command.code),
         // The remaining arms are for ACL 1.0, which allows every account to query routes and offsets. Of the read-only
-        // queries (`SubOrGet`), only the two named here need a right.
+        // queries (`SubOrGet`), only QUERY_MESSAGE and GET_CONSUMER_LIST_BY_GROUP need a right.
         Permission::Route => false,
         Permission::SubOrGet => matches!(command.code, request::QUERY_MESSAGE | request::GET_CONSUMER_LIST_BY_GROUP),
         _ => true,

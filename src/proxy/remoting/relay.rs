@@ -27,7 +27,7 @@ use crate::proxy::access::Requester;
 use crate::proxy::{Error, Shared, locked};
 use crate::remoting::{Client, Connection, ReplySlot};
 
-/// The maximum number of broker names that one client may use at a time.
+/// The maximum number of links of one client. There is one link per broker name.
 const LINKS_MAX: usize = 1024;
 
 /// The maximum number of requests that one client may have queued for one broker. The limit is higher than the number
@@ -75,11 +75,12 @@ struct State {
     heartbeat: Option<Arc<Heartbeat>>,
     /// Whether `heartbeat` still has to be broadcast.
     is_heartbeat_new: bool,
-    /// For the consumer groups of `heartbeat`: their brokers, and the time at which that list expires.
+    /// For each consumer group of `heartbeat`: its brokers, and the monotonic time at which that list expires.
     group_brokers: HashMap<String, (Vec<String>, Duration)>,
     /// For each QUERY_MESSAGE request (a search by message key), the number of brokers queried so far. The map key is a
     /// hash of the topic and message key.
     queries: HashMap<u64, usize>,
+    /// Whether the client has disconnected.
     is_closed: bool,
 }
 
@@ -213,6 +214,7 @@ impl Relay {
         locked(&self.state)
     }
 
+    /// Queues the request on the link to `broker`, and starts that link if the client has none yet.
     fn forward(self: &Arc<Self>, broker: &str, forward_request: ForwardRequest) {
         let respond_busy = |forward_request: ForwardRequest, reason: String| {
             forward_request.reply.respond(error_response(response::SYSTEM_BUSY, reason))

@@ -12,7 +12,7 @@ use crate::proxy::Error;
 use crate::proxy::api::{Code, FilterExpression, FilterType};
 use crate::proxy::error::require;
 
-/// After a call has parsed an expression longer than this, it yields to other tasks.
+/// A gRPC call yields to other tasks after it has parsed a filter expression longer than this.
 const SHORT_EXPRESSION_BYTES: usize = 1024;
 
 /// Yields to other tasks if the expression is long. Call it after [`to_subscription`], because one connection may send
@@ -49,6 +49,7 @@ pub(super) fn to_subscription(
             .map_err(|error| illegal_filter(&error).with_prefix("parse the consumer's subscription failed"))?;
         subscription.expression_type = "SQL92".to_owned();
     } else if filter::tag_codes(text).map_err(illegal_tags)?.is_none() {
+        // The expression matches all messages.
         subscription.sub_string = "*".to_owned();
     } else {
         for tag in text.split("||").map(str::trim).filter(|tag| !tag.is_empty()) {

@@ -36,8 +36,10 @@ const READ_BACK_BYTES: usize = 1 << 20;
 
 /// The state of dispatch.
 pub(crate) struct Reput {
+    /// The buffered log data that awaits dispatch, in log order. There are gaps where a chunk did not fit.
     chunks: VecDeque<Chunk>,
     buffered_bytes: usize,
+    /// The log position up to which records have been dispatched.
     dispatched: PhysicalOffset,
     /// Store time of the newest record that was dispatched.
     newest_time: Millis,
@@ -107,8 +109,7 @@ impl ReputOutput<'_> {
         self.reset_queues.extend(enqueued.reset_queue);
     }
 
-    /// Handles a dispatched record that changes metadata: collects it if it is a DLedger metadata change, and removes
-    /// the queues that it deletes.
+    /// Collects a dispatched record if it is a DLedger metadata change, and removes any queues that the record deletes.
     fn handle_metadata_changes(
         &mut self,
         shared: &Shared,
@@ -219,7 +220,7 @@ impl Reput {
                 }
                 RecordParseResult::Record(record) => {
                     if !self.is_topic_deleted(record.topic) {
-                        let queue = self.take_known_queue(position);
+                        let queue = self.take_assigned_queue(position);
                         let dispatched = dispatcher::dispatch(shared, &record, origin.source_at(position), queue);
                         output.add(dispatched.map_err(ReputError::Gap)?);
                     }
@@ -327,7 +328,7 @@ impl Reput {
 
     /// Takes the consume queue that the append assigned to the record at `position`, if the chunk records it. This
     /// saves looking up the queue.
-    fn take_known_queue(&mut self, position: PhysicalOffset) -> Option<Arc<Queue>> {
+    fn take_assigned_queue(&mut self, position: PhysicalOffset) -> Option<Arc<Queue>> {
         let assignments = &mut self.chunks.front_mut()?.assignments;
         while assignments.front()?.position < position {
             assignments.pop_front();

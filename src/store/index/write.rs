@@ -32,7 +32,7 @@ pub(in crate::store) struct IndexWriteResult {
     pub(super) key_count: usize,
     /// All index files after the write, including those that it did not change.
     pub(super) files: Vec<IndexFile>,
-    /// Names of only those files that keys were written to.
+    /// The names (creation timestamps) of the files to which keys were written.
     pub(in crate::store) written_files: Vec<u64>,
 }
 
@@ -74,7 +74,8 @@ impl Index {
             let Some(file) = files.last_mut() else { break };
             let free_items = usize::try_from(self.item_number_limit() - file.header.next_item_number).unwrap_or(0);
             let key_range = written.key_count..pending_count.min(written.key_count + free_items);
-            let handle = self.open(file.name, false)?;
+            let create = false;
+            let handle = self.open(file.name, create)?;
             written.key_count = key_range.end;
             let path = self.path_of(file.name);
             self.write_keys(handle.as_ref(), &mut file.header, key_range).map_err(Error::io("write", &path))?;
@@ -88,7 +89,8 @@ impl Index {
         disk.create_dir(&self.dir).map_err(Error::io("create", &self.dir))?;
         // Two files within a millisecond, or a clock that went back, must not break the order of the names.
         let name = previous.map_or(name, |previous| name.max(previous.name + 1));
-        self.open(name, true)?;
+        let create = true;
+        self.open(name, create)?;
         let previous_header = previous.map(|previous| previous.header).unwrap_or_default();
         let header = Header {
             begin_time: previous_header.end_time,

@@ -78,6 +78,7 @@ pub(super) fn save(slots: &Slots, disk: &dyn Disk, root: &Path, precision_millis
             }
             buffer.extend([slot_number, slot.first.0, slot.last.0].into_iter().flat_map(i64::to_be_bytes));
             buffer.put_i32(slot.unit_count);
+            // Java reserves the last four bytes of a slot (`Slot.magic`) and does not use them.
             buffer.put_i32(0);
         }
         file.write_all_at(buffer_start, &buffer)?;

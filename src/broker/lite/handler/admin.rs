@@ -18,7 +18,7 @@ use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::store::{LITE_DELETIONS_QUEUE, LiteDeletion};
 
-/// Returns whether a group consumes a topic through its lite topics.
+/// Returns whether `group` consumes the lite topics of the parent topic `topic`.
 pub(in crate::broker) fn consumes_lite_topics(metadata: &Metadata, group: &str, topic: &str) -> bool {
     metadata.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config) == Some(topic))
 }

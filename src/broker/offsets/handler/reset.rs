@@ -5,8 +5,7 @@
 //! group is offline, and ignores `isForce`. A client receives the new offset with its next pull, or at once if it has a
 //! held pull (one suspended by long polling).
 //!
-//! `Core` is the state of the whole broker.
-//! `Outcome::Deferred` means that a separate action sends the response.
+//! `Core` is the state of the whole broker. `Outcome::Deferred` means that a separate action sends the response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +48,7 @@ impl Core {
         if self.ha.may_have_incomplete_queues(&self.context) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
+        // A negative queue id selects all queues, and a negative timestamp selects the end of each queue.
         let queue = header.queue_id.filter(|queue| queue.0 >= 0);
         if let Some(queue) = queue.filter(|queue| queue.0 >= config.read_queue_nums) {
             let (topic, client) = (topic.to_string(), client.remote.to_string());
@@ -67,6 +67,7 @@ impl Core {
             self.look_up_reset_offsets(lookup, actions);
             return Ok(Outcome::Deferred);
         }
+        // An offset of -1 means that the request gives no explicit offset.
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
             (Some(queue), Some(offset)) => {
                 let range = self.context.view.queue_range(header.topic, queue);

@@ -47,7 +47,9 @@ pub struct AssignmentPlan {
 enum AllocationRule {
     /// The client keeps its current assignment.
     KeepCurrent,
+    /// The client is not a member of the group.
     NoQueues,
+    /// The client is a broadcasting consumer, or server-side load balancing is disabled.
     EveryQueue,
     /// One entry per broker, with the queue id `ALL_QUEUES`.
     EveryBroker,

@@ -40,7 +40,8 @@ use crate::protocol::topic_name::{self, RETRY_PREFIX};
 /// Maximum size of the attributes of one retry topic. It is enough to record about a hundred discards.
 const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
 
-/// Returns every pair of group and topic whose POP retry topic would have this name.
+/// Returns every pair of group and topic whose POP retry topic would have this name. The v1 naming separates the two
+/// with `_`, and the v2 naming with `+`.
 pub(crate) fn possible_group_topic_pairs(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
     let rest = retry_topic.strip_prefix(RETRY_PREFIX).unwrap_or_default();
     rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
@@ -226,7 +227,8 @@ impl<'a> RetryTopics<'a> {
             if !exists || self.metadata.is_being_deleted(self.context, name) {
                 return None;
             }
-            self.metadata.topics.get_or_create(self.context.time.wall, name, 1, false, 0).map(|(name, _)| name)
+            let (now, queue_count, is_ordered, sys_flag) = (self.context.time.wall, 1, false, 0);
+            self.metadata.topics.get_or_create(now, name, queue_count, is_ordered, sys_flag).map(|(name, _)| name)
         });
         existing.collect()
     }

@@ -99,7 +99,7 @@ pub(crate) enum TaskResult {
     ScanPostponed { event: Event, congested: Vec<Connection> },
     /// A congested connection has outbound capacity again, or has closed.
     CongestionCleared { connection: ConnectionId, permit: Option<ReadPermit> },
-    /// A pull found nothing. The reader returns the slot through which the response will be sent.
+    /// A pull found no messages. The reader task hands back `slot`, through which the response will be sent.
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
     /// A store job on the I/O pool has ended.
     Job(JobDone),
@@ -152,7 +152,7 @@ pub(crate) struct ActorResources {
     pub(crate) client: Client,
     /// The client for requests to NameServers and Controllers.
     pub(crate) namesrv_and_controller_client: Client,
-    /// The queue of messages to forward to other masters.
+    /// The queue of messages to forward to other masters (Java: `EscapeBridge`).
     pub(crate) escapes: Sender<EscapeRequest>,
     pub(super) name_servers: super::startup::NameServers,
     /// Incoming Raft events from other members of the DLedger group.

@@ -59,7 +59,7 @@ pub struct Recall {
 pub enum TimerStatus {
     /// The index has no entry: the timer is still waiting, or the index is disabled.
     Unknown,
-    /// It was recalled before.
+    /// The timer was already recalled.
     Recalled,
     /// The timer was already delivered. The time in its handle lies in the future only because the clock has since been
     /// set back.
@@ -100,8 +100,9 @@ pub(in crate::broker) fn on_lookup_done(
 ) {
     let Core { metadata, ha, responses, schedule, context, .. } = core;
     let (to, key, recent_recalls) = (recall.request_id, recall.index_key(), &mut schedule.timers.recalls);
+    let wait_for_store = true;
     let durability = check_requirements(metadata, ha, responses, context, request::RECALL_MESSAGE, Requirement::Write)
-        .and_then(|()| ha.required_durability(context, true));
+        .and_then(|()| ha.required_durability(context, wait_for_store));
     let rejection = match (durability, recent_recalls.get(&key)) {
         (Err(error), _) => error,
         // An earlier recall of this timer is being appended, and that may still fail. Repeat the lookup until the
