@@ -46,6 +46,7 @@ pub(super) struct BrokerDeclaration {
 }
 
 impl BrokerDeclarations {
+    /// Creates the declarations of a file, still without brokers. `file_start` only supplies the file's path.
     pub(super) fn new(file_start: &SourceLocation, document: &Document) -> BrokerDeclarations {
         let container = document.container.as_ref();
         let is_java = container.is_some_and(|table| table.entries.iter().any(|entry| entry.properties_info.is_some()));
@@ -98,8 +99,8 @@ impl Config {
         self.reload(host_env)
     }
 
-    /// Describes for the operator whether a broker added from `conf`, with its store in `store`, survives a restart,
-    /// and how to make it permanent.
+    /// Describes for the operator whether a broker that was added at run time survives a restart, and how to make the
+    /// addition permanent. `conf` is the broker's configuration file, and `store` is its store directory.
     #[must_use]
     pub fn describe_add_persistence(&self, broker: &BrokerIdentity, conf: &Path, store: &Path) -> String {
         let declarations = &self.declarations;

@@ -28,7 +28,8 @@
 //!    store, persists its metadata and releases its lock.
 //! 3. The embedded Controller stops; it outlives the brokers because a stopping master needs it to hand its role to a
 //!    slave. Then the embedded NameServer closes its port and stops.
-//! 4. The streams between DLedger members, the registrar, the HTTP endpoint and all remaining tasks stop.
+//! 4. The connections between DLedger members, the registrar (which registers brokers with the NameServers), the HTTP
+//!    endpoint and all remaining tasks stop.
 //!
 //! Invariants:
 //!

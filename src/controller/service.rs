@@ -62,8 +62,9 @@ pub async fn start(
     transport: &Arc<Transport>,
 ) -> Result<Handle, OpenError> {
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
-    // The Controller's share of the I/O pool has weight 1 and allows 2 jobs at a time.
-    let (share, disk, config_copy) = (env.pool.create_share(1, 2), Arc::clone(&env.disk), config.clone());
+    let (weight, unfinished_jobs_max) = (1, 2);
+    let share = env.pool.create_share(weight, unfinished_jobs_max);
+    let (disk, config_copy) = (Arc::clone(&env.disk), config.clone());
     let pool_error =
         |pool_full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(pool_full) };
     let LockedDir { lock, state_file_content } =
@@ -174,6 +175,7 @@ struct ControllerTask {
     dir_lock: Arc<dyn LockGuard>,
     /// Whether a write of the state file is in progress.
     is_saving: bool,
+    /// The queue of `run_config_writer`. Each entry has the changes of one request and the slot for its response.
     config_changes: Sender<(Vec<config::Change>, ReplySlot)>,
 }
 
@@ -190,11 +192,12 @@ impl ControllerTask {
         outputs.into_iter().for_each(|output| self.execute(output));
     }
 
+    /// Runs turns forever, and restarts the state machine whenever a turn panics.
     async fn serve(&mut self, receiver: &mut Receiver<Input<ReplySlot>>) {
         loop {
             let mut inputs = Vec::new();
-            while let Ok(delay) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
-                let _wait_result = tokio::time::timeout(delay, receiver.recv_many(&mut inputs, BATCH_MAX)).await;
+            while let Ok(max_wait) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
+                let _wait_result = tokio::time::timeout(max_wait, receiver.recv_many(&mut inputs, BATCH_MAX)).await;
             }
             tracing::error!("the Controller panicked and restarts from its state file");
             self.handle.has_failed.store(true, Ordering::Relaxed);
@@ -321,8 +324,8 @@ async fn run_config_writer(
     disk: Arc<dyn Disk>,
     mut receiver: Receiver<(Vec<config::Change>, ReplySlot)>,
 ) {
-    // Changes that could not be written are kept for the next write. If the operator repeats the failed command, it
-    // yields no changes because the values are already in memory, but they must still reach the file.
+    // Changes that could not be written are kept for the next write. If the operator repeats the failed command, the
+    // command yields no changes because the values are already in memory, but those values must still reach the file.
     let mut unwritten: Vec<config::Change> = Vec::new();
     while let Some((changes, reply)) = receiver.recv().await {
         unwritten.retain(|old| changes.iter().all(|new| new.key != old.key));

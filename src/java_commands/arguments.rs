@@ -50,7 +50,8 @@ pub(super) const ENABLE_PROXY: Flag = Flag {
 pub const BROKER_WITH_PROXY: &[Flag] =
     &[CONFIG, NAMESRV, PRINT_ALL, PRINT_IMPORTANT, ENABLE_PROXY, PROXY_CONFIG, PROXY_MODE, BROKER_CONFIG, HELP];
 
-/// Returns the options that the command of `server` accepts, given its arguments.
+/// Returns the options that the start command of `server` accepts. `words` is its command line, in which
+/// `--enable-proxy` makes a broker accept the Proxy's options too.
 pub(super) fn flags(server: JavaServer, words: &[String]) -> &'static [Flag] {
     match server {
         JavaServer::NameServer | JavaServer::Controller => &[CONFIG, NAMESRV, PRINT_ALL, HELP],

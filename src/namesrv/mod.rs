@@ -1,7 +1,7 @@
 //! The NameServer, which tracks brokers and serves topic routes (Java: module `namesrv`).
 //!
 //! ```text
-//! frame --request (pure, connection's task)--> mailbox --> owner task: core (pure) --> response
+//! frame --parse (pure, connection's task)----> mailbox --> owner task: core (pure) --> response
 //!                                                             |  table: brokers, topics, routes
 //! connection closed, scan timer ------------------------------+  key-value configuration, settings
 //! ```
@@ -9,10 +9,10 @@
 //! The owner task is the one task that holds the NameServer's state, and the mailbox is its request queue. "Pure" parts
 //! do no I/O. The scan timer removes brokers whose heartbeat has timed out. The owner task starts this background work:
 //!
-//! - `duplicate_master`: if two masters register with the same broker name, it queries them to decide which one stays.
-//! - `files`: it saves the key-value configuration, and the broker names whose write permission an operator has wiped,
-//!   on the I/O pool.
-//! - `push`: it sends NOTIFY_MIN_BROKER_ID_CHANGE to brokers when the lowest broker id under their name changes.
+//! - `duplicate_master` queries two masters that registered with the same broker name, to decide which one stays.
+//! - `files` saves the key-value configuration and the broker names whose write permission an operator has wiped. It
+//!   runs on the I/O pool.
+//! - `push` sends NOTIFY_MIN_BROKER_ID_CHANGE to brokers when the lowest broker id under their name changes.
 //!
 //! Invariants: one task owns the state, so a decision and its consequences are one atomic step. The response to a
 //! change of the key-value configuration or of a write permission is sent after the change is on disk. Every request

@@ -28,6 +28,7 @@ pub(super) struct Budget {
 pub(super) struct MemoryAccount {
     budget: Arc<Budget>,
     held_bytes: AtomicUsize,
+    /// The number of live buffers that `admit_small_buffer` has accepted without charging them.
     uncharged_small_buffers: AtomicUsize,
 }
 
@@ -84,7 +85,8 @@ impl MemoryAccount {
 }
 
 impl Charge {
-    /// Adds `bytes` to the charge. Fails if the account would exceed its part of the budget.
+    /// Adds `bytes` to the charge. Fails if the account would then hold more than both `GUARANTEED_BYTES` and the
+    /// part of the budget that is currently free.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let MemoryAccount { budget, held_bytes, .. } = &*self.account;
         let (account_total, budget_total) = (held_bytes.load(Relaxed) + bytes, budget.held_bytes());
@@ -99,6 +101,7 @@ impl Charge {
         Ok(())
     }
 
+    /// Releases all charged bytes. The charge can grow again afterwards.
     pub(super) fn clear(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
         self.account.held_bytes.fetch_sub(bytes, Relaxed);

@@ -85,9 +85,10 @@ impl HardState {
             "" => None,
             text => Some(parse_member(text)?),
         };
-        let id = next_value("membership")?.split_once('-').ok_or(error("membership is not term-version"))?;
-        let version = id.1.parse().map_err(|_| error("a version is not a number"))?;
-        let id = MembershipId { term: parse_term(id.0)?, version };
+        let (term_text, version_text) =
+            next_value("membership")?.split_once('-').ok_or(error("membership is not term-version"))?;
+        let version = version_text.parse().map_err(|_| error("a version is not a number"))?;
+        let id = MembershipId { term: parse_term(term_text)?, version };
         let (voters, learners) = (parse_members(next_value("voters")?)?, parse_members(next_value("learners")?)?);
         if voters.len() + learners.len() > MEMBERS_MAX || !voters.is_disjoint(&learners) {
             return Err(error("too many members, or a member is listed twice"));

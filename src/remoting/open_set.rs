@@ -20,6 +20,7 @@ use super::{CloseReason, Connection, ConnectionId, Limits};
 #[derive(Debug, Default)]
 pub(super) struct OpenConnections {
     entries: Mutex<HashMap<ConnectionId, Entry>>,
+    /// Notified when the last connection is removed.
     emptied: Notify,
 }
 
@@ -98,7 +99,7 @@ impl SweepRules {
     fn new(limits: &Limits, transport: &Transport) -> SweepRules {
         let interval = limits.sweep_interval();
         // Memory for a large frame is reserved as soon as its length has arrived, so the reserved bytes may exceed the
-        // bytes received so far. The larger of the two counts.
+        // bytes received so far. The larger of the two amounts is used.
         let partial_bytes = transport.partial_bytes().max(transport.reserved_request_bytes.load(Ordering::SeqCst));
         SweepRules {
             idle_sweeps_max: sweep_count(limits.idle, interval),
@@ -163,7 +164,7 @@ impl OpenConnections {
             }
             connection.close_with_reason(reason);
         }
-        // The memory budgets do not wake their waiting connections at every release, so each sweep does.
+        // Connections that wait for memory are not woken every time that memory is released, so each sweep wakes them.
         transport.wake_waiters();
         let suppressed = transport.log_limiter.begin_interval();
         if suppressed > 0 {
@@ -232,7 +233,7 @@ mod tests {
 
     /// Evaluates one sample per sweep. `expected` is the number of the sweep (starting at 1) that closes the connection
     /// and the reason, or `None` if it stays open.
-    fn check(
+    fn assert_timeout(
         rules: SweepRules,
         samples: impl IntoIterator<Item = ActivitySample>,
         expected: Option<(usize, CloseReason)>,
@@ -255,10 +256,10 @@ mod tests {
 
     #[test]
     fn idle_connections_close_and_busy_ones_stay_open() {
-        check(RULES, (0..20).map(|_| sample(0, 0, false, false)), Some((8, CloseReason::Idle)));
-        check(RULES, (0..20).map(|_| sample(0, 0, false, true)), Some((8, CloseReason::SlowPeer)));
-        check(RULES, (1..40).map(|n| sample(n, n, n % 2 == 0, false)), None);
-        check(RULES, (0..40).map(|n| sample(n / 7, 0, false, false)), None);
+        assert_timeout(RULES, (0..20).map(|_| sample(0, 0, false, false)), Some((8, CloseReason::Idle)));
+        assert_timeout(RULES, (0..20).map(|_| sample(0, 0, false, true)), Some((8, CloseReason::SlowPeer)));
+        assert_timeout(RULES, (1..40).map(|n| sample(n, n, n % 2 == 0, false)), None);
+        assert_timeout(RULES, (0..40).map(|n| sample(n / 7, 0, false, false)), None);
     }
 
     #[test]
@@ -267,15 +268,16 @@ mod tests {
             (0..20)
                 .map(move |_| ActivitySample { has_requests_in_flight: true, ..sample(0, 0, false, is_write_blocked) })
         };
-        check(RULES, awaiting_response(false), None);
-        check(RULES, awaiting_response(true), Some((8, CloseReason::SlowPeer)));
+        assert_timeout(RULES, awaiting_response(false), None);
+        assert_timeout(RULES, awaiting_response(true), Some((8, CloseReason::SlowPeer)));
     }
 
     #[test]
     fn a_slow_frame_times_out_earlier_when_memory_is_low() {
         let trickling = || (1..40).map(|n| sample(n, 5, true, false));
-        check(RULES, trickling(), Some((9, CloseReason::SlowFrame)));
-        check(SweepRules { partial_frame_memory_low: true, ..RULES }, trickling(), Some((3, CloseReason::SlowFrame)));
+        assert_timeout(RULES, trickling(), Some((9, CloseReason::SlowFrame)));
+        let low_memory = SweepRules { partial_frame_memory_low: true, ..RULES };
+        assert_timeout(low_memory, trickling(), Some((3, CloseReason::SlowFrame)));
     }
 
     #[test]
@@ -291,7 +293,8 @@ mod tests {
     #[test]
     fn a_blocked_peer_times_out_earlier_when_memory_is_exhausted() {
         let stuck = || (0..40).map(|_| sample(3, 3, false, true));
-        check(RULES, stuck(), Some((9, CloseReason::SlowPeer)));
-        check(SweepRules { outbound_memory_exhausted: true, ..RULES }, stuck(), Some((3, CloseReason::SlowPeer)));
+        assert_timeout(RULES, stuck(), Some((9, CloseReason::SlowPeer)));
+        let exhausted_memory = SweepRules { outbound_memory_exhausted: true, ..RULES };
+        assert_timeout(exhausted_memory, stuck(), Some((3, CloseReason::SlowPeer)));
     }
 }

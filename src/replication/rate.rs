@@ -59,19 +59,19 @@ mod tests {
     #[test]
     fn reports_the_last_complete_second() {
         let mut rate = Rate::default();
-        let mut check = |now, bytes, expected_rate| {
+        let mut add_and_assert_rate = |now, bytes, expected_rate| {
             rate.add(Moment(now), bytes);
             assert_eq!(rate.per_second(Moment(now)), expected_rate, "at {now}");
         };
         // The arguments are the time in milliseconds, the bytes to add, and the expected bytes of the last complete
         // second.
-        check(5_000, 10, 0);
-        check(5_999, 20, 0);
-        check(6_000, 5, 30);
-        check(7_500, 0, 5);
-        check(7_999, 0, 5);
-        check(8_000, 0, 0);
+        add_and_assert_rate(5_000, 10, 0);
+        add_and_assert_rate(5_999, 20, 0);
+        add_and_assert_rate(6_000, 5, 30);
+        add_and_assert_rate(7_500, 0, 5);
+        add_and_assert_rate(7_999, 0, 5);
+        add_and_assert_rate(8_000, 0, 0);
         // A time before the current window resets the counter.
-        check(100, 7, 0);
+        add_and_assert_rate(100, 7, 0);
     }
 }

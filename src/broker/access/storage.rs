@@ -40,11 +40,13 @@ pub(super) fn digest(bytes: &[u8]) -> String {
 struct State {
     /// The content of `users.json`.
     content: Content,
+    /// Whether the file on disk matches `content`.
     is_saved: bool,
     /// Set when the broker stops. No write may follow, because a restarted broker may already be using the file.
     is_closed: bool,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// The table that requests are checked against. It is derived from the ledger.
     table: SharedAccessTable,
     snapshots: watch::Sender<Arc<Snapshot>>,
 }
@@ -178,7 +180,7 @@ impl Storage {
         self.run(move |state| Ok(read(&state.table.get()))).await
     }
 
-    /// Waits for a running write and refuses later ones.
+    /// Waits for the running job, if any, and makes all later updates and reads fail.
     pub(super) async fn close(&self) {
         self.state.lock().await.is_closed = true;
     }

@@ -127,8 +127,8 @@ fn later_requests_of_a_connection_do_not_overtake_a_large_heartbeat() {
 #[test]
 fn a_batch_of_heartbeats_is_spread_over_turns() {
     let mut broker = TestBroker::new();
-    // Each heartbeat has about 42 KiB and a turn's budget is 64 KiB of JSON, so the actor yields after every second
-    // one.
+    // Each heartbeat has about 42 KiB and a turn's budget is 64 KiB of JSON, so the actor yields after every two
+    // heartbeats.
     let use_fast_path = true;
     broker.send_together(&vec![heartbeat_with_topics(2_000); 10], use_fast_path);
     assert_eq!((broker.replies.len(), broker.yields), (10, 5));
@@ -154,7 +154,7 @@ fn clients_without_heartbeats_are_disconnected() {
 fn a_queue_lock_is_held_by_one_client_at_a_time() {
     let mut broker = TestBroker::new();
     // Sends a lock or unlock request from `client`, and compares the response body with `expected`.
-    let mut check = |client: &str, code: i32, expected: &str| {
+    let mut assert_response = |client: &str, code: i32, expected: &str| {
         let body = format!(
             r#"{{"clientId":"{client}","consumerGroup":"g","mqSet":[{{"brokerName":"b","queueId":0,"topic":"t"}}]}}"#
         );
@@ -162,12 +162,12 @@ fn a_queue_lock_is_held_by_one_client_at_a_time() {
         assert_eq!((response.code, response.body.to_bytes().as_ref()), (0, expected.as_bytes()), "{client}");
     };
     let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
-    check("a", LOCK_BATCH_MQ, granted);
-    check("b", LOCK_BATCH_MQ, r#"{"lockOKMQSet":[]}"#);
-    check("b", UNLOCK_BATCH_MQ, "");
-    check("a", LOCK_BATCH_MQ, granted);
-    check("a", UNLOCK_BATCH_MQ, "");
-    check("b", LOCK_BATCH_MQ, granted);
+    assert_response("a", LOCK_BATCH_MQ, granted);
+    assert_response("b", LOCK_BATCH_MQ, r#"{"lockOKMQSet":[]}"#);
+    assert_response("b", UNLOCK_BATCH_MQ, "");
+    assert_response("a", LOCK_BATCH_MQ, granted);
+    assert_response("a", UNLOCK_BATCH_MQ, "");
+    assert_response("b", LOCK_BATCH_MQ, granted);
     assert_eq!(broker.call(LOCK_BATCH_MQ, &[], "{").code, 1);
 }
 

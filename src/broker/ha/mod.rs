@@ -11,9 +11,8 @@
 //! [`HaState`] holds the state of all these modules, and its methods are defined in the modules' handlers. The
 //! modules share `member_group.rs`, `upstream.rs` and `state_error.rs`.
 //!
-//! Invariant: only these handlers change the broker's role and identity (in `BrokerContext`).
-//! `HaState` knows nothing about clients, topics, offsets, delay levels or
-//! waiting responses.
+//! Invariant: only these handlers change the broker's role and identity (in `BrokerContext`). `HaState` knows nothing
+//! about clients, topics, offsets, delay levels or waiting responses.
 
 pub mod acting_master;
 pub mod controller_mode;

@@ -118,23 +118,23 @@ mod tests {
         Change { key, from: String::new(), to: to.to_owned(), file: Some("b.conf".into()) }
     }
 
-    /// Asserts that `actions` holds these responses (request id, code) and writes (key, value). Code 0 is SUCCESS and 1
-    /// is SYSTEM_ERROR.
-    fn check(actions: &mut Vec<Action>, responses: &[(u64, i32)], writes: &[&[(&str, &str)]]) {
-        let mut actual = (Vec::new(), Vec::new());
+    /// Drains `actions` and asserts that it held these responses (request id, code) and file writes, each a list of
+    /// (key, value). Code 0 is SUCCESS and 1 is SYSTEM_ERROR.
+    fn assert_actions(actions: &mut Vec<Action>, responses: &[(u64, i32)], writes: &[&[(&str, &str)]]) {
+        let (mut actual_responses, mut actual_writes) = (Vec::new(), Vec::new());
         for action in actions.drain(..) {
             match action {
-                Action::Reply { to, response } => actual.0.push((to.0, response.code)),
+                Action::Reply { to, response } => actual_responses.push((to.0, response.code)),
                 Action::RewriteConfig { changes, .. } => {
-                    actual.1.push(changes.into_iter().map(|change| (change.key, change.to)).collect::<Vec<_>>());
+                    actual_writes.push(changes.into_iter().map(|change| (change.key, change.to)).collect::<Vec<_>>());
                 }
                 other => panic!("{other:?}"),
             }
         }
         let writes: Vec<Vec<_>> =
             writes.iter().map(|write| write.iter().map(|(key, to)| (*key, (*to).to_owned())).collect()).collect();
-        assert_eq!(actual.0, responses);
-        assert_eq!(format!("{:?}", actual.1), format!("{writes:?}"));
+        assert_eq!(actual_responses, responses);
+        assert_eq!(format!("{:?}", actual_writes), format!("{writes:?}"));
     }
 
     #[test]
@@ -143,22 +143,22 @@ mod tests {
         file_writes.on_update(RequestId(1), vec![change("a", "1")], Remarks::default(), &mut actions);
         file_writes.on_update(RequestId(2), vec![change("b", "1")], Remarks::default(), &mut actions);
         file_writes.on_update(RequestId(3), vec![change("a", "2")], Remarks::default(), &mut actions);
-        check(&mut actions, &[], &[&[("a", "1")]]);
+        assert_actions(&mut actions, &[], &[&[("a", "1")]]);
         file_writes.on_written(Ok(()), &mut actions);
-        check(&mut actions, &[(1, 0)], &[&[("b", "1"), ("a", "2")]]);
+        assert_actions(&mut actions, &[(1, 0)], &[&[("b", "1"), ("a", "2")]]);
         file_writes.on_written(Err("full".to_owned()), &mut actions);
-        check(&mut actions, &[(2, 1), (3, 1)], &[]);
+        assert_actions(&mut actions, &[(2, 1), (3, 1)], &[]);
         file_writes.on_update(RequestId(4), Vec::new(), Remarks::default(), &mut actions);
-        check(&mut actions, &[], &[&[("b", "1"), ("a", "2")]]);
+        assert_actions(&mut actions, &[], &[&[("b", "1"), ("a", "2")]]);
         file_writes.on_update(RequestId(5), Vec::new(), Remarks::default(), &mut actions);
         file_writes.on_written(Ok(()), &mut actions);
-        check(&mut actions, &[(4, 0), (5, 0)], &[]);
+        assert_actions(&mut actions, &[(4, 0), (5, 0)], &[]);
         file_writes.on_update(
             RequestId(6),
             vec![Change { file: None, ..change("a", "3") }],
             Remarks::default(),
             &mut actions,
         );
-        check(&mut actions, &[(6, 0)], &[]);
+        assert_actions(&mut actions, &[(6, 0)], &[]);
     }
 }

@@ -1,8 +1,9 @@
 //! Sending messages (Java: `SendMessageProcessor`, `ReplyMessageProcessor`).
 //!
 //! `handler/fast_path.rs` handles ordinary sends with as little work as possible in the actor, the broker's single
-//! task. `handler/mod.rs` handles all others: rejections, new topics, delays, retries and transactions. Fast failure of
-//! sends that waited too long is in `runtime/actor/fast_failure.rs`, because it needs the actor's request queue.
+//! task. `handler/mod.rs` is the general path for all other sends: rejections, new topics, delays, retries and
+//! transactions. Fast failure of sends that waited too long is in `runtime/actor/fast_failure.rs`, because it needs the
+//! actor's request queue.
 //!
 //! Invariants:
 //! - The fast path and the general path give the same result.

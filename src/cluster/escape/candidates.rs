@@ -6,12 +6,12 @@ use crate::protocol::codes::response;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::sys_flag::perm;
 
-/// A master that may take a message.
+/// A master to which a message may be forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     /// Its broker name.
     pub name: String,
-    /// `ip:port`.
+    /// Its address, as `ip:port`.
     pub address: String,
     /// The number of write queues that it has for the topic, if known.
     pub write_queue_count: Option<i32>,

@@ -16,9 +16,9 @@ pub struct Timers {
     pub delay_max_millis: i64,
     /// `timerCongestNumEachSlot`: number of messages in one slot above which further ones for that slot are rejected.
     pub slot_max: i32,
-    /// `timerFlushIntervalMs`.
+    /// `timerFlushIntervalMs`: how often the timer state is flushed to disk.
     pub flush_interval: Duration,
-    /// `mappedFileSizeTimerLog`.
+    /// `mappedFileSizeTimerLog`: the size of one file of the timer log.
     pub log_file_bytes: i64,
     /// `recallMessageEnable`: whether producers may recall (cancel) timer messages.
     pub recall: bool,

@@ -1,5 +1,5 @@
-//! `mqcontainer health`: checks the status that each mqcontainer server process of the current operating system user
-//! publishes.
+//! `mqcontainer health`: a health check of the mqcontainer server processes that run as the current operating system
+//! user. It reads the status that each of them publishes.
 
 use std::fmt::Write;
 use std::io;
@@ -10,12 +10,14 @@ use crate::env::{PublishedStatus, ServerProcess};
 /// A server publishes its status every second. One that has not done so for this long is stuck.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// Returns whether at least one server runs and all are ready, and a report with one line for each.
+/// Returns `(is_healthy, report)`. Healthy means that at least one server runs and all are ready. The report has one
+/// line per server.
 pub(crate) fn check_health() -> io::Result<(bool, String)> {
     let servers = ServerProcess::find_all()?;
     Ok(evaluate(&servers.iter().map(|server| (server.pid, server.status())).collect::<Vec<_>>()))
 }
 
+/// Computes the result of `check_health` from the process id and the status of each server.
 fn evaluate(servers: &[(i32, io::Result<PublishedStatus>)]) -> (bool, String) {
     if servers.is_empty() {
         return (false, "no mqcontainer server of this user is running\n".to_owned());

@@ -1,20 +1,21 @@
-//! Periodic work that stops when the runtime is stuck, so that its absence reveals the fault.
+//! The process's liveness heartbeat: a periodic callback that is no longer called when the async runtime is stuck, so
+//! that an observer can detect the hang. It is unrelated to RocketMQ's HEART_BEAT request.
 
 use std::pin::pin;
 use std::time::Duration;
 
-/// Runs `future` to completion and meanwhile calls `beat`: once at the start, and then after each `interval`.
+/// Runs `future` to completion and meanwhile calls `callback`: once at the start, and then after each `interval`.
 ///
 /// The calls stop while every worker thread is blocked, even if the caller is not on a worker thread, because only
 /// worker threads advance the timers of a multi-threaded runtime.
 pub(super) async fn with_periodic_callback<T>(
     interval: Duration,
-    mut beat: impl FnMut(),
+    mut callback: impl FnMut(),
     future: impl Future<Output = T>,
 ) -> T {
     let mut future = pin!(future);
     loop {
-        beat();
+        callback();
         if let Ok(output) = tokio::time::timeout(interval, &mut future).await {
             return output;
         }

@@ -44,7 +44,7 @@ pub struct BrokerStatus {
     pub restarts: u64,
     /// The addresses of a slave's master.
     pub upstream: MasterAddresses,
-    /// `dLegerGroup` of a member of a DLedger group.
+    /// The name of the broker's DLedger group (`dLegerGroup`), or `None` outside DLedger mode.
     pub group: Option<Arc<str>>,
     /// The broker's member id in its DLedger group.
     pub member: Option<MemberId>,
@@ -90,8 +90,8 @@ pub struct Serving {
     pub recovered: u64,
     /// Number of messages in the store when the broker started serving.
     pub messages: i64,
-    /// Set while the broker is pre-online. The text says what it is waiting for. Until it goes online, it is not
-    /// registered and serves no clients.
+    /// Set while the broker is pre-online. The text says what the broker is waiting for. Until the broker goes online,
+    /// it is not registered and serves no clients.
     pub joining: Option<Arc<str>>,
     /// A divergence warning for operators, which describes the problem and how to resolve it. Set if the commit log
     /// has, or may have, diverged from that of the master or a slave. Also set while a master that started with an

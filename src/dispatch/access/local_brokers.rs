@@ -18,17 +18,17 @@ pub struct LocalBroker {
     pub(super) changed_address: Mutex<Option<String>>,
     /// The broker's stored users, which exist even if its access control is disabled.
     pub users: SharedAccessTable,
-    /// Present if the broker requires credentials.
+    /// The broker's access rules and quotas, or `None` if the broker does not require credentials.
     pub(super) policy: Option<Arc<BrokerPolicy>>,
 }
 
 impl LocalBroker {
-    fn changed_address(&self) -> MutexGuard<'_, Option<String>> {
+    fn lock_changed_address(&self) -> MutexGuard<'_, Option<String>> {
         self.changed_address.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn has_address(&self, address: &str) -> bool {
-        self.address == address || self.changed_address().as_deref() == Some(address)
+        self.address == address || self.lock_changed_address().as_deref() == Some(address)
     }
 
     /// Returns the broker's access rules and quotas if the broker requires credentials.
@@ -115,7 +115,7 @@ impl LocalBrokers {
 impl LocalBrokerRegistration {
     /// Records the address that the broker registers with the NameServers from now on.
     pub fn set_address(&self, address: String) {
-        *self.broker.changed_address() = Some(address);
+        *self.broker.lock_changed_address() = Some(address);
     }
 }
 

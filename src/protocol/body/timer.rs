@@ -63,6 +63,6 @@ pub struct TimerMetrics {
 pub struct TimerCount {
     /// The number of pending timer messages.
     pub count: i64,
-    /// When the number changed last.
+    /// Milliseconds since the Unix epoch: in Java when `count` last changed, in mqcontainer when it was sampled.
     pub time_stamp: i64,
 }

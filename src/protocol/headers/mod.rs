@@ -64,7 +64,7 @@ pub enum HeaderError {
 pub trait FieldValue<'a>: Sized {
     /// The description of the type in error messages.
     const EXPECTED: &'static str;
-    /// Reads the text of the field.
+    /// Parses the text of the field. Returns `None` if it is malformed.
     fn read(text: &'a str) -> Option<Self>;
     /// Sets the field.
     fn write(&self, name: &'static str, ext: &mut ExtFields);
@@ -82,7 +82,7 @@ impl<'a> FieldValue<'a> for &'a str {
 
 impl<'a> FieldValue<'a> for bool {
     const EXPECTED: &'static str = "true or false";
-    /// `Boolean.parseBoolean`: everything but "true" is false.
+    /// As in Java's `Boolean.parseBoolean`, everything but "true" (in any letter case) is false.
     fn read(text: &'a str) -> Option<Self> {
         Some(text.eq_ignore_ascii_case("true"))
     }
@@ -252,11 +252,11 @@ mod tests {
         }
     }
 
-    fn missing(field: &'static str) -> HeaderError {
+    fn missing_field_error(field: &'static str) -> HeaderError {
         HeaderError::Missing { header: "Sample", field }
     }
 
-    fn ext(fields: &[(&str, &str)]) -> ExtFields {
+    fn ext_fields(fields: &[(&str, &str)]) -> ExtFields {
         let mut ext = ExtFields::default();
         for (name, value) in fields {
             ext.set(name, value);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     fn assert_decodes_to(fields: &[(&str, &str)], expected: Result<Sample<'_>, HeaderError>) {
-        let ext = ext(fields);
+        let ext = ext_fields(fields);
         assert_eq!(Sample::decode(&ext), expected);
         if let Ok(sample) = expected {
             let mut encoded = ExtFields::default();
@@ -285,8 +285,8 @@ mod tests {
         let with_defaults = Sample { flag: true, maybe: None, ..full };
         assert_decodes_to(&[("text", "x"), ("number", "+7")], Ok(with_defaults.clone()));
         assert_decodes_to(&[("text", "x"), ("number", "7"), ("maybe", "")], Ok(with_defaults));
-        assert_decodes_to(&[("number", "7")], Err(missing("text")));
-        assert_decodes_to(&[("text", "x")], Err(missing("number")));
+        assert_decodes_to(&[("number", "7")], Err(missing_field_error("text")));
+        assert_decodes_to(&[("text", "x")], Err(missing_field_error("number")));
         assert_decodes_to(
             &[("text", "x"), ("number", "seven")],
             Err(HeaderError::Malformed {

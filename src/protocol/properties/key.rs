@@ -59,7 +59,7 @@ pub const TRANS_OFFSET: &str = "TRANS_OFFSET";
 pub const EXTEND_UNIQ_INFO: &str = "EXTEND_UNIQ_INFO";
 /// The number of retries after which the message goes to the dead letter queue. Java: `PROPERTY_MAX_RECONSUME_TIMES`.
 pub const MAX_RECONSUME_TIMES: &str = "MAX_RECONSUME_TIMES";
-/// Java: `PROPERTY_CONSUME_START_TIMESTAMP`.
+/// When the consumer began to process the message; set by the client. Java: `PROPERTY_CONSUME_START_TIMESTAMP`.
 pub const CONSUME_START_TIMESTAMP: &str = "CONSUME_START_TIME";
 /// The message's priority in a priority topic. Java: `PROPERTY_PRIORITY`.
 pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
@@ -74,7 +74,7 @@ pub const CHECK_IMMUNITY_TIME_IN_SECONDS: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS
 /// On a copy of a half message, the queue offset of the half message that was copied. Java:
 /// `PROPERTY_TRANSACTION_PREPARED_QUEUE_OFFSET`.
 pub const TRANSACTION_PREPARED_QUEUE_OFFSET: &str = "TRAN_PREPARED_QUEUE_OFFSET";
-/// Java: `PROPERTY_TRANSACTION_ID`.
+/// The id of the transaction to which the message belongs. Java: `PROPERTY_TRANSACTION_ID`.
 pub const TRANSACTION_ID: &str = "__transactionId__";
 /// The number of transaction check-backs so far. Java: `PROPERTY_TRANSACTION_CHECK_TIMES`.
 pub const TRANSACTION_CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
@@ -86,13 +86,13 @@ pub const CORRELATION_ID: &str = "CORRELATION_ID";
 pub const MESSAGE_REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
 /// How long the sender of a request message waits for the reply, in milliseconds. Java: `PROPERTY_MESSAGE_TTL`.
 pub const MESSAGE_TTL: &str = "TTL";
-/// Java: `PROPERTY_REPLY_MESSAGE_ARRIVE_TIME`.
+/// When a reply message reached the requesting client. Java: `PROPERTY_REPLY_MESSAGE_ARRIVE_TIME`.
 pub const REPLY_MESSAGE_ARRIVE_TIME: &str = "ARRIVE_TIME";
 /// When the broker pushed a reply message to the requesting client. Java: `PROPERTY_PUSH_REPLY_TIME`.
 pub const PUSH_REPLY_TIME: &str = "PUSH_REPLY_TIME";
 /// The cluster of the broker that stored the message. Java: `PROPERTY_CLUSTER`.
 pub const CLUSTER: &str = "CLUSTER";
-/// Java: `PROPERTY_MESSAGE_TYPE`.
+/// The value "reply" marks a reply message. Java: `PROPERTY_MESSAGE_TYPE`.
 pub const MESSAGE_TYPE: &str = "MSG_TYPE";
 /// The receipt handle of a popped message; CK stands for checkpoint. Java: `PROPERTY_POP_CK`.
 pub const POP_CK: &str = "POP_CK";
@@ -113,15 +113,15 @@ pub const REDIRECT: &str = "REDIRECT";
 pub const INNER_MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
 /// The message's offsets in the queues that `INNER_MULTI_DISPATCH` lists. Java: `PROPERTY_INNER_MULTI_QUEUE_OFFSET`.
 pub const INNER_MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
-/// Java: `PROPERTY_TRACE_CONTEXT`.
+/// The distributed tracing context that a gRPC producer attached. Java: `PROPERTY_TRACE_CONTEXT`.
 pub const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 /// A timer message's delay in seconds. Java: `PROPERTY_TIMER_DELAY_SEC`.
 pub const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
 /// A timer message's delivery time, in milliseconds since the Unix epoch. Java: `PROPERTY_TIMER_DELIVER_MS`.
 pub const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
-/// Java: `PROPERTY_BORN_HOST`.
+/// The host that a gRPC producer reported as its own. Java: `PROPERTY_BORN_HOST`.
 pub const BORN_HOST: &str = "__BORNHOST";
-/// Java: `PROPERTY_BORN_TIMESTAMP`.
+/// When a gRPC producer created the message. Java: `PROPERTY_BORN_TIMESTAMP`.
 pub const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 /// Java: `PROPERTY_TRANSIENT_PREFIX`.
 pub const TRANSIENT_PREFIX: &str = "__RMQ.TRANSIENT.";
@@ -148,9 +148,9 @@ pub const TIMER_DELAY_LEVEL: &str = "TIMER_DELAY_LEVEL";
 pub const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
 /// The CRC-32 of the record, written as decimal digits with the least significant first.
 pub const CRC32: &str = "__CRC32#";
-/// Java: `PROPERTY_DLQ_ORIGIN_TOPIC`.
+/// On a dead letter, the topic of the original message. Java: `PROPERTY_DLQ_ORIGIN_TOPIC`.
 pub const DLQ_ORIGIN_TOPIC: &str = "DLQ_ORIGIN_TOPIC";
-/// Java: `PROPERTY_DLQ_ORIGIN_MESSAGE_ID`.
+/// On a dead letter, the id of the original message. Java: `PROPERTY_DLQ_ORIGIN_MESSAGE_ID`.
 pub const DLQ_ORIGIN_MESSAGE_ID: &str = "DLQ_ORIGIN_MESSAGE_ID";
 /// The separator between the keys in [`KEYS`].
 pub const KEY_SEPARATOR: char = ' ';

@@ -2,9 +2,9 @@
 //!
 //! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's
 //! queues. The deletion therefore appends a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's
-//! name. A waiting message that precedes a tombstone of its topic is never delivered, and is not copied to the end of
-//! the log when its file expires. Tombstones are replicated with the log, and retention deletes a tombstone only after
-//! all records before it.
+//! name. A waiting message that precedes a tombstone of its topic is never delivered. Unlike other waiting messages, it
+//! is not copied to the end of the log when its log file expires. Tombstones are replicated with the log, and retention
+//! deletes a tombstone only after all records before it.
 //!
 //! A replica also deletes the topic's queues when it dispatches the tombstone (processes it to build the consume
 //! queues). It cannot rely on its copy of the topic table to notice the deletion: a topic that is deleted and recreated
@@ -63,7 +63,7 @@ struct State {
     newest: HashMap<Arc<str>, PhysicalOffset>,
     /// The end of the log when this store became leader (master). The records before this offset come from an earlier
     /// leader, and may include tombstones that are not dispatched yet.
-    inherited_end: PhysicalOffset,
+    previous_leader_log_end: PhysicalOffset,
 }
 
 impl Tombstones {
@@ -94,7 +94,7 @@ impl Tombstones {
 
     /// Records that this store became leader when the log ended at `end`.
     pub(crate) fn set_previous_leader_log_end(&self, end: PhysicalOffset) {
-        self.lock().inherited_end = end;
+        self.lock().previous_leader_log_end = end;
     }
 
     /// Forgets the tombstones at or after `end`, after the log was truncated there.
@@ -123,14 +123,14 @@ impl State {
     }
 
     fn truncate(&mut self, end: PhysicalOffset) {
-        self.inherited_end = self.inherited_end.min(end);
+        self.previous_leader_log_end = self.previous_leader_log_end.min(end);
         self.all.retain(|(position, _)| *position < end);
         self.newest = self.all.iter().map(|(position, topic)| (Arc::clone(topic), *position)).collect();
     }
 
     fn is_deleted_after(&self, topic: &str, position: PhysicalOffset, dispatched: PhysicalOffset) -> Option<bool> {
         let is_deleted = self.newest.get(topic).is_some_and(|tombstone| position < *tombstone);
-        (is_deleted || self.inherited_end <= dispatched.max(position)).then_some(is_deleted)
+        (is_deleted || self.previous_leader_log_end <= dispatched.max(position)).then_some(is_deleted)
     }
 }
 
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn deletion_is_unknown_until_the_previous_leaders_log_is_dispatched() {
-        let mut state = State { inherited_end: PhysicalOffset(400), ..State::default() };
+        let mut state = State { previous_leader_log_end: PhysicalOffset(400), ..State::default() };
         state.add(PhysicalOffset(100), "t".into(), PhysicalOffset(0));
         assert_eq!(deleted_after_each(&state, [50, 150, 400]), [Some(true), None, Some(false)]);
     }

@@ -39,7 +39,9 @@ pub(crate) struct Checkpoint {
     pub(crate) queues_flushed_time: Millis,
     /// The store time of the newest flushed index key.
     pub(crate) index_time: Millis,
+    /// On a slave, the commit log offset up to which its master has flushed.
     pub(crate) master_flushed_offset: i64,
+    /// The confirm offset in Controller mode, or the commit offset in a DLedger group.
     pub(crate) confirm_offset: i64,
     /// All records before this log position are in flushed consume queues. It is 0 when unknown.
     pub(crate) queues_flushed_up_to: PhysicalOffset,

@@ -132,14 +132,15 @@ pub(crate) fn replacement_len(corrupt_len: usize) -> usize {
     if corrupt_len >= REPLACEMENT_BYTES_MAX + RECORD_SIZE_MIN { REPLACEMENT_BYTES_MAX } else { corrupt_len }
 }
 
-/// Turns all of `corrupt`, which starts at `position`, into one valid record.
+/// Turns all of `corrupt`, which starts at `position`, into one valid record. The size (at byte 0), the magic (at byte
+/// 4) and the position are rewritten first. If the framing is still invalid, the result is a filler record.
 pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Replacement {
     let mut bytes = corrupt.to_vec();
     write_field(&mut bytes, 0, &i32::try_from(corrupt.len()).unwrap_or(i32::MAX).to_be_bytes());
     write_field(&mut bytes, PHYSICAL_OFFSET_AT, &position.0.to_be_bytes());
     let stored_magic = corrupt.get(4..8).unwrap_or_default();
-    let magic = if stored_magic == MAGIC_V2.to_be_bytes() { MAGIC_V2 } else { MAGIC_V1 };
-    for magic in [magic, MAGIC_V1, MAGIC_V2] {
+    let likely_magic = if stored_magic == MAGIC_V2.to_be_bytes() { MAGIC_V2 } else { MAGIC_V1 };
+    for magic in [likely_magic, MAGIC_V1, MAGIC_V2] {
         write_field(&mut bytes, 4, &magic.to_be_bytes());
         if len_if_framing_valid(&bytes, position).is_some() || repair_bit_flip(&mut bytes, position) {
             return fix_crc_or_mark_lost(bytes, position);
@@ -190,7 +191,7 @@ fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Replace
     Replacement { bytes, is_lossless, ends_file: false }
 }
 
-/// Marks a record as that of a lost message: sets the body CRC, the rollback flag and `prepared_transaction_offset`.
+/// Turns a record into a placeholder: sets the body CRC, the rollback flag and `prepared_transaction_offset`.
 /// `prepared_transaction_offset` starts 12 bytes before the end of the header, and each IPv6 host makes the header 12
 /// bytes longer.
 fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) {
@@ -223,6 +224,7 @@ fn filler_record(corrupt: &[u8], position: PhysicalOffset) -> Vec<u8> {
     write_field(&mut record, 0, &i32::try_from(corrupt.len()).unwrap_or(i32::MAX).to_be_bytes());
     write_field(&mut record, 4, &MAGIC_V1.to_be_bytes());
     write_field(&mut record, PHYSICAL_OFFSET_AT, &position.0.to_be_bytes());
+    // The header ends with the length of the body. The lengths of the topic and the properties follow the body.
     write_field(&mut record, HEADER_BYTES - 4, &i32::try_from(body_len).unwrap_or(i32::MAX).to_be_bytes());
     write_field(&mut record, HEADER_BYTES + body_len, &[0; RECORD_SIZE_MIN - HEADER_BYTES]);
     let crc = record.get(HEADER_BYTES..HEADER_BYTES + body_len).map_or(0, body_crc);
@@ -332,7 +334,7 @@ fn find_in_file(
     Ok(None)
 }
 
-/// Returns whether a valid record or end-of-file blank starts at `position`.
+/// Returns whether a valid record or end-of-file blank starts at `position`. Nothing at or after `end` is read.
 fn is_valid_at(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset) -> Result<bool, Error> {
     let mut bytes = read(log, position, end, 4096)?;
     if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Check) {

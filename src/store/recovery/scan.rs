@@ -103,7 +103,7 @@ fn max_position_in_queues(
     shared.queues.max_physical_offset()
 }
 
-/// Classifies the data at the checkpoint's position.
+/// Determines whether a record or an end-of-file blank starts at the checkpoint's position.
 fn classify_data_at_checkpoint(
     options: &Options,
     disk: &dyn Disk,

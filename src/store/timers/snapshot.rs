@@ -27,12 +27,12 @@ pub(super) struct SnapshotHeader {
     pub(super) units: Range<TimerLogOffset>,
     /// The commit log position and store time of the newest timer message that `units` covers.
     pub(super) newest_message: (PhysicalOffset, Millis),
-    /// Number of waiting timers per topic hash.
+    /// Pairs of a topic's hash and the number of its timers that wait for delivery.
     pub(super) waiting_counts: Vec<(i32, i64)>,
 }
 
 impl SnapshotHeader {
-    /// Writes the snapshot and returns its checksum.
+    /// Writes the whole snapshot file, this header followed by `slots`, and returns its checksum.
     pub(super) fn save(&self, slots: &Slots, shared: &Shared, disk: &dyn Disk) -> io::Result<u32> {
         let SnapshotHeader { units, newest_message, waiting_counts } = self;
         let mut header =

@@ -29,7 +29,7 @@ use crate::remoting::CallError;
 const SUSPEND_TIME: Duration = Duration::from_secs(15);
 /// The timeout of a pull (Java: `consumerTimeoutMillisWhenSuspend`).
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a failed pull. A response with no new messages is not a failure.
+/// The delay before a queue is pulled again after a failed pull. A response with no new messages is not a failure.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// A task that reads some queues of a broker over one connection.
@@ -99,6 +99,7 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
     Ok(RunningLoad { cluster, targets, recorders, completion, send_state: None })
 }
 
+/// Fetches the offset at which to start reading a queue and, with `--drain`, the offset at which it counts as drained.
 async fn fetch_progress(
     cluster: &Cluster,
     arguments: &ConsumeArguments,
@@ -137,7 +138,7 @@ async fn fetch_start_offset(
     fetch_min_or_max_offset(cluster, arguments, target, arguments.from).await
 }
 
-/// Fetches the min or max offset of a queue.
+/// Fetches the min offset of a queue for `StartPosition::First`, or its max offset for `StartPosition::Last`.
 async fn fetch_min_or_max_offset(
     cluster: &Cluster,
     arguments: &ConsumeArguments,
@@ -212,19 +213,19 @@ impl Worker {
     /// Records a pull result and advances the offset of the queue at `index`. Returns false if the pull failed.
     fn handle_response(&mut self, index: usize, response: &Result<Command, CallError>) -> bool {
         let Ok(command) = response else { return self.record_error(failure_reason(response)) };
-        let next = match PullResponse::decode(&command.ext) {
+        let next_offset = match PullResponse::decode(&command.ext) {
             Ok(header) => header.next_begin_offset,
             Err(error) if command.code == response::SUCCESS => return self.record_error(error.to_string()),
             Err(_) => self.queues[index].next_offset,
         };
         match command.code {
             response::SUCCESS => {
-                self.queues[index].next_offset = next;
+                self.queues[index].next_offset = next_offset;
                 self.record_messages(&command.body.to_bytes())
             }
             response::PULL_NOT_FOUND => true,
             response::PULL_RETRY_IMMEDIATELY | response::PULL_OFFSET_MOVED => {
-                self.queues[index].next_offset = next;
+                self.queues[index].next_offset = next_offset;
                 true
             }
             _ => self.record_error(failure_reason(response)),

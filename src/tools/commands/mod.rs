@@ -82,7 +82,7 @@ pub struct ClusterCommand<A: Args> {
     connection: ConnectionOptions,
 }
 
-/// How a command ended, unless it failed.
+/// How a command ended if it did not return an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It did everything that was requested, or the program that reads its output (such as `head`) closed the pipe.

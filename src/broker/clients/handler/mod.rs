@@ -69,6 +69,7 @@ pub(crate) fn consumer_list(
         .ok_or_else(|| Error::Failed { reason: format!("no consumer for this group, {}", header.consumer_group) })?;
     let was_cached = client_ids.is_json_cached();
     let body = client_ids.json_body();
+    // Only serializing the list counts against the work allowed in this turn. Reusing the cached JSON is free.
     if !was_cached {
         budget.charge_bytes(body.len());
     }

@@ -5,9 +5,10 @@
 //! offset every second (`master_offset_poller.rs`), and a DLedger follower receives the commit offset from its leader.
 //! `CatchUp` compares that offset with the local log, and `/readyz` and `/brokers` show the resulting `CatchUpStatus`.
 //!
-//! A replica has caught up once it has everything that its upstream broker last reported. With SYNC_FLUSH, that data
-//! must be on disk. The replica stops being caught up when it falls too far behind (`haMaxGapNotInSync`), or when the
-//! upstream broker is alive but the replication link is closed. After a restart, the replica must catch up again.
+//! A replica has caught up once it has the log up to the offset that its upstream broker last reported. With
+//! SYNC_FLUSH, that data must be on disk. The replica stops being caught up when it falls too far behind
+//! (`haMaxGapNotInSync`), or when the upstream broker is alive but the replication link is closed. After a restart, the
+//! replica must catch up again.
 
 use crate::protocol::ids::PhysicalOffset;
 
@@ -77,8 +78,8 @@ impl CatchUp {
         }
     }
 
-    /// Updates and returns the status. `max_gap` is how many bytes a replica may fall behind and still count as caught
-    /// up.
+    /// Updates and returns the status. `end` is the offset up to which this replica has the log. `max_gap` is how many
+    /// bytes a replica that has caught up may fall behind and still count as caught up.
     pub(crate) fn update(&mut self, end: PhysicalOffset, is_linked: bool, max_gap: i64) -> CatchUpStatus {
         if let UpstreamStatus::EndsAt(upstream_end) = self.upstream
             && is_linked
@@ -95,8 +96,8 @@ mod tests {
     use super::*;
 
     /// Checks `is_catching_up` after each step. A step consists of the reported upstream status (if any), the local end
-    /// offset, whether the link is open, and the expected result.
-    fn check(steps: &[(Option<UpstreamStatus>, i64, bool, bool)]) {
+    /// offset, whether the link is open, and the expected result. The maximum gap is 100 bytes.
+    fn assert_catching_up(steps: &[(Option<UpstreamStatus>, i64, bool, bool)]) {
         let mut catch_up = CatchUp::default();
         for (number, &(reported, end, is_linked, is_catching_up)) in steps.iter().enumerate() {
             if let Some(upstream) = reported {
@@ -113,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_replica_is_catching_up_until_it_has_everything_and_again_when_it_falls_behind() {
-        check(&[
+        assert_catching_up(&[
             (None, 0, false, true),
             (ends_at(50), 0, true, true),
             (None, 49, true, true),
@@ -127,14 +128,14 @@ mod tests {
 
     #[test]
     fn a_replica_of_an_unreachable_master_is_not_catching_up() {
-        check(&[
+        assert_catching_up(&[
             (Some(UpstreamStatus::Unreachable), 0, false, false),
             (ends_at(50), 0, false, true),
             (ends_at(50), 50, true, false),
         ]);
         // Nothing changes when the master goes down. Once the master is back, a replica without a replication link no
         // longer counts as caught up, even if the master is empty: the replica may hold the only copy of the data.
-        check(&[
+        assert_catching_up(&[
             (ends_at(50), 50, true, false),
             (None, 50, false, false),
             (Some(UpstreamStatus::Unreachable), 50, false, false),

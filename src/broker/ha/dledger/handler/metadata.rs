@@ -1,13 +1,14 @@
 //! Replication of topics and consumer groups in a DLedger group. Each change is a record in the commit log, ahead of
 //! the messages that depend on it, so it is committed no later than they are. The store dispatches a record (adds it to
-//! its consume queue) once it is committed. Every member keeps a table of topics and one of groups, each with a file.
+//! its consume queue) once it is committed. Every member keeps a topic table and a consumer group table, and saves each
+//! table to its own file.
 //!
 //! - The leader applies a change to its table as pending and appends the record. It responds once the record is
 //!   committed. When the record is dispatched, the change becomes final and the file is saved. If the append fails or
 //!   the leader steps down, the change is undone.
 //! - A follower updates its table and saves the file when the record is dispatched.
 //! - A newly elected leader turns the undispatched records into pending changes before it handles a request.
-//! - At startup, each table is loaded from its file, and the records after its position are replayed.
+//! - At startup, each table is loaded from its file, and the records after its position (see below) are replayed.
 //!
 //! The position of a table is a commit log offset, saved as `stateVersion` in the table's file. The table contains
 //! every committed change before that offset, and none after it. An outdated file can therefore be brought up to date
@@ -79,8 +80,9 @@ impl Core {
             .min()
     }
 
-    /// Handles the result of appending a change's record. If the append failed, all later appends failed too, so this
-    /// change and all later ones are undone.
+    /// Handles the result of appending the record of the pending change numbered `sequence`. On success, `responses`
+    /// are sent once the record is committed. If the append failed, all later appends failed too, so this change and
+    /// all later ones are undone.
     pub(in crate::broker) fn on_metadata_change_appended(
         &mut self,
         now: Millis,
@@ -444,7 +446,8 @@ pub(in crate::broker) fn replay_metadata(
         if let Some(topic) = change.deleted_topic() {
             consumer_state.offsets.on_topic_deleted(now, start, topic);
         }
-        commit_change(metadata, now, (start, end), change, false);
+        let is_pending = false;
+        commit_change(metadata, now, (start, end), change, is_pending);
     }
     Ok(())
 }
