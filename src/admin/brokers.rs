@@ -102,6 +102,7 @@ impl RuntimeInfo {
     /// Returns the messages delivered per second. In RocketMQ's statistics, "get" means deliver and "put" means store.
     #[must_use]
     pub fn get_rate(&self) -> Option<f64> {
+        // Older brokers report the value under a misspelled key.
         self.get("getTransferredTps").or_else(|| self.get("getTransferedTps"))
     }
 
@@ -146,6 +147,7 @@ impl ClientConnection {
     }
 }
 
+/// Converts a NameServer's cluster information into replica groups, sorted by broker name.
 pub(super) fn replica_groups(info: ClusterInfo) -> Vec<ReplicaGroup> {
     let groups = info.broker_addr_table.into_values().filter_map(|data| {
         let broker =
@@ -165,7 +167,7 @@ fn primaries(groups: impl IntoIterator<Item = ReplicaGroup>) -> Partial<Vec<Brok
 }
 
 impl AdminClient {
-    /// Returns all registered brokers, sorted by name.
+    /// Returns all registered brokers as replica groups, sorted by broker name.
     ///
     /// # Errors
     /// No NameServer responds.

@@ -17,7 +17,8 @@ use super::values::{Entry, Value, Values};
 use crate::auth::{Credentials, Secret};
 use crate::protocol::json;
 
-/// A key whose value is a JSON object with a name and a secret.
+/// A configuration key whose value is a JSON object with a name and a secret. `name_field` and `secret_field` are the
+/// names of those two JSON members.
 pub(super) struct CredentialsKey {
     key: &'static str,
     name_field: &'static str,
@@ -103,6 +104,7 @@ fn conf_dir(host_env: &HostEnv) -> PathBuf {
 pub(super) fn check(values: &Values, diagnostics: &mut Diagnostics) {
     check_enable_keys(values, diagnostics);
     let authenticates = values.bool("authenticationEnabled");
+    // Reports an error if authentication is enabled, and otherwise only a warning.
     let mut report = |key: &str, message: String| match authenticates {
         true => diagnostics.errors.push(Error::Contradiction { place: values.location(key), what: message }),
         false => {

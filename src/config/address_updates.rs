@@ -97,7 +97,7 @@ impl Broker {
 
     /// Copies the ports on which the `running` broker listens into `self`, the updated options, so that a new
     /// `listenPort` is only advertised. Also reports invalid address changes in `errors`. For a change that must not be
-    /// saved, it clears `Change::file`, the file to which the change would be written.
+    /// saved, this method clears `Change::file`, the file to which the change would be written.
     pub(super) fn keep_ports_and_check_addresses(
         &mut self,
         running: &Broker,

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     /// Parses `text` and compares its entries, each given as (key, value, line number).
-    fn check(text: &str, expected: &[(&str, &str, usize)]) {
+    fn assert_entries(text: &str, expected: &[(&str, &str, usize)]) {
         let table = read_properties(&Path::new("x.conf").into(), text);
         let actual: Vec<_> = table
             .entries
@@ -120,15 +120,15 @@ mod tests {
 
     #[test]
     fn parses_java_properties_syntax() {
-        check(
+        assert_entries(
             "# comment\n! comment\n\nbrokerName = broker-a \n  brokerId: 0\nbrokerRole SYNC_MASTER\n",
             &[("brokerName", "broker-a", 4), ("brokerId", "0", 5), ("brokerRole", "SYNC_MASTER", 6)],
         );
-        check(
+        assert_entries(
             "namesrvAddr=a:9876;\\\n   b:9876\r\nempty=\nlone\n",
             &[("namesrvAddr", "a:9876;b:9876", 1), ("empty", "", 3), ("lone", "", 4)],
         );
-        check(
+        assert_entries(
             "a\\ b=c\\:\\\\d\nunicode=\\u00e9\\uZZZZ\nlast=\\",
             &[("a b", "c:\\d", 1), ("unicode", "\u{e9}\u{fffd}", 2), ("last", "", 3)],
         );
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn surrogate_pairs_and_carriage_returns_are_parsed() {
-        check("a=\\uD83D\\uDE00\r\u{a0}b=c", &[("a", "\u{1F600}", 1), ("b", "c", 2)]);
+        assert_entries("a=\\uD83D\\uDE00\r\u{a0}b=c", &[("a", "\u{1F600}", 1), ("b", "c", 2)]);
     }
 
     #[test]
@@ -167,6 +167,6 @@ mod tests {
     fn a_written_value_round_trips() {
         let value = "C:\\store\n=#!: x\u{e9}\u{1F600}";
         let text = with_value("", "regionId", value);
-        check(&text, &[("regionId", value, 1)]);
+        assert_entries(&text, &[("regionId", value, 1)]);
     }
 }

@@ -144,6 +144,7 @@ pub fn raise_file_limit() {
 /// The lowest base port that `claim_port` can return. The base ports lie below the ephemeral range, from which the
 /// kernel picks the ports of outgoing connections.
 const FIRST_PORT: u16 = 12_000;
+/// The number of base ports that `claim_port` tries.
 const PORT_COUNT: u16 = 16_000;
 
 /// The lock files of the ports that this process has claimed. They are released when it exits.
@@ -179,6 +180,7 @@ pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
     Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free ports at distances {distances:?}")))
 }
 
+/// Locks the file at `path` and checks that `port` can be bound. Returns the locked file if both succeed.
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 fn try_claim_port(path: &Path, port: u16) -> Option<File> {
     let file = File::options().create(true).append(true).open(path).ok()?;

@@ -8,7 +8,7 @@
 //! The outbox is the connection's shared queue of commands to write. While the task is parked (waiting with nothing to
 //! do), its socket is stored in the outbox, so that the code which produces a response can write it directly. A
 //! draining connection reads no more requests and finishes its responses before a shutdown. A budget is a process-wide
-//! memory limit; there is one each for partially received frames, requests in flight and unwritten output.
+//! memory limit; partially received frames, requests in flight and unwritten output each have their own budget.
 //!
 //! One poll function is used instead of separate reader and writer tasks. A connection then costs one task, and one
 //! wakeup per batch. It is also easy to stop reading requests while the peer does not read its responses.
@@ -59,6 +59,7 @@ pub(super) struct Driver {
     written_bytes: usize,
     close_reason: CloseReason,
     _open_guard: OpenConnectionGuard,
+    /// Counts this connection against the connection limit until the task ends.
     _permit: Permit,
 }
 
@@ -187,7 +188,7 @@ impl Driver {
                 self.written_bytes += written;
                 Ok(false)
             }
-            Poll::Ready(Err(error)) => Err(self.io_error("write", &error)),
+            Poll::Ready(Err(error)) => Err(self.on_io_error("write", &error)),
             Poll::Pending => Ok(true),
         }
     }
@@ -215,7 +216,7 @@ impl Driver {
         }
         match read {
             Poll::Pending => Ok(ReadState::Empty),
-            Poll::Ready(Err(error)) => Err(self.io_error("read", &error)),
+            Poll::Ready(Err(error)) => Err(self.on_io_error("read", &error)),
             Poll::Ready(Ok(ReadOutcome::Eof)) => Err(CloseReason::Peer),
             Poll::Ready(Ok(ReadOutcome::NoMemory)) => Ok(self.pause_for_memory()),
             Poll::Ready(Ok(ReadOutcome::Bytes(bytes))) => {
@@ -347,7 +348,8 @@ impl Driver {
         }
     }
 
-    fn io_error(&self, operation: &'static str, error: &io::Error) -> CloseReason {
+    /// Logs a socket error and returns the close reason for it.
+    fn on_io_error(&self, operation: &'static str, error: &io::Error) -> CloseReason {
         tracing::debug!(remote = %self.connection.remote(), local = %self.connection.local(), operation, %error, "connection broke");
         CloseReason::Io
     }

@@ -65,7 +65,7 @@ impl PortRegistration {
 impl Drop for PortRegistration {
     fn drop(&mut self) {
         let port = self.transport.local_ports.open_ports().remove(&self.address);
-        // Drop the port after unlocking, because this may drop its service, which may use the registry.
+        // Drop the port after unlocking, because dropping it may drop its service, which may use the registry.
         drop(port);
     }
 }

@@ -212,9 +212,11 @@ pub struct Sender {
     term: Option<Term>,
     /// Offset at which the next frame starts; `None` before the follower's first report.
     next_frame_offset: Option<PhysicalOffset>,
+    /// The offset in the follower's latest report.
     acknowledged: PhysicalOffset,
     last_sent: Moment,
     last_received: Moment,
+    /// Counts the bytes sent in the current second, for `bytes_per_second_max`.
     rate: Rate,
     /// The confirm offset that was last sent to the follower, and the time of sending.
     last_confirm_update: (PhysicalOffset, Moment),
@@ -284,6 +286,7 @@ impl Sender {
         }
     }
 
+    /// Returns the offset of the first frame for a follower whose log ends at `follower_end`.
     fn start_offset(&self, follower_end: PhysicalOffset, log: &LogState) -> Result<PhysicalOffset, LinkCloseReason> {
         if follower_end.0 == 0 {
             // As in Java, an empty Java slave gets only the newest file. An empty mqcontainer slave gets the whole log.
@@ -399,6 +402,7 @@ mod tests {
         request_port: 10_921,
     };
 
+    /// Returns a static master's log with files of 1,000 bytes. Epoch 1 starts at offset 0, and epoch 3 at 2,150.
     fn log(min_offset: i64, end: i64) -> LogState {
         let epoch = |number, start| Epoch { number, start: PhysicalOffset(start) };
         LogState {
@@ -420,7 +424,7 @@ mod tests {
         Report { epoch: 0, end: PhysicalOffset(end) }
     }
 
-    fn send(epoch: i32, at: i64, max: usize) -> Step {
+    fn send_step(epoch: i32, at: i64, max: usize) -> Step {
         Step::Send { epoch, at: PhysicalOffset(at), max }
     }
 
@@ -443,6 +447,7 @@ mod tests {
             999,
             Err(LinkCloseReason::FollowerTooFarBehind { follower: PhysicalOffset(999), first }),
         );
+        // The last value is an HTTP request that was sent to the HA port and is read as an offset.
         for end in [2_301, i64::MAX, i64::from_be_bytes(*b"GET / HT")] {
             check_start_offset(
                 Dialect::Java,
@@ -458,14 +463,14 @@ mod tests {
         let log = log(1_000, 2_300);
         assert_eq!(sender.step(Moment(0), &log), Ok(Step::Wait { until: Moment(20_000) }));
         assert_eq!(sender.on_report(Moment(0), report(1_880), &log), Ok(PhysicalOffset(1_880)));
-        // Each pair is the expected step, as `send(epoch, offset, maximum bytes)`, and the bytes that are then sent.
+        // Each pair is the expected step, as `send_step(epoch, offset, maximum bytes)`, and the bytes then sent.
         for (step, bytes) in [
-            (send(1, 1_880, 100), 100),
-            (send(1, 1_980, 20), 20),
-            (send(1, 2_000, 100), 90),
-            (send(1, 2_090, 60), 60),
-            (send(3, 2_150, 100), 100),
-            (send(3, 2_250, 50), 50),
+            (send_step(1, 1_880, 100), 100),
+            (send_step(1, 1_980, 20), 20),
+            (send_step(1, 2_000, 100), 90),
+            (send_step(1, 2_090, 60), 60),
+            (send_step(3, 2_150, 100), 100),
+            (send_step(3, 2_250, 50), 50),
         ] {
             assert_eq!(sender.step(Moment(1), &log), Ok(step));
             sender.on_sent(Moment(1), bytes);
@@ -515,11 +520,11 @@ mod tests {
         let mut sender = Sender::new(options, Dialect::Ours, None, Moment(0));
         let log = log(0, 900);
         sender.on_report(Moment(0), report(100), &log).unwrap();
-        assert_eq!(sender.step(Moment(10), &log), Ok(send(1, 100, 100)));
+        assert_eq!(sender.step(Moment(10), &log), Ok(send_step(1, 100, 100)));
         sender.on_sent(Moment(10), 100);
-        assert_eq!(sender.step(Moment(10), &log), Ok(send(1, 200, 50)));
+        assert_eq!(sender.step(Moment(10), &log), Ok(send_step(1, 200, 50)));
         sender.on_sent(Moment(10), 50);
         assert_eq!(sender.step(Moment(20), &log), Ok(Step::Wait { until: Moment(1_000) }));
-        assert_eq!(sender.step(Moment(1_000), &log), Ok(send(1, 250, 100)));
+        assert_eq!(sender.step(Moment(1_000), &log), Ok(send_step(1, 250, 100)));
     }
 }

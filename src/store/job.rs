@@ -54,6 +54,7 @@ impl JobDone {
     }
 }
 
+/// What a job does.
 pub(super) enum Work {
     /// Fsync a range of the commit log.
     SyncLog {
@@ -73,7 +74,8 @@ pub(super) enum Work {
     ReadBack { from: PhysicalOffset, to: PhysicalOffset, len: usize },
     /// Check the ages of the log files and the disk usage, for retention.
     CheckDisk(DiskCheckInput),
-    /// Delete the oldest commit log files, and the queue and index files that point into them.
+    /// Delete the oldest commit log files, and the queue and index files that point into them. `segments` holds their
+    /// bases, and `log_start` is the new start of the log.
     DeleteSegments { segments: Vec<i64>, log_start: PhysicalOffset },
     /// Delete queue and index files that point only into deleted log files.
     CleanQueues { log_start: PhysicalOffset },
@@ -108,6 +110,7 @@ pub(super) struct WriteTails {
 /// Fsyncs all queue and index files written so far, then saves the checkpoint.
 pub(super) struct CheckpointWork {
     pub(super) queue_files: Vec<QueueFile>,
+    /// The names (creation timestamps) of the index files to fsync.
     pub(super) index_files: Vec<u64>,
     /// Queues that were truncated or reset to start at a new offset, and whose files still hold dropped entries that
     /// must be erased.
@@ -130,6 +133,7 @@ pub(super) struct StopWork {
     pub(super) lock: Option<Box<dyn LockGuard>>,
 }
 
+/// The result of the `Work` variant with the same name.
 pub(super) enum WorkResult {
     SyncLog(Result<(), Error>),
     CreateSegment(Result<i64, Error>),
@@ -139,6 +143,7 @@ pub(super) enum WorkResult {
     CheckDisk(Result<DiskReport, Error>),
     DeleteSegments { deleted: usize, result: Result<(), Error> },
     CleanQueues(Result<(), Error>),
+    /// The checkpoint as the job has updated it, and the result of the deletion.
     DeleteTopics((Checkpoint, Result<(), Error>)),
     SaveQueueEnds(Result<PhysicalOffset, Error>),
     ScanNextOffsets(Result<NextOffsets, Error>),
@@ -285,8 +290,8 @@ impl WriteTails {
     }
 }
 
-/// Writes the selected tails and frees their memory. The job frees it, because doing so for tens of thousands of queues
-/// would stall the task that owns the store.
+/// Writes the selected tails and frees their memory. The memory is freed in the job, because freeing the tails of tens
+/// of thousands of queues would stall the task that owns the store.
 fn write_queues(
     shared: &Shared,
     disk: &dyn Disk,

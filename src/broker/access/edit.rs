@@ -108,6 +108,7 @@ fn normalized_entries(policies: &[PolicyInfo]) -> Option<ExplicitValues> {
     table.user(&info.username).cloned().map(ExplicitValues::Entries)
 }
 
+/// Decodes the user of a request. The name comes from the header, and the other fields from the body.
 fn user_info(command: &Command) -> Result<UserInfo, Error> {
     let username = UserRequest::decode(&command.ext)?.username.to_owned();
     if username.is_empty() {
@@ -126,7 +127,7 @@ fn decode_body<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
 fn has_same_user(table: &AccessTable, info: &UserInfo) -> bool {
     let mut created = AccessTable::default();
     // If `info` is invalid, `created` stays empty and the comparison below fails.
-    let _create_result = created.create_user(info, true);
+    let _create_result = created.create_user(info, /* is_caller_super */ true);
     let fields = |table: &AccessTable| {
         table.user(&info.username).map(|user| (user.secret.clone(), user.is_super, user.is_enabled))
     };

@@ -43,7 +43,7 @@ pub enum LoadError {
     },
 }
 
-/// Everything that is saved.
+/// The data that the file holds, without its format version and checksum.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Content {

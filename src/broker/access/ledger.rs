@@ -5,10 +5,10 @@
 //! if necessary above every stamp in the ledger. It therefore wins against everything that its broker knew, regardless
 //! of clocks. Clocks only decide between changes made on replicas that could not reach each other.
 //!
-//! UserFields and policy entries are stamped separately. If one replica revokes a right and an outdated replica later
-//! grants the same user another right, the merge therefore keeps both changes. A value that a request sets explicitly
-//! is stamped even if it does not change, because another replica may hold a different one that this replica has not
-//! seen.
+//! Each field and each policy entry of a user is stamped separately. If one replica revokes a right and an outdated
+//! replica later grants the same user another right, the merge therefore keeps both changes. A value that a request
+//! sets explicitly is stamped even if it does not change, because another replica may hold a different value that this
+//! replica has not seen.
 //!
 //! A user from the configuration (a seed) is stamped with the negative of its creation time. It therefore loses against
 //! every real change, including a deletion, and against an earlier seed.
@@ -81,7 +81,7 @@ struct UserFields {
     password: Stamped<Option<String>>,
     user_type: Stamped<Option<String>>,
     user_status: Stamped<Option<String>>,
-    /// The entries for each policy type and resource. `None` is a deletion.
+    /// The policy entries, keyed by policy type and resource (see `entries_by_key`). `None` is a deletion.
     entries: BTreeMap<String, Stamped<Option<PolicyInfo>>>,
     /// When all policies were last deleted. No entry is older.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,6 +89,8 @@ struct UserFields {
 }
 
 impl UserFields {
+    /// Records that all policies were deleted at `at`, if given, and drops the entries older than the latest such
+    /// deletion.
     fn clear_entries_before(&mut self, at: Option<Stamp>) {
         self.cleared = self.cleared.max(at);
         let cleared = self.cleared;
@@ -145,7 +147,7 @@ impl UserRecord {
 pub(super) struct Ledger(BTreeMap<String, UserRecord>);
 
 impl Ledger {
-    /// Returns a stamp that is higher than all in the ledger.
+    /// Returns a stamp that is higher than every stamp in the ledger.
     pub(super) fn next_stamp(&self, now: Millis) -> Stamp {
         let newest = self.0.values().map(UserRecord::newest_stamp).fold(Stamp(0), Stamp::max);
         Stamp(now.0.max(newest.0.saturating_add(1)))
@@ -163,7 +165,7 @@ impl Ledger {
 
     /// Creates the user, or stamps those of its fields and entries that differ.
     pub(super) fn put(&mut self, at: Stamp, user: &User) {
-        let UserInfo { password, user_status, user_type, username } = user.to_info(true);
+        let UserInfo { password, user_status, user_type, username } = user.to_info(/* with_password */ true);
         let record = self.0.entry(username).or_insert(UserRecord::deleted(at));
         if record.user.is_none() {
             *record = UserRecord::deleted(at);
@@ -346,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn revocation_on_an_outdated_replica_covers_what_it_has_not_seen() {
+    fn explicit_edit_on_an_outdated_replica_overrides_changes_that_it_has_not_seen() {
         let shared = with_user(&Ledger::default(), 1, &user("u", "p", &[]));
         let ahead = with_user(&shared, 2, &user("u", "unseen", &["a", "b"]));
         let merge_edit = |explicit: ExplicitValues| {

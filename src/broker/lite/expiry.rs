@@ -21,7 +21,7 @@ use crate::store::{LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID, LiteDeletion, ReadError, 
 
 /// The maximum number of queues that one sweep deletes.
 const EXPIRED_PER_SWEEP_MAX: usize = 1_000;
-/// The longest pause before the next sweep after a sweep has reached `EXPIRED_PER_SWEEP_MAX`.
+/// If a sweep has reached `EXPIRED_PER_SWEEP_MAX`, the next sweep starts after at most this pause.
 const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 
 /// The schedule of the master's sweeps for expired lite topics.
@@ -41,6 +41,7 @@ pub(super) struct ExpiredQueue {
     max_offset: QueueOffset,
 }
 
+/// One search for expired lite topics, which runs as a `Scan`.
 #[derive(Debug)]
 struct ExpirySweep {
     /// Increases whenever the broker starts or stops serving consumers. The result of a sweep from an earlier

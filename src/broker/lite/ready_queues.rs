@@ -23,8 +23,8 @@ pub(super) struct ReadyQueues {
 }
 
 impl ReadyQueues {
-    /// Adds a queue and returns whether the set was empty before. If it was not, an earlier addition has already woken
-    /// the waiting consumers.
+    /// Adds a queue. Returns `true` if the set was empty before, so that the waiting consumers must be woken. Otherwise
+    /// an earlier addition has already woken them.
     pub(super) fn add(&mut self, queue: &Arc<str>) -> bool {
         self.queues.insert(Arc::clone(queue)) && self.queues.len() == 1
     }

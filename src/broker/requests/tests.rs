@@ -33,6 +33,7 @@ fn can_view(broker: &mut TestBroker, offset: &str, topic: &str) -> bool {
 fn a_message_is_shown_only_under_its_own_topic() {
     let mut broker = broker_with_topic("");
     send(&mut broker, "t", "a", &[]);
+    // A request that names no topic ("") must have been authorized for all topics, so it may view any message.
     assert_eq!(["t", "other", ""].map(|topic| can_view(&mut broker, "0", topic)), [true, false, true]);
     let unbound = broker.call(VIEW_MESSAGE_BY_ID, &[("offset", "0"), ("topic", "other")], "");
     assert_eq!(unbound.code, 0, "the topic of an unbound request is not checked");

@@ -17,7 +17,7 @@ const DELAY_PROPERTIES: [&str; 4] =
 /// A message ready to be sent to any master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EscapeMessage {
-    /// Its topic.
+    /// The topic to which the message is sent.
     pub topic: String,
     /// The queue id on the originating broker.
     pub queue: QueueId,
@@ -27,6 +27,7 @@ pub(crate) struct EscapeMessage {
     born_timestamp: Millis,
     flag: i32,
     properties: String,
+    /// Whether the message was bound for a dead letter topic. If so, `topic` is the group's retry topic.
     is_dead_letter: bool,
     reconsume_times: i32,
     body: Bytes,

@@ -26,6 +26,7 @@ enum Event {
     UpdateWithActingMasterEnabled(&'static str, bool),
     /// Requests an immediate member query, as after a notification that the broker's group has changed.
     QueryMembers(&'static str),
+    /// Removes a broker, which is then unregistered.
     Remove(&'static str),
     /// Gives up the pending unregistration of a removed broker.
     AbandonUnregister(&'static str),
@@ -37,6 +38,7 @@ enum Event {
     HeartbeatSent(&'static str, &'static str),
     /// The result of a member query: the members' ids, or `None` for a failure.
     MembersResponse(&'static str, &'static str, Option<&'static [i64]>),
+    /// The connection to this NameServer was lost.
     ConnectionLost(&'static str),
 }
 
@@ -193,7 +195,7 @@ fn a_slow_name_server_does_not_delay_registration_with_the_others() {
 }
 
 #[test]
-fn updates_during_a_call_are_coalesced_into_the_next() {
+fn updates_during_a_call_are_coalesced_into_the_next_call() {
     check(
         [NameServers(&["n"]), Update("a"), Update("a"), Update("a"), succeeded("n", "a"), succeeded("n", "a")],
         &[&[], &["Register a at n"], &[], &[], &["Register a at n"], &[]],
@@ -375,6 +377,7 @@ fn group_change_triggers_an_immediate_member_query() {
 
 #[test]
 fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
+    // Asserts the member ids that the plan knows after `events`; `None` if it knows no members yet.
     let check = |events: Vec<Event>, expected: Option<&[i64]>| {
         let mut scenario = Scenario::new();
         for event in [NameServers(&["n", "m"]), UpdateWithActingMasterEnabled("a", true)].into_iter().chain(events) {
@@ -521,6 +524,7 @@ fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<S
 
 #[test]
 fn slave_registers_frequently_until_it_learns_its_master() {
+    // The arguments are the responses for `run_slave_scenario`, the expected calls and the expected master.
     let check = |responses: &[(&'static str, Option<&str>, u64)], sent: &[&str], master: Option<&str>| {
         let (actual, addresses) = run_slave_scenario(responses);
         assert_eq!(actual, sent);

@@ -41,8 +41,8 @@ impl Access {
         }
     }
 
-    /// Keeps the cached users current and notifies the subscribers of `self.changes` of every change. It never
-    /// completes.
+    /// Keeps the cached users current and notifies the subscribers of `self.changes` of every change. The future
+    /// never completes.
     pub(in crate::proxy) async fn follow_changes(&self) {
         tokio::join!(self.watch_local_users(), self.refresh_remote_users());
     }
@@ -66,6 +66,8 @@ impl Access {
         }
     }
 
+    /// Periodically fetches the remote users that are still in use, and notifies the subscribers of `self.changes` if
+    /// an account has changed.
     async fn refresh_remote_users(&self) {
         if !self.settings.authenticates {
             return;

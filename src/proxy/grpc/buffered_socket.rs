@@ -73,7 +73,7 @@ impl BufferedSocket {
         locked(&self.0).pending_metadata.take(stream.as_u32())
     }
 
-    /// Runs `future`, and combines the output of each poll into a single write.
+    /// Runs `future` with flushes deferred during each poll, so that the output of a poll becomes a single write.
     pub(super) fn corked<F: Future + Unpin>(&self, mut future: F) -> impl Future<Output = io::Result<F::Output>> {
         poll_fn(move |context| {
             locked(&self.0).is_corked = true;
@@ -91,6 +91,7 @@ impl BufferedSocket {
 }
 
 impl SocketState {
+    /// Writes `unwritten` to the socket and flushes it. The emptied buffer becomes the thread's spare write buffer.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.has_unfinished_write |= !self.unwritten.is_empty();
         while !self.unwritten.is_empty() {

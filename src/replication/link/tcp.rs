@@ -159,6 +159,7 @@ impl FrameSink {
         !self.needs_flush
     }
 
+    /// Queues a frame for the next `flush`. The sink must be idle.
     pub(super) fn put(&mut self, frame: Frame) {
         let dialect = self.dialect;
         self.put_with(|header| {

@@ -109,7 +109,8 @@ pub(crate) struct LogDisk {
 }
 
 impl LogDisk {
-    /// The bytes that stay free for copying pending work forward.
+    /// Returns the bytes that stay free for copying pending work forward. On a leader, that is `HEADROOM_FILES` log
+    /// files or half of the space above the warning level, whichever is more.
     fn headroom(&self) -> u64 {
         let leader_headroom =
             (HEADROOM_FILES * self.file_bytes).max(part_above_percent(self.space.total, self.warning_percent) / 2);
@@ -127,6 +128,7 @@ impl LogDisk {
         part_above_percent(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
     }
 
+    /// Converts the free space into log position limits. A disk that reports no size gets no limits.
     pub(crate) fn limits(&self, pending: PendingWorkPolicy) -> ByteLimits {
         let position_after = |bytes: u64| PhysicalOffset(self.log_end.0.saturating_add_unsigned(bytes));
         let position_leaving_free = |free: u64| position_after(self.space.available.saturating_sub(free));
@@ -160,7 +162,7 @@ impl LogDisk {
 /// message, so the inodes that it will need are counted in advance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueLimits {
-    /// No send may create a queue once there are this many.
+    /// No send may create a queue once this many queues have been created.
     pub(super) refuse_at_queue_count: u64,
     /// At this count, the queues are written to disk and disk usage is checked again.
     pub(super) checkpoint_at_queue_count: u64,

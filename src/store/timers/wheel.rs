@@ -13,6 +13,8 @@
 //! - A record is confirmed once it is flushed or committed as the configuration requires, and can become readable.
 //! - The checkpoint (`config/timercheck`) saves the wheel's positions and external progress. A slave and a Java master
 //!   exchange checkpoints, and compare their data versions to find the newer one.
+//! - The checkpoint's inexact ranges are the time ranges in which the progress is inaccurate, for example because it
+//!   counts skipped timers as delivered.
 //! - A step is one job on the I/O pool that does a bounded amount of the wheel's work.
 
 use std::ops::RangeInclusive;
@@ -104,6 +106,7 @@ pub(super) struct Wheel {
     changes_since_snapshot: usize,
     /// Whether the state has changed since it was last saved.
     is_dirty: bool,
+    /// When the wheel was last saved or published its metrics. `None` makes the next save due at once.
     saved_at: Option<Moment>,
     /// The part of the commit log that the wheel would need after a crash.
     pub(super) retention_pin: TimerRetentionPin,
@@ -203,7 +206,7 @@ impl Wheel {
     /// Returns the queue offset below which all timers are done regardless of due time, because they were copied
     /// forward or retention has deleted them.
     fn done_below_in_all_ticks(&self) -> QueueOffset {
-        self.done.done_below(Tick::new(Millis(i64::MAX), false))
+        self.done.done_below(Tick::new(Millis(i64::MAX), /* is_second_half */ false))
     }
 
     /// Returns whether a unit is a recall for which no later copy exists or is planned. A recall is appended again when
@@ -223,6 +226,7 @@ impl Wheel {
             && (self.has_indexing_backlog() || slot_has_pending())
     }
 
+    /// Returns whether all units of the timer log have been loaded into `slots`.
     pub(super) fn is_loaded(&self) -> bool {
         self.loaded_until >= self.timer_log.end()
     }
@@ -249,6 +253,7 @@ impl Wheel {
         self.checkpoint.commit_log_end = self.checkpoint.commit_log_end.max(end);
     }
 
+    /// Merges the newest progress records from the commit log into `logged_progress` and `done`.
     fn read_progress(&mut self) -> Result<(), Error> {
         let end = self.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
         let scan = self.scan_topic(TIMER_PROGRESS, self.next_progress_offset.max(end + -PROGRESS_RECORDS_TO_READ))?;
@@ -306,7 +311,7 @@ impl Wheel {
         let mut checkpoint = self.checkpoint.clone().without_timer_log(&self.view.shared);
         let left_to_master = std::mem::take(&mut checkpoint.inexact_ranges.left_to_master);
         checkpoint.inexact_ranges.processed_as_acting_master.merge(&checkpoint.external_progress);
-        checkpoint.external_progress.clear_from(Tick::new(left_to_master.start, false));
+        checkpoint.external_progress.clear_from(Tick::new(left_to_master.start, /* is_second_half */ false));
         checkpoint.save(&self.view.shared, disk)?;
         Ok(true)
     }
@@ -329,7 +334,7 @@ impl Wheel {
             {
                 self.finish_slot(slot);
             }
-            self.add_to_slot(&unit, false);
+            self.add_to_slot(&unit, /* is_new */ false);
         }
         Ok(())
     }
@@ -353,7 +358,7 @@ impl Wheel {
                 {
                     Some(unit) => {
                         self.extend_inexact_ranges(&unit);
-                        let previous = self.add_to_slot(&unit, true);
+                        let previous = self.add_to_slot(&unit, /* is_new */ true);
                         self.timer_log.push(&TimerUnit { previous, ..unit });
                         self.first_unindexed_offset = entry.offset + 1;
                     }
@@ -379,7 +384,8 @@ impl Wheel {
     fn extend_inexact_ranges(&mut self, unit: &TimerUnit) {
         let inexact_ranges = &mut self.checkpoint.inexact_ranges;
         // A gap in the queue offsets means that timers are missing, because the replica's log starts after them or they
-        // are corrupt. They were stored before this one, so they are due by its store time plus the maximum delay.
+        // are corrupt. They were stored before this timer, so they are due by its store time plus the maximum
+        // delay.
         if unit.queue_offset > self.first_unindexed_offset {
             delivery_gaps::extend_range(
                 &mut inexact_ranges.not_replicated,
@@ -501,6 +507,8 @@ impl Wheel {
         slot_removal.into_iter().chain(self.next_save()).min()
     }
 
+    /// Returns when the wheel must next be saved or publish its metrics, or `None` while it is idle and unchanged.
+    /// `Moment(0)` means at once.
     fn next_save(&self) -> Option<Moment> {
         let Some(saved_at) = self.saved_at.filter(|_| self.timer_log.has_buffer_capacity()) else {
             return Some(Moment(0));

@@ -21,7 +21,7 @@ const DEFAULT_TOPIC: &str = "TBW102";
 const HEX_DIGITS: usize = 16;
 
 /// Builds send requests. Bodies are slices of one block of random bytes, so they are incompressible and need no
-/// copying. Each request reuses the buffers of the previous one.
+/// copying. Each request reuses the buffers of the previous request.
 #[derive(Clone, Debug)]
 pub(super) struct RequestBuilder {
     group: String,
@@ -144,6 +144,7 @@ impl RequestBuilder {
         self.shape.sizes.min + usize::try_from(split_mix64(number) % size_count).unwrap_or(0)
     }
 
+    /// Sets `message_id` and `properties` for the message with the given number.
     fn set_properties(&mut self, number: u64, times: SendTimes) {
         self.message_id.truncate(HEX_DIGITS);
         let result = write!(self.message_id, "{number:0HEX_DIGITS$X}");
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_holds_its_messages() {
+    fn a_batch_numbers_its_messages_consecutively_and_reports_their_total_size() {
         let mut builder = builder(3, 10, 20);
         builder.request(4, &target(), TIMES);
         let (command, bytes) = builder.request(5, &target(), TIMES);

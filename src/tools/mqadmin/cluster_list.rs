@@ -79,6 +79,8 @@ fn traffic_header() -> String {
 fn traffic_row(broker: &Broker, info: &RuntimeInfo, now: Millis) -> String {
     let text = |key: &str| info.0.get(key).map_or("", String::as_str);
     let number = |key: &str| info.get::<f64>(key).unwrap_or(0.0);
+    // Formats the length of a thread pool's queue and the wait time of its oldest request. `placeholder` replaces a
+    // value that the broker does not report.
     let backlog = |pool: &str, placeholder: &str| {
         let value = |suffix| info.0.get(&format!("{pool}ThreadPoolQueue{suffix}")).map_or(placeholder, String::as_str);
         format!("{},{}ms", value("Size"), value("HeadWaitTimeMills"))
@@ -118,6 +120,7 @@ fn counts_header() -> String {
 }
 
 fn counts_row(broker: &Broker, info: &RuntimeInfo) -> String {
+    // Subtracts two running totals, such as `msgPutTotalTodayMorning` from `msgPutTotalTodayNow`.
     let count = |direction: &str, from: &str, to: &str| {
         let total = |time: &str| info.get::<i64>(&format!("msg{direction}Total{time}")).unwrap_or(0);
         total(to).saturating_sub(total(from))

@@ -2,8 +2,8 @@
 //! consumers are durable in the commit log.
 //!
 //! The POP service tracks in-flight messages, and gets a new id each time it starts. Success is reported only if the
-//! service that applied the operation is still running, because a stopped one may not have written its records. The
-//! service's *write buffer* writes its checkpoints and acks to the revive topic.
+//! service that applied the operation is still running, because a stopped service may not have written its records.
+//! The service's *write buffer* writes its checkpoints and acks to the revive topic.
 
 use super::durable_offset_for;
 use super::respond_with_durability;
@@ -37,7 +37,7 @@ pub fn hold_response_until_durable(core: &mut Core, request_id: RequestId) -> Re
         }
         return Ok(());
     }
-    // The id of the running POP service, or of the one that starts next.
+    // The id of the running POP service or, if none is running, of the service that starts next.
     let run_id = core.pop.runs_started + u64::from(core.pop.service.is_none());
     // The files that must be saved before the response. A DLedger group records these changes in its log instead.
     let unsaved_files = match core.ha.dledger_member() {

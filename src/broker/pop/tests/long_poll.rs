@@ -33,6 +33,7 @@ fn a_poll_with_a_sql_filter_receives_only_matching_messages() {
     let test_broker = &mut broker("enablePropertyFilter = true", &["none"; 100]);
     let waiting_poll = start_long_poll(test_broker, &[("expType", "SQL92"), ("exp", "price > 5")]);
     test_broker.produce("t", 0, "cheap", "price\u{1}5");
+    // The consumer offset moves past all 101 messages that the filter has rejected.
     assert_eq!((poll_result(test_broker, waiting_poll), consumer_offset(test_broker)), (None, Some(101)));
     test_broker.produce("t", 0, "dear", "price\u{1}6");
     assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("dear"));
@@ -68,7 +69,7 @@ fn polls_are_limited_and_end_with_their_connection() {
 }
 
 #[test]
-fn a_group_over_its_in_flight_limit_gets_more_after_an_ack() {
+fn a_group_over_its_in_flight_limit_gets_more_messages_after_an_ack() {
     let test_broker =
         &mut broker("enablePopMessageThreshold = true\npopInflightMessageThreshold = 1", &["a", "b", "c"]);
     let popped = pop(test_broker, &[("maxMsgNums", "2")]);

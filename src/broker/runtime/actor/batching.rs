@@ -44,7 +44,8 @@ impl RecentConnections {
 mod tests {
     use super::*;
 
-    fn check(connections: impl IntoIterator<Item = u64>, has_many: bool) {
+    /// Records one request from each of the `connections`, in order, and asserts the result of `has_many`.
+    fn assert_has_many(connections: impl IntoIterator<Item = u64>, has_many: bool) {
         let mut recent = RecentConnections::default();
         connections.into_iter().for_each(|connection| recent.record_request(ConnectionId(connection)));
         assert_eq!(recent.has_many(), has_many, "{recent:?}");
@@ -52,12 +53,12 @@ mod tests {
 
     #[test]
     fn four_connections_in_a_window_count_as_many() {
-        check([], false);
-        check((0..31).map(|number| number % 16), false);
-        check((0..32).map(|number| number % 16), true);
-        check((0..32).map(|number| number % 3), false);
-        check((0..32).map(|number| number % 4), true);
+        assert_has_many([], false);
+        assert_has_many((0..31).map(|number| number % 16), false);
+        assert_has_many((0..32).map(|number| number % 16), true);
+        assert_has_many((0..32).map(|number| number % 3), false);
+        assert_has_many((0..32).map(|number| number % 4), true);
         // A later window with a single connection resets the result.
-        check((0..64).map(|number| if number < 32 { number } else { 7 }), false);
+        assert_has_many((0..64).map(|number| if number < 32 { number } else { 7 }), false);
     }
 }

@@ -17,7 +17,7 @@ fn forward(broker: &mut TestBroker, from: &str, group: &str, changes: &[(&str, &
     assert_eq!(broker.call(request::SEND_MESSAGE_V2, &fields, "again").code, 0);
 }
 
-/// Advances time until topic `u` has a message, and returns the whole seconds elapsed.
+/// Advances time until topic `u` has a message, and returns the whole seconds elapsed, or `None` after 12 s.
 fn seconds_to_arrive(broker: &mut TestBroker) -> Option<i64> {
     (0..12).find(|_| {
         !bodies(broker, "u").is_empty() || {
@@ -31,6 +31,7 @@ fn seconds_to_arrive(broker: &mut TestBroker) -> Option<i64> {
 fn a_new_delay_overrides_an_elapsed_one() {
     let start = crate::broker::testing::START;
     let (first_time, new_time) = (start.plus(1_000).to_string(), start.plus(7_000).to_string());
+    // Lists the same delay in each of its four forms. Delay level 1 is 1 s, and level 2 is 5 s.
     let delays = |seconds, millis, time, level| {
         [
             (key::TIMER_DELAY_SEC, seconds),
@@ -81,6 +82,7 @@ fn a_committed_message_is_forwarded_as_an_ordinary_one() {
 fn a_forwarded_message_loses_its_retry_properties() {
     let mut broker = broker_with_topic("");
     send(&mut broker, "t", "first", &[("colour", "red")]);
+    // Delay level -1 sends the message to the dead letter topic.
     let fields = [("offset", "0"), ("group", "g"), ("delayLevel", "-1")];
     assert_eq!(broker.call(request::CONSUMER_SEND_MSG_BACK, &fields, "").code, 0);
     forward(&mut broker, "%DLQ%g", "p", &[(key::FIRST_POP_TIME, "1"), (key::MAX_OFFSET, "1")]);

@@ -32,16 +32,20 @@ pub(super) struct GroupRow {
     /// Whether it is a system group or consumes only system topics.
     pub(super) system: bool,
     pub(super) consumers: usize,
+    /// `pull`, `push` or `pop`; `None` if no consumer is connected.
     mode: Option<&'static str>,
     pub(super) lag_messages: i64,
     /// The age of the oldest unconsumed message.
     pub(super) lag_ms: Option<i64>,
     inflight_messages: i64,
+    /// Whether the group's lag deserves a warning (see `GroupRow::is_behind`).
     pub(super) behind: bool,
     /// Messages delivered per second.
     out_per_second: f64,
     dead_letters: u64,
+    /// The number of the group's topics, including those that `topics` omits.
     topic_count: usize,
+    /// The topics with the largest lag, at most `TOPICS_PER_GROUP_MAX`.
     topics: Vec<TopicLag>,
 }
 

@@ -1,6 +1,6 @@
 //! Step-down of an acting master. A slave that acts as master delivers delayed and timer messages, checks transactions
 //! and serves POP. It must stop this work before the returning master copies the slave's progress, so that no work is
-//! done by both. A component is "settled" when none of its work is still running.
+//! done by both brokers. A component is "settled" when none of its work is still running.
 //!
 //! 1. The master sends STEP_DOWN, a request that only mqcontainer has.
 //! 2. The slave starts no new work, and responds "busy" until its running work has ended. It then responds with its
@@ -44,7 +44,8 @@ impl Core {
         Ok(Command { body: self.pop.hand_over(&self.context).into(), ..ok() })
     }
 
-    /// Keeps timers, transaction checks and POP long polls from starting new work until the step-down expires.
+    /// Keeps timers, transaction checks and POP long polls from starting new work until the step-down expires. Clears a
+    /// step-down that has expired.
     pub(in crate::broker) fn pause_while_stepped_down(&mut self, actions: &mut Vec<Action>) {
         let now = self.context.time.steady;
         self.ha.group.stepped_down.take_if(|stepped_down| stepped_down.until <= now);
