@@ -152,6 +152,7 @@ fn parse_host(text: &str) -> Option<Value> {
     if let Ok(ip) = text.parse() {
         return Some(Value::Ip(ip));
     }
+    // DNS limits a label to 63 bytes and a whole name to 253.
     let is_label = |label: &str| {
         let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         (1..=63).contains(&label.len()) && label.chars().all(allowed)
@@ -163,6 +164,7 @@ fn parse_host(text: &str) -> Option<Value> {
     is_host.then(|| Value::Text(text.to_owned()))
 }
 
+/// Returns whether `text` is valid as a `Kind::Name`, such as a cluster or broker name.
 fn is_name(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "_-.|%".contains(c);
     !text.is_empty() && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed)

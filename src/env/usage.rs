@@ -121,6 +121,7 @@ fn parse_start_and_vsize(process_stat: &str, system_stat: &str, ticks_per_second
 fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<ProcessUsage> {
     let (_, after_name) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
+    // The first field after the name is field 3.
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
     let ticks = number(14)? + number(15)?;
     Some(ProcessUsage {

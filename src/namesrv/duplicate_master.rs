@@ -193,7 +193,7 @@ mod tests {
     /// Checks the decision with each master as the holder in turn. A master is a tuple of its uptime text and its
     /// commit log's end offset, and `one` has the lower address. `one_wins` is whether `one` is expected to win, and
     /// `reason` is the expected criterion.
-    fn check(one: (&str, Option<u64>), other: (&str, Option<u64>), one_wins: bool, reason: Reason) {
+    fn assert_winner(one: (&str, Option<u64>), other: (&str, Option<u64>), one_wins: bool, reason: Reason) {
         let master_stats = |(uptime, log_end): (&str, _)| MasterStats { uptime: parse_uptime(uptime), log_end };
         let (one, other) = (("h1:1", master_stats(one)), ("h2:1", master_stats(other)));
         let registrant_log_is_shorter = |one: MasterStats, other: MasterStats| {
@@ -212,17 +212,17 @@ mod tests {
 
     #[test]
     fn much_longer_uptime_wins_regardless_of_log_length() {
-        check((DAY, Some(5)), (MINUTE, Some(900)), true, Reason::Time);
-        check((MINUTE, Some(900)), (DAY, Some(5)), false, Reason::Time);
+        assert_winner((DAY, Some(5)), (MINUTE, Some(900)), true, Reason::Time);
+        assert_winner((MINUTE, Some(900)), (DAY, Some(5)), false, Reason::Time);
     }
 
     #[test]
     fn longer_log_wins_when_uptimes_are_similar() {
-        check((MINUTE, Some(500)), (SECOND, Some(900)), false, Reason::Log);
-        check((SECOND, Some(900)), (MINUTE, Some(500)), true, Reason::Log);
-        check((MINUTE, Some(500)), (SECOND, Some(500)), true, Reason::Time);
-        check((SECOND, Some(500)), (SECOND, Some(500)), true, Reason::Time);
-        check((SECOND, None), (MINUTE, Some(500)), false, Reason::Time);
+        assert_winner((MINUTE, Some(500)), (SECOND, Some(900)), false, Reason::Log);
+        assert_winner((SECOND, Some(900)), (MINUTE, Some(500)), true, Reason::Log);
+        assert_winner((MINUTE, Some(500)), (SECOND, Some(500)), true, Reason::Time);
+        assert_winner((SECOND, Some(500)), (SECOND, Some(500)), true, Reason::Time);
+        assert_winner((SECOND, None), (MINUTE, Some(500)), false, Reason::Time);
     }
 
     #[test]

@@ -57,6 +57,7 @@ impl Settings {
         Ok(())
     }
 
+    /// Applies one change to `rules` or `scan_interval`. The caller updates `shown`.
     fn set(&mut self, key: &str, value: &str) -> Result<(), Error> {
         let invalid_value = |expected: &'static str| Error::WrongValue {
             key: key.to_owned(),

@@ -155,7 +155,7 @@ mod tests {
         })]
 
         #[test]
-        fn the_name_server_reads_whatever_a_broker_accepts(entries in prop::collection::vec("[ab]=[]\\[a1:.;é]{1,6}", 0..3)) {
+        fn accepted_entries_round_trip_through_the_header(entries in prop::collection::vec("[ab]=[]\\[a1:.;é]{1,6}", 0..3)) {
             if let Ok(addresses) = NetworkAddresses::parse(&entries, Some(7)) {
                 prop_assert_eq!(NetworkAddresses::from_header(&addresses.to_string()), Ok(addresses));
             }

@@ -28,9 +28,9 @@ pub struct Options {
     /// Whether the store is resyncing: it has discarded its log in order to replicate it afresh from another broker.
     /// Its commit log may then be missing even though queues exist.
     pub is_resyncing: bool,
-    /// The broker that owns the store, and a random number. A marker file in the store's directory records the owner
-    /// and a replica id, which identifies the directory and is unrelated to the broker id. A new or copied directory
-    /// takes the random number as its replica id. `None` for a store without an owner yet.
+    /// The broker that owns the store, and a random replica id to use if the store's directory is new or was copied. A
+    /// replica id identifies the directory and is unrelated to the broker id. A marker file in the directory records
+    /// the owner and the replica id. `None` if the store has no owner yet.
     pub owner: Option<(StoreOwner, u64)>,
 }
 

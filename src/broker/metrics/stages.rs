@@ -106,18 +106,26 @@ impl Histogram {
 mod tests {
     use super::*;
 
-    fn check(fill: impl FnOnce(&Histogram), counts: [u64; 10], sum: u64) {
+    fn assert_counts_and_sum(record_value: impl FnOnce(&Histogram), counts: [u64; 10], sum: u64) {
         let histogram = Histogram::default();
-        fill(&histogram);
+        record_value(&histogram);
         assert_eq!((histogram.counts(), histogram.sum()), (counts, sum));
     }
 
     #[test]
     fn bucket_upper_bounds_are_inclusive() {
-        check(|sizes| sizes.record_size(1), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 1);
-        check(|sizes| sizes.record_size(3), [0, 0, 1, 0, 0, 0, 0, 0, 0, 0], 3);
-        check(|sizes| sizes.record_size(512), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 512);
-        check(|times| times.record_duration(Duration::from_nanos(20_999)), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 20_999);
-        check(|times| times.record_duration(Duration::from_secs(3)), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 3_000_000_000);
+        assert_counts_and_sum(|sizes| sizes.record_size(1), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 1);
+        assert_counts_and_sum(|sizes| sizes.record_size(3), [0, 0, 1, 0, 0, 0, 0, 0, 0, 0], 3);
+        assert_counts_and_sum(|sizes| sizes.record_size(512), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 512);
+        assert_counts_and_sum(
+            |times| times.record_duration(Duration::from_nanos(20_999)),
+            [1, 0, 0, 0, 0, 0, 0, 0, 0, 0],
+            20_999,
+        );
+        assert_counts_and_sum(
+            |times| times.record_duration(Duration::from_secs(3)),
+            [0, 0, 0, 0, 0, 0, 0, 0, 0, 1],
+            3_000_000_000,
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Routing of admin requests to their handlers (Java: `AdminBrokerProcessor.processRequest`).
 //!
-//! `to` is the request to respond to.
+//! The parameter `to` identifies the request to respond to.
 
 use crate::broker::admin::handler::cleanup::{clean_unused_topics, schedule_cleanup};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
@@ -82,7 +82,7 @@ impl Core {
 
     /// Dispatches the requests that only change metadata tables or only read state.
     fn dispatch_metadata_or_query(&mut self, command: &Command) -> Result<Outcome, Error> {
-        // `schedule` holds the state of delayed messages.
+        // `schedule` holds the state of delayed messages and timer messages.
         let Core { context, metadata, clients, consumer_state, schedule, stats, .. } = self;
         Ok(match command.code {
             request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(metadata, context, command)?.into(),

@@ -46,7 +46,7 @@ pub(super) enum Action {
 pub(super) enum NextHop {
     /// To a member of this process.
     Local,
-    /// Over this stream.
+    /// To another container, over this stream.
     Stream(StreamId),
     /// No route is known.
     None,
@@ -89,6 +89,7 @@ struct DialTarget {
     next_dial_at: Duration,
 }
 
+/// The transport's routing and dialing state. It does no I/O, but returns `Action`s for the transport's task.
 #[derive(Debug)]
 pub(super) struct TransportPlan {
     container_id: ContainerId,
@@ -308,6 +309,7 @@ impl TransportPlan {
         }
     }
 
+    /// Ends the dial in progress to `address`, and schedules the next one with exponential backoff.
     fn back_off(&mut self, address: &str, now: Duration) {
         if let Some(target) = self.dial_targets.get_mut(address) {
             target.is_dialing = false;

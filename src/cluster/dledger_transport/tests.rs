@@ -71,6 +71,7 @@ impl Container {
         Container { transport: DledgerTransport::start(&env, &LinkSecurity::unsecured(&env)), env }
     }
 
+    /// Starts `member` of `group` in this container, with `listener` as its port.
     async fn join(&self, group: &str, member: u32, peers: &[Peer], listener: TcpListener) -> TestMember {
         let group_member = GroupMemberKey { group: group.into(), member: MemberId(member) };
         let (sink, tasks) = (Arc::<RecordingSink>::default(), self.env.tasks.child());
@@ -90,6 +91,7 @@ impl Container {
 }
 
 impl TestMember {
+    /// Sends member `to` a message that is labelled with `term`.
     fn send(&self, to: u32, term: i32) {
         let message = Message::TakeOver { term: Term(term) };
         let envelope = Envelope {

@@ -14,6 +14,7 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis, QueueId};
 use crate::protocol::sys_flag;
 use crate::store::NewMessage;
 
+/// Returns the identity of the forwarding broker.
 fn identity() -> BrokerIdentity {
     BrokerIdentity { cluster: "c".into(), name: "a".into(), id: BrokerId(1) }
 }
@@ -58,6 +59,7 @@ fn writable_masters_are_chosen_from_a_route() {
         ],
         ..TopicRouteData::default()
     };
+    // `true` says that this is the route of the message's own topic.
     assert_eq!(from_route(route.clone(), &identity(), true), [candidate("b", Some(8)), candidate("z", Some(1))]);
     // `false` says that this is the route of the auto-create topic (TBW102), whose queue counts do not apply to the
     // message's topic.

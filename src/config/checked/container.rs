@@ -253,17 +253,18 @@ pub struct Namesrv {
     pub networks: ClientNetworks,
     /// `kvConfigPath`: where key-value configuration is kept.
     pub kv_config: PathBuf,
-    /// `supportActingMaster`: a slave may be shown as acting master of its group.
+    /// `supportActingMaster`: whether routes may list a slave as the acting master of a group without a master.
     pub support_acting_master: bool,
-    /// `notifyMinBrokerIdChanged`: brokers are notified when the smallest id in their group changes.
+    /// `notifyMinBrokerIdChanged`: whether brokers are notified when the smallest id in their group changes.
     pub notify_min_broker_id_changed: bool,
     /// `scanNotActiveBrokerInterval`: the interval between scans for brokers whose heartbeats have stopped.
     pub scan_interval: Duration,
     /// `returnOrderTopicConfigToBroker`: whether registration responses include the configuration of ordered topics.
     pub return_order_topics: bool,
-    /// `orderMessageEnable`: routes carry the configuration of ordered topics (`orderTopicConf`).
+    /// `orderMessageEnable`: whether routes carry the configuration of ordered topics (`orderTopicConf`).
     pub order_message: bool,
-    /// `deleteTopicWithBrokerRegistration`: a topic missing from a registration is removed.
+    /// `deleteTopicWithBrokerRegistration`: whether a topic missing from a broker's registration is removed from that
+    /// broker's routes.
     pub delete_topic_with_registration: bool,
     pub(in crate::config) values: Values,
 }
@@ -353,7 +354,7 @@ pub struct Proxy {
     /// `maxLiteRenewNumPerChannel`: number of unacknowledged messages above which delivery to a lite push consumer
     /// pauses.
     pub lite_unacknowledged: usize,
-    /// `maxDelayTimeMills`.
+    /// `maxDelayTimeMills`: maximum delay of a timer message.
     pub delay_max: Duration,
     /// `messageDelayLevel`, or `None` if `useDelayLevel` is off.
     pub delay_levels: Option<DelayLevels>,
@@ -365,9 +366,9 @@ pub struct Proxy {
     pub lease_time: Duration,
     /// `renewMaxTimeMillis`: maximum total time for which the Proxy renews a push consumer's message.
     pub renew_max: Duration,
-    /// `minInvisibleTimeMillsForRecv`.
+    /// `minInvisibleTimeMillsForRecv`: minimum invisible time that a consumer may request when it receives messages.
     pub invisible_min: Duration,
-    /// `maxInvisibleTimeMills`.
+    /// `maxInvisibleTimeMills`: maximum invisible time that a consumer may request.
     pub invisible_max: Duration,
     /// `grpcClientConsumerMinLongPollingTimeoutMillis`: minimum long polling time.
     pub poll_min: Duration,

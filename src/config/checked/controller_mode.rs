@@ -28,7 +28,7 @@ pub struct ControllerMode {
     pub election_priority: i32,
     /// `storePathBrokerIdentity`: the file that stores the broker id assigned by the Controller.
     pub identity_file: PathBuf,
-    /// `storePathEpochFile`.
+    /// `storePathEpochFile`: the file that records the commit log offset at which each master epoch starts.
     pub epoch_file: PathBuf,
 }
 

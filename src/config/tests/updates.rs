@@ -83,7 +83,7 @@ fn the_black_list_refuses_the_whole_request() {
 }
 
 #[test]
-fn changes_are_written_back_unless_the_toml_sets_the_key() {
+fn changes_are_saved_to_the_conf_file_unless_the_toml_sets_the_key() {
     let config = config();
     let b = &config.brokers[1];
     let request = "fileReservedTime=24\nregionId=new\nmaxMessageSize=4096\ntraceOn=false";

@@ -22,15 +22,15 @@ const TLS_HANDSHAKES_MAX: usize = 1024;
 /// Deadline of a TLS handshake, measured from its first byte.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Handshakes are throttled by pausing for as long as they have computed. They pause only once this much computation
-/// time has accumulated, because timers are too coarse for shorter pauses.
+/// The shortest pause. Handshakes are throttled with pauses as long as the CPU time that they have used. That time
+/// accumulates until it reaches this value, because timers are too coarse for shorter pauses.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The longest pause. The CPU time of a handshake is estimated from the elapsed time. A measurement above this limit
 /// means that the thread was preempted, so it does not justify a longer pause.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
-/// The handshakes in progress.
+/// Tracks the handshakes in progress and enforces the limits on them.
 #[derive(Debug)]
 pub struct HandshakeLimiter {
     timeout: Duration,

@@ -16,8 +16,8 @@ use crate::proxy::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, 
 /// The maximum size of a decompressed body. A larger body is delivered as stored, still compressed.
 const INFLATED_BYTES_MAX: u64 = 16 << 20;
 
-/// The maximum size of a decompressed body for a client that keeps gRPC's default limit of 4 MiB for a response. 128
-/// KiB of that are left for the message's properties.
+/// The maximum size of a decompressed body for a client that keeps gRPC's default limit of 4 MiB for a response.
+/// Of that limit, 128 KiB are left for the message's properties.
 const DEFAULT_GRPC_BODY_BYTES_MAX: usize = (4 << 20) - (128 << 10);
 
 /// Converts `record`, which must borrow from `response_body`, to a gRPC message without a receipt handle. The client's
@@ -75,6 +75,7 @@ fn digest(body: &[u8], language: u8) -> Digest {
     Digest { r#type: kind.into(), checksum }
 }
 
+/// Copies a message property into the corresponding gRPC system property, if there is one.
 fn apply_system_property(system: &mut SystemProperties, name: &str, value: &str) {
     let text = || value.to_owned();
     match name {

@@ -138,8 +138,8 @@ impl CommitLog {
     /// later file without this one.
     ///
     /// Both the writer and the preallocation job may call this for the same file, and only the first call fsyncs. By
-    /// the second call, the file may hold messages. If writing them to disk had failed, the kernel would report that
-    /// only to the next fsync. Were that fsync made here, the regular flush would succeed and acknowledge lost
+    /// the second call, the file may hold messages, and the kernel reports a failure to write them only once, to the
+    /// next fsync. An fsync here could consume that error, so that the regular flush would succeed and acknowledge lost
     /// messages.
     pub(crate) fn create_segment(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use crate::store::error::TopicError;
 
-/// Maximum topic length: Java's limit for retry and dead letter topics (127 applies to others), and the longest
-/// directory name that all file systems support.
+/// Maximum length of a topic name. It is Java's limit for retry and dead letter topics (other topics are limited to 127
+/// bytes), and also the longest directory name that all file systems support.
 pub(crate) const TOPIC_BYTES_MAX: usize = 255;
 
 /// Returns the 20-digit name of the file that starts at byte `offset`.

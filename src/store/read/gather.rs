@@ -45,14 +45,14 @@ impl<'a> RecordGatherer<'a> {
         }
     }
 
-    /// Appends the `len` bytes at `start`. `units` holds the consume queue entry for `start`, followed by the entries
-    /// that will be read next. These entries only help to decide whether to cache a block: the more of their records it
-    /// holds, the more reads it saves. Returns `false` and adds nothing if any part of the range is outside the log.
+    /// Appends the `len` bytes at `start`. `entries` holds the consume queue entry for `start`, followed by those that
+    /// will be read next. They only help to decide whether to cache a block: the more of their records the block holds,
+    /// the more reads it saves. Returns `false` and adds nothing if any part of the range is outside the log.
     pub(crate) fn try_append_range(
         &mut self,
         start: PhysicalOffset,
         len: usize,
-        units: &[ConsumeQueueEntry],
+        entries: &[ConsumeQueueEntry],
     ) -> Result<bool, ReadError> {
         if !self.log.contains(start, len) {
             return Ok(false);
@@ -61,7 +61,7 @@ impl<'a> RecordGatherer<'a> {
             return Ok(true);
         }
         let previous_len = self.bytes.len();
-        if len < DIRECT_READ_BYTES && self.copy_from_blocks(start, len, units) {
+        if len < DIRECT_READ_BYTES && self.copy_from_blocks(start, len, entries) {
             return Ok(true);
         }
         self.bytes.truncate(previous_len);
@@ -74,7 +74,7 @@ impl<'a> RecordGatherer<'a> {
     }
 
     /// Copies the range from cached blocks. Returns `false` if a block is unavailable, possibly after a partial copy.
-    fn copy_from_blocks(&mut self, start: PhysicalOffset, len: usize, units: &[ConsumeQueueEntry]) -> bool {
+    fn copy_from_blocks(&mut self, start: PhysicalOffset, len: usize, entries: &[ConsumeQueueEntry]) -> bool {
         let (mut at, mut bytes_left) = (start, len);
         while bytes_left > 0 {
             let slice = match &self.block {
@@ -82,7 +82,7 @@ impl<'a> RecordGatherer<'a> {
                 None => &[],
             };
             if slice.is_empty() {
-                self.block = self.find_block(at, units);
+                self.block = self.find_block(at, entries);
                 if self.block.is_none() {
                     return false;
                 }
@@ -96,7 +96,7 @@ impl<'a> RecordGatherer<'a> {
     }
 
     /// Returns the block that contains `at`, loading it if that is worthwhile.
-    fn find_block(&self, at: PhysicalOffset, units: &[ConsumeQueueEntry]) -> Option<Arc<Block>> {
+    fn find_block(&self, at: PhysicalOffset, entries: &[ConsumeQueueEntry]) -> Option<Arc<Block>> {
         let file_start = self.log.file_start(at);
         let start = PhysicalOffset(at.0 - (at.0 - file_start) % BLOCK_BYTES);
         let end = (start + BLOCK_BYTES).min(self.log.file_end(at));
@@ -105,7 +105,7 @@ impl<'a> RecordGatherer<'a> {
             // The block is not entirely in the log, typically because the log ends inside it.
             return None;
         }
-        let upcoming_records = units.iter().skip(1).take_while(|unit| unit.physical_offset < end).count();
+        let upcoming_records = entries.iter().skip(1).take_while(|entry| entry.physical_offset < end).count();
         match self.block_cache.lookup(start, self.initial_truncations, upcoming_records) {
             BlockLookup::Hit(block) => Some(block),
             BlockLookup::Bypass => None,
@@ -137,7 +137,7 @@ mod tests {
         (from..from + len).map(|at| (at / 251 + at) as u8).collect()
     }
 
-    fn log(dir: &tempfile::TempDir) -> CommitLog {
+    fn create_log(dir: &tempfile::TempDir) -> CommitLog {
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let log = CommitLog::new(Arc::new(OpenFiles::new(disk, 8)), PathBuf::from(dir.path()), FILE_BYTES, 0, LOG_END);
         log.create_segment(0).unwrap().write_all_at(0, &content(0, FILE_BYTES)).unwrap();
@@ -145,7 +145,7 @@ mod tests {
         log
     }
 
-    fn units(locations: &[(i64, i32)]) -> Vec<ConsumeQueueEntry> {
+    fn queue_entries(locations: &[(i64, i32)]) -> Vec<ConsumeQueueEntry> {
         locations
             .iter()
             .map(|(at, size)| ConsumeQueueEntry { physical_offset: PhysicalOffset(*at), size: *size, tags_code: 0 })
@@ -155,14 +155,14 @@ mod tests {
     /// Gathers the records one by one, checks their bytes and returns which of them were found. Each location is a
     /// position and a size.
     fn gather(log: &CommitLog, block_cache: &BlockCache, locations: &[(i64, i32)]) -> Vec<bool> {
-        let units = units(locations);
+        let entries = queue_entries(locations);
         let mut gatherer = RecordGatherer::new(log, block_cache, ReadMode::Blocking, 0);
         let (mut found, mut expected) = (Vec::new(), Vec::new());
-        for (index, unit) in units.iter().enumerate() {
-            let len = usize::try_from(unit.size).unwrap();
-            let is_found = gatherer.try_append_range(unit.physical_offset, len, &units[index..]).unwrap();
+        for (index, entry) in entries.iter().enumerate() {
+            let len = usize::try_from(entry.size).unwrap();
+            let is_found = gatherer.try_append_range(entry.physical_offset, len, &entries[index..]).unwrap();
             if is_found {
-                expected.extend(content(unit.physical_offset.0, i64::from(unit.size)));
+                expected.extend(content(entry.physical_offset.0, i64::from(entry.size)));
             }
             found.push(is_found);
         }
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn gathered_records_match_the_log_at_any_position() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, block_cache) = (log(&dir), BlockCache::default());
+        let (log, block_cache) = (create_log(&dir), BlockCache::default());
         let size = 1_000;
         let scattered: Vec<(i64, i32)> =
             (0..).map(|index| (index * 3_777, size)).take_while(|(at, _)| at + 1_000 <= LOG_END).collect();
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn cached_blocks_are_not_used_after_truncation_or_retention() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, block_cache) = (log(&dir), BlockCache::default());
+        let (log, block_cache) = (create_log(&dir), BlockCache::default());
         let records = [(100, 50), (1_000, 50), (2_000, 50), (3_000, 50)];
         assert_eq!(gather(&log, &block_cache, &records), [true; 4]);
         // Truncate the log and write different bytes at the same offsets.
@@ -205,8 +205,8 @@ mod tests {
         log.open_segment(0).unwrap().write_all_at(500, &[9; 5_000]).unwrap();
         log.set_written(PhysicalOffset(LOG_END));
         let mut gatherer = RecordGatherer::new(&log, &block_cache, ReadMode::Blocking, 0);
-        let units = units(&records);
-        assert!(gatherer.try_append_range(units[1].physical_offset, 50, &units[1..]).unwrap());
+        let entries = queue_entries(&records);
+        assert!(gatherer.try_append_range(entries[1].physical_offset, 50, &entries[1..]).unwrap());
         assert_eq!(gatherer.bytes, [9; 50]);
         // Retention deletes the first file while one of its blocks is cached.
         assert_eq!(gather(&log, &block_cache, &[(100, 50)]), [true]);
@@ -218,7 +218,7 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "the store has no way to shorten a file")]
     fn an_unreadable_part_of_a_block_fails_only_reads_of_that_part() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, block_cache) = (log(&dir), BlockCache::default());
+        let (log, block_cache) = (create_log(&dir), BlockCache::default());
         // The file ends early, as after a failure of the device.
         let file = std::fs::File::options().write(true).open(log.path_of(0)).unwrap();
         file.set_len(10_000).unwrap();

@@ -1,7 +1,6 @@
 //! Reading messages of a queue (Java: `DefaultMessageStore.getMessage`, `isTheBatchFull`).
 //!
-//! A unit is one consume queue entry. A record is hot if it is so close to the end of the log that it is probably in
-//! the page cache, and cold otherwise.
+//! A record is hot if it is so close to the end of the log that it is probably in the page cache, and cold otherwise.
 
 use bytes::Bytes;
 
@@ -19,7 +18,7 @@ const READ_BYTES_MIN: usize = 100;
 /// Upper bound for a request's byte limit (Java: `MAX_PULL_MSG_SIZE`).
 const READ_BYTES_MAX: usize = 128 << 20;
 /// Number of queue entries that one filtered read examines (Java: `maxFilterMessageSize` of 16,000 bytes).
-const FILTERED_UNITS_MAX: usize = 800;
+const FILTERED_ENTRIES_MAX: usize = 800;
 /// Maximum memory reserved for a response before its records are read. Equals the maximum frame size.
 const PREALLOCATED_BYTES_MAX: usize = 16 << 20;
 
@@ -141,17 +140,17 @@ impl View {
             max_bytes: request.max_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX),
         };
         // Without a filter every entry yields a message, so no more entries are read than messages are requested.
-        let units_max = match request.filter {
-            Some(_) => FILTERED_UNITS_MAX.max(request.max_messages),
+        let entries_max = match request.filter {
+            Some(_) => FILTERED_ENTRIES_MAX.max(request.max_messages),
             None => limits.largest_message_limit().max(1),
         };
-        let units = self.shared.queues.read(&queue, from.0, units_max, read_mode)?;
-        if units.is_empty() {
+        let entries = self.shared.queues.read(&queue, from.0, entries_max, read_mode)?;
+        if entries.is_empty() {
             // Retention deleted the queue file after the range check.
             let range = queue.range();
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
-        let selection = self.select_units(request, &units, &limits);
+        let selection = self.select_entries(request, &entries, &limits);
         let batch = self.load_records(selection, range, read_mode)?;
         if self.shared.log.truncations() != truncation_count_before {
             // The log was truncated, so the entries may now point to different records.
@@ -161,25 +160,25 @@ impl View {
     }
 
     /// Selects queue entries until the batch is full.
-    fn select_units(&self, request: &ReadRequest<'_>, units: &[ConsumeQueueEntry], limits: &Limits) -> Selection {
+    fn select_entries(&self, request: &ReadRequest<'_>, entries: &[ConsumeQueueEntry], limits: &Limits) -> Selection {
         let log_end = self.shared.log.written();
         let hot_bytes = self.shared.options.hot_bytes();
-        let units_max = units.len().min(limits.largest_message_limit());
+        let entries_max = entries.len().min(limits.largest_message_limit());
         let mut selection =
-            Selection { units: Vec::with_capacity(units_max), bytes: 0, next: request.from, is_cold: false };
-        for unit in units {
-            let size = usize::try_from(unit.size).unwrap_or(0);
-            let is_hot = log_end - unit.physical_offset <= hot_bytes;
+            Selection { entries: Vec::with_capacity(entries_max), bytes: 0, next: request.from, is_cold: false };
+        for entry in entries {
+            let size = usize::try_from(entry.size).unwrap_or(0);
+            let is_hot = log_end - entry.physical_offset <= hot_bytes;
             if limits.is_batch_full(&selection, size, is_hot) {
                 break;
             }
             selection.next = selection.next + 1;
             selection.is_cold = !is_hot;
-            if unit.is_blank() || request.filter.is_some_and(|filter| !filter(unit.tags_code)) {
+            if entry.is_blank() || request.filter.is_some_and(|filter| !filter(entry.tags_code)) {
                 continue;
             }
             selection.bytes += size;
-            selection.units.push(*unit);
+            selection.entries.push(*entry);
         }
         selection
     }
@@ -197,16 +196,16 @@ impl View {
         // Limit the allocation, because a corrupt entry may have any size.
         let expected_bytes = selection.bytes.min(PREALLOCATED_BYTES_MAX);
         let mut gatherer = RecordGatherer::new(log, &self.shared.block_cache, read_mode, expected_bytes);
-        let mut lengths = Vec::with_capacity(selection.units.len());
-        let mut remaining_units = selection.units.as_slice();
-        while let Some((adjacent_units, len)) = contiguous_prefix(remaining_units, log.segment_bytes()) {
-            let start = adjacent_units.first().map_or(PhysicalOffset(0), |unit| unit.physical_offset);
+        let mut lengths = Vec::with_capacity(selection.entries.len());
+        let mut remaining_entries = selection.entries.as_slice();
+        while let Some((adjacent_entries, len)) = contiguous_prefix(remaining_entries, log.segment_bytes()) {
+            let start = adjacent_entries.first().map_or(PhysicalOffset(0), |entry| entry.physical_offset);
             let buffer_start = gatherer.bytes.len();
-            if gatherer.try_append_range(start, len, remaining_units)? {
+            if gatherer.try_append_range(start, len, remaining_entries)? {
                 self.retain_valid_records(
                     &mut gatherer.bytes,
                     buffer_start,
-                    adjacent_units,
+                    adjacent_entries,
                     read.is_cold,
                     &mut lengths,
                 );
@@ -214,7 +213,7 @@ impl View {
                 // Retention deleted the records in the meantime.
                 read.status = GetStatus::MessageWasRemoving;
             }
-            remaining_units = &remaining_units[adjacent_units.len()..];
+            remaining_entries = &remaining_entries[adjacent_entries.len()..];
         }
         if !lengths.is_empty() {
             read.status = GetStatus::Found;
@@ -226,24 +225,25 @@ impl View {
 
 impl View {
     /// Removes corrupt records from the buffer, because clients stop at such a record and drop all that follow. The
-    /// records of `adjacent_units` begin at `bytes[start]`, and the length of each valid one is added to `lengths`.
-    /// Body CRCs are checked only for records that are likely to come from the disk.
+    /// records of `adjacent_entries` begin at `bytes[start]`, and the length of each valid one is added to `lengths`.
+    /// Body CRCs are checked only for records that are likely to come from the disk: cold ones, and those written
+    /// before this run.
     fn retain_valid_records(
         &self,
         bytes: &mut Vec<u8>,
         start: usize,
-        adjacent_units: &[ConsumeQueueEntry],
+        adjacent_entries: &[ConsumeQueueEntry],
         is_cold: bool,
         lengths: &mut Vec<usize>,
     ) {
         let (mut read_at, mut write_at) = (start, start);
-        for unit in adjacent_units {
-            let end = read_at + usize::try_from(unit.size).unwrap_or(0);
+        for entry in adjacent_entries {
+            let end = read_at + usize::try_from(entry.size).unwrap_or(0);
             let record = bytes.get(read_at..end).unwrap_or_default();
             if corruption::is_readable(
                 record,
-                unit.physical_offset,
-                is_cold || self.shared.is_from_previous_run(unit.physical_offset),
+                entry.physical_offset,
+                is_cold || self.shared.is_from_previous_run(entry.physical_offset),
             ) {
                 lengths.push(end - read_at);
                 if read_at != write_at {
@@ -251,7 +251,7 @@ impl View {
                 }
                 write_at += end - read_at;
             } else {
-                self.shared.log.report_corrupt(unit.physical_offset);
+                self.shared.log.report_corrupt(entry.physical_offset);
             }
             read_at = end;
         }
@@ -288,7 +288,7 @@ impl Limits {
     /// Returns whether a record of `size` bytes would exceed the limits (Java: `isTheBatchFull`). The first message
     /// always fits.
     fn is_batch_full(&self, selection: &Selection, size: usize, is_hot: bool) -> bool {
-        let selected_count = selection.units.len();
+        let selected_count = selection.entries.len();
         selected_count > 0
             && (selected_count + 1 > self.max_messages(is_hot) || selection.bytes + size > self.max_bytes(is_hot))
     }
@@ -296,24 +296,27 @@ impl Limits {
 
 /// The queue entries selected for loading.
 struct Selection {
-    units: Vec<ConsumeQueueEntry>,
+    entries: Vec<ConsumeQueueEntry>,
+    /// The total size of their records.
     bytes: usize,
+    /// The offset after the last examined entry, which may have been filtered out.
     next: QueueOffset,
+    /// Whether the record of the last examined entry is cold.
     is_cold: bool,
 }
 
 /// Returns the leading entries whose records are adjacent in one file, and their total size.
-fn contiguous_prefix(units: &[ConsumeQueueEntry], segment_bytes: i64) -> Option<(&[ConsumeQueueEntry], usize)> {
-    let first = units.first()?;
+fn contiguous_prefix(entries: &[ConsumeQueueEntry], segment_bytes: i64) -> Option<(&[ConsumeQueueEntry], usize)> {
+    let first = entries.first()?;
     let file_end = first.physical_offset.0 - first.physical_offset.0.rem_euclid(segment_bytes) + segment_bytes;
     let mut end = first.physical_offset + i64::from(first.size);
     let mut count = 1;
-    for unit in &units[1..] {
-        if unit.physical_offset != end || (unit.physical_offset + i64::from(unit.size)).0 > file_end {
+    for entry in &entries[1..] {
+        if entry.physical_offset != end || (entry.physical_offset + i64::from(entry.size)).0 > file_end {
             break;
         }
-        end = unit.physical_offset + i64::from(unit.size);
+        end = entry.physical_offset + i64::from(entry.size);
         count += 1;
     }
-    Some((&units[..count], usize::try_from(end - first.physical_offset).ok()?))
+    Some((&entries[..count], usize::try_from(end - first.physical_offset).ok()?))
 }

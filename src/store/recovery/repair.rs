@@ -107,7 +107,7 @@ impl Recovery<'_> {
     }
 
     /// Returns whether a filler record lies between the queue's last message and `position`. A filler is the
-    /// placeholder with which a repair replaces messages that are too corrupt to tell their queues. The log itself is
+    /// placeholder that a repair writes over messages so corrupt that their queues are unknown. The log itself is
     /// searched, because the `lostMessages` file does not list fillers that were replicated from another member.
     fn has_filler_record(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = &self.shared.queues;
@@ -263,7 +263,7 @@ impl Recovery<'_> {
         (checkpoint.extension.is_some() && is_later_in_same_file).then_some(checkpoint_position)
     }
 
-    /// Durably replaces the corrupt bytes from `position` with one valid record, which reaches at most to
+    /// Durably replaces the corrupt bytes from `position` with one valid record, which ends at or before
     /// `next_valid_position`.
     fn repair(&mut self, position: PhysicalOffset, next_valid_position: PhysicalOffset) -> Result<(), Error> {
         let log = &self.shared.log;

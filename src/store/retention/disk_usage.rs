@@ -40,6 +40,7 @@ pub(crate) struct DiskReport {
     pub(crate) input: DiskCheckInput,
     /// The position, modification time and size of each commit log file.
     pub(crate) segments: Vec<SegmentInfo>,
+    /// The total and available space of the disks that hold the commit log and the consume queues.
     pub(crate) disks: Disks,
     /// Inode usage of the disk that holds the consume queues.
     pub(super) inodes: Option<Inodes>,
@@ -103,9 +104,9 @@ fn oldest_pending_position(
         return Some(dispatched);
     }
     let mut reader = EntryReader::new(&shared.queues, &queue);
-    // A unit is a consume queue entry. The closure skips no message, so this finds the first one in the range.
+    // The closure skips no message, so this finds the first message in the range.
     match reader.first_message(Search::Exponential, oldest.0..range.max.0, |_| false) {
-        Ok((_, unit)) => Some(unit.map_or(dispatched, |unit| unit.physical_offset)),
+        Ok((_, entry)) => Some(entry.map_or(dispatched, |entry| entry.physical_offset)),
         Err(error) => {
             tracing::warn!(topic, %error, "cannot find the oldest pending message; retention keeps all files for now");
             Some(PhysicalOffset(0))

@@ -112,8 +112,9 @@ impl ExternalProgress {
 /// timers that it had read from the timer topic (up to `master_queue_offset`).
 fn java_progress(java: &TimerCheckpoint) -> TimerProgress {
     let mut progress = TimerProgress::default();
-    // The range ends before the first tick of the slot `last_read` (`true` would select its second tick).
-    progress.mark_done_below(Tick::ALL.start..Tick::new(java.last_read, false), QueueOffset(java.master_queue_offset));
+    let is_second_half = false;
+    let first_undelivered_tick = Tick::new(java.last_read, is_second_half);
+    progress.mark_done_below(Tick::ALL.start..first_undelivered_tick, QueueOffset(java.master_queue_offset));
     progress
 }
 

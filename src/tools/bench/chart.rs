@@ -181,7 +181,8 @@ fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), 
     axis_top
 }
 
-/// Returns the smallest of 1, 2, 4, 5 or 8 times a power of ten that leaves space above the highest bar.
+/// Returns the value at the top of the y axis: the smallest number of the form 1, 2, 4, 5 or 8 times a power of ten
+/// that is at least 10 % above `highest`.
 fn axis_max(highest: f64) -> f64 {
     let min_axis_top = (highest * 1.1).max(1e-6);
     let power = 10f64.powf(min_axis_top.log10().floor());

@@ -14,7 +14,7 @@
 //! own log that the master lacks, and replicates.
 //!
 //! `replication/` replicates the log. It shares the type `Term` with Raft; here a `Term` is a master epoch. Metadata is
-//! copied as in master and slave mode. The role changes in the same way as that of a DLedger member
+//! copied as in plain master/slave mode. The role changes in the same way as that of a DLedger member
 //! (`ha/dledger/handler/`).
 //!
 //! Invariants:
@@ -95,7 +95,7 @@ impl ReplicaCall {
 /// An action that the replica asks the broker to perform. Effects are applied in order.
 #[derive(Debug)]
 enum Effect {
-    /// Send a request to this address.
+    /// Send a request: the address, the request, and the `ReplicaCall` that is passed back with the response.
     Call(String, Command, ReplicaCall),
     /// Write a file, or remove it if the content is `None`.
     Save(ReplicaFile, Option<String>),
@@ -103,7 +103,7 @@ enum Effect {
     FlushLog,
     /// Replicate from [`Replica::master_addresses`] from now on, or stop replicating if there is no master.
     RefreshUpstream,
-    /// Make the slaves fetch the metadata once more, because the master is handing over.
+    /// Make the slaves fetch the metadata once more, because the master is handing over its role.
     FinalMetadataSync,
     /// Append the first record of the epoch.
     AppendMarker(Term),

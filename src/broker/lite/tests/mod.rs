@@ -79,7 +79,8 @@ fn create_parent(broker: &mut TestBroker) {
     assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
 }
 
-/// Sends one message per letter in `names`. The letter is both the lite topic and the body.
+/// Sends one message per letter in `names`. The letter is both the lite topic and the body. Returns the response
+/// codes.
 fn send(broker: &mut TestBroker, names: &str) -> Vec<i32> {
     names
         .chars()
@@ -136,7 +137,7 @@ fn pop(fixture: &mut LiteFixture, client: &str, extra: &[(&str, &str)]) -> Strin
     take_and_describe_response(fixture, id)
 }
 
-/// Acknowledges a message, or changes its invisible time if `extra` fields are given.
+/// Acknowledges a message, or changes its invisible time if `extra` fields are given. Returns the response code.
 fn ack_or_change_time(fixture: &mut LiteFixture, message: &str, extra: &[(&str, &str)]) -> i32 {
     let handle = fixture.handles.get(message).cloned().unwrap_or_default();
     ack_or_change_time_with_handle(fixture, message, &handle, extra)
@@ -179,10 +180,12 @@ fn restart(broker: &mut TestBroker, offsets: Vec<u8>) {
         consumer_offsets: Some(offsets),
         ..LoadedMetadata::default()
     };
+    let seed = 8;
     broker.machine.core =
-        Core::new(core.context.config.clone(), core.context.view.clone(), &loaded, broker.now, 8).unwrap();
+        Core::new(core.context.config.clone(), core.context.view.clone(), &loaded, broker.now, seed).unwrap();
 }
 
+/// Restarts the broker with its current consumer offsets, as after a graceful shutdown.
 fn restart_cleanly(broker: &mut TestBroker) {
     let offsets = saved_offsets(broker);
     restart(broker, offsets);

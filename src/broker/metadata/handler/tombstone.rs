@@ -54,7 +54,7 @@ pub(crate) fn on_appended(
     topic: Arc<str>,
     result: Result<Appended, Error>,
 ) -> GatedResponse {
-    // After a failed append, the end of the log takes the place of the tombstone's end.
+    // A failed append has no end offset, so the current end of the log is recorded instead.
     let end = result.as_ref().map_or_else(|_| context.view.log_range().1, |stored| stored.end);
     metadata.pending_tombstones.on_appended(Arc::clone(&topic), end);
     if let Err(error) = result {

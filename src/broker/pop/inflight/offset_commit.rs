@@ -1,5 +1,6 @@
 //! Commit rounds, which turn the cursors of POP groups into committed consumer offsets. A *cursor* holds a group's next
-//! offset to pop in one queue, and its *leases*, one per in-flight message.
+//! offset to pop in one queue, and its *leases*, one per in-flight message. A *checkpoint* is the record in the revive
+//! topic from which leases are restored after a restart.
 //!
 //! The consumer offset table is saved and replicated independently of the commit log, so it can be ahead of the log. If
 //! a committed offset moved past an in-flight message and a crash then lost that message's checkpoint, the message
@@ -53,8 +54,8 @@ impl OffsetCommits {
         cursor: &mut Cursor,
         offsets: &mut ConsumerOffsets,
     ) {
-        // A pinned lease holds back the committed offset. The offset may pass an unpinned one, whose redelivery then
-        // depends on its checkpoint.
+        // A lease is pinned if the committed offset must not advance past its message. The offset may pass an unpinned
+        // lease, whose message can then be redelivered after a crash only if its checkpoint is durable.
         let can_commit_now = !cursor.has_unpinned_leases() && self.rounds_finished >= cursor.copies_durable_after_round;
         let is_committed = can_commit_now && commit(now, queue, cursor.committable_offset(), cursor, offsets);
         if !is_committed && !self.moved_queues.contains(queue) {
@@ -127,7 +128,7 @@ impl OffsetCommits {
     }
 }
 
-/// Raises the committed offset of a group. Returns `false` if something other than POP has changed that offset.
+/// Raises a group's committed offset to `to`. Returns `false` if something other than POP has changed that offset.
 pub fn commit(
     now: Millis,
     queue: &GroupQueue,

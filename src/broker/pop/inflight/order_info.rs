@@ -69,6 +69,7 @@ pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::Json
     Ok(checkpoints_by_queue.collect())
 }
 
+/// Builds the checkpoint, with a single lease, of the message at `offset` in the pop that `info` describes.
 fn build_checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: Now) -> Checkpoint {
     let (pop_time, offset_text) = (Millis(info.pop_time), offset.to_string());
     let invisible_time =

@@ -36,7 +36,7 @@ use Event::{At, EpochSaved, Failure, Linked, LogEnd, LongerLog, MemberList, Resp
 ///   the epochs and the end of a log.
 /// - `10000 text`: the broker waits for `text` until 10000 ms. -1 means that there is no deadline.
 /// - `lead` and `online`: the steps of those names.
-fn check(own_id: i64, events: &[(Event, &str)]) {
+fn assert_steps(own_id: i64, events: &[(Event, &str)]) {
     let mut pre_online = PreOnline::new(BrokerId(own_id), AwaitedSlaves::default());
     let (mut now, mut member_list, mut links, mut log_end) = (Moment(0), None, &[][..], PhysicalOffset(100));
     for (event, expected) in events {
@@ -63,7 +63,7 @@ fn check(own_id: i64, events: &[(Event, &str)]) {
 
 #[test]
 fn a_master_takes_over_the_state_of_each_slave() {
-    check(
+    assert_steps(
         0,
         &[
             (At(0), "-1 a NameServer to report the members of the group"),
@@ -110,7 +110,7 @@ fn a_master_that_cannot_come_online_limits_its_step_down_requests() {
 
 #[test]
 fn a_slave_waits_only_for_its_master() {
-    check(
+    assert_steps(
         2,
         &[
             (MemberList(&[0, 1]), "ExchangeHaInfo 0 h0"),
@@ -124,7 +124,7 @@ fn a_slave_waits_only_for_its_master() {
             (Linked(&[0]), "online"),
         ],
     );
-    check(2, &[(MemberList(&[1]), "online")]);
+    assert_steps(2, &[(MemberList(&[1]), "online")]);
 }
 
 /// Creates a master that gets no member list from the NameServers. `file` is the content of its `slaves` file: one
@@ -264,14 +264,14 @@ fn progress_resets_the_stall_count() {
 
 #[test]
 fn a_master_without_other_members_leads_at_once() {
-    check(0, &[(MemberList(&[]), "lead"), (EpochSaved, "online")]);
+    assert_steps(0, &[(MemberList(&[]), "lead"), (EpochSaved, "online")]);
     // The only reported member is the master's own registration from before the restart.
-    check(0, &[(MemberList(&[0]), "lead"), (EpochSaved, "online")]);
+    assert_steps(0, &[(MemberList(&[0]), "lead"), (EpochSaved, "online")]);
 }
 
 #[test]
 fn a_master_catches_up_with_a_longer_slave_log() {
-    check(
+    assert_steps(
         0,
         &[
             (MemberList(&[1, 2]), "LogEpochs 1 h1"),

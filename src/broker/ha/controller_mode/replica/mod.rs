@@ -26,7 +26,8 @@ use crate::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 
-/// Replaces `MASTER_QUERY_RETRY_MILLIS` while the elected master responds but is still being promoted.
+/// How long a slave waits before it requests the HA address again if the elected master has responded but is still
+/// being promoted.
 const PROMOTING_RETRY_MILLIS: i64 = 20;
 /// How long a slave without a link waits before it requests the master's HA address again.
 const MASTER_QUERY_RETRY_MILLIS: i64 = 250;
@@ -43,10 +44,12 @@ pub(super) struct BrokerState<'a> {
     pub last_written_epoch: Term,
     /// The newest epoch in the epoch file.
     pub newest_epoch: Term,
+    /// Whether the epoch file is up to date on disk.
     pub epochs_saved: bool,
     pub has_disk_space: bool,
     pub is_linked_to_master: bool,
     pub slave_links: &'a [SlaveLink],
+    /// Whether any send is waiting for its message to be flushed or replicated.
     pub has_waiting_producers: bool,
     /// Whether the slaves have fetched the final metadata of this master during a handover.
     pub metadata_replicated: bool,
@@ -75,7 +78,9 @@ struct Slave {
 #[derive(Debug)]
 pub struct Replica {
     mode: ControllerMode,
+    /// The address at which clients reach this broker.
     address: String,
+    /// `minInSyncReplicas`.
     min_in_sync: usize,
     /// The id of this incarnation.
     incarnation: i64,
@@ -221,7 +226,8 @@ impl Replica {
             && let Some((_, address)) = self.assigned_master()
         {
             let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
-            self.greeting(false).encode(&mut command.ext);
+            let gives_promise = false;
+            self.greeting(gives_promise).encode(&mut command.ext);
             effects.push(Effect::Call(address.to_string(), command, ReplicaCall::MasterHaAddress(self.term())));
         }
     }
