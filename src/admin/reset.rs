@@ -102,6 +102,7 @@ impl AdminClient {
             None => self.brokers_to_query().await?,
         };
         let masters: Vec<&Broker> = brokers.iter().filter(|broker| broker.is_master()).collect();
+        // The changes are `None` if the group does not exist on that master.
         let plan_for_master = |broker| async move {
             let Some(_) = self.group_config(broker, group).await? else { return Ok((broker, None)) };
             let topics = topics_to_reset(group, topic, position, &self.consumed_topics(broker, group).await?);
@@ -130,7 +131,8 @@ impl AdminClient {
         steps.sort_by_key(|(_, topic, _)| (topic_name::is_retry(topic), topic.clone()));
         // Find out whether the consumers broadcast. That only affects how the plan is described, so a failure of the
         // query is ignored.
-        let online_consumers = self.consumers(&steps[0].0, group).await.ok().flatten();
+        let (first_master, _, _) = &steps[0];
+        let online_consumers = self.consumers(first_master, group).await.ok().flatten();
         let is_broadcasting =
             online_consumers.is_some_and(|consumers| consumers.message_model == MessageModel::Broadcasting);
         Ok(Partial { value: ResetPlan { group: group.to_owned(), position, is_broadcasting, steps }, errors })

@@ -18,9 +18,12 @@ use crate::env::{ClientAuth, TlsAlgorithms, TlsClientOptions, TlsIdentity, TlsMo
 const PREFIX: &str = "tls.";
 const CONFIG_FILE_KEY: &str = "config.file";
 const DEFAULT_CONFIG_FILE: &str = "/etc/rocketmq/tls.properties";
+/// Java's test mode, in which the certificate files are not read. It is the default if no such file is configured.
 const TEST_MODE_KEY: &str = "test.mode.enable";
+const SERVER_TRUST_FILE_KEY: &str = "server.trustCertPath";
+const CLIENT_TRUST_FILE_KEY: &str = "client.trustCertPath";
 const CERTIFICATE_FILE_KEYS: [&str; 4] =
-    ["server.certPath", "server.trustCertPath", "client.certPath", "client.trustCertPath"];
+    ["server.certPath", SERVER_TRUST_FILE_KEY, "client.certPath", CLIENT_TRUST_FILE_KEY];
 /// The warning for a port that requires client certificates but also accepts plaintext.
 pub(super) const PLAINTEXT_WARNING: &str = "plaintext clients need no certificate; refuse them with the mode enforcing";
 
@@ -32,7 +35,7 @@ pub struct Tls {
     pub mode: TlsMode,
     /// `ha.mode`: applies to the HA and DLedger ports.
     pub ha_mode: TlsMode,
-    /// `http.mode`.
+    /// `http.mode`: applies to the HTTP port.
     pub http_mode: TlsMode,
     /// `enable`: whether outgoing remoting connections use TLS. Listening ports follow `mode` instead.
     pub is_enabled: bool,
@@ -57,7 +60,8 @@ impl Tls {
         let file_start = SourceLocation { file: Path::new("environment").into(), line: 1 };
         let document = gather_java_keys(Document::default(), &file_start, host_env);
         let mut diagnostics = Diagnostics::default();
-        let tls = build(document.tls.as_ref(), &file_start, false, host_env, &mut diagnostics);
+        let uses_tls = false;
+        let tls = build(document.tls.as_ref(), &file_start, uses_tls, host_env, &mut diagnostics);
         Ok((diagnostics.errors.into_result(tls)?, diagnostics.warnings))
     }
 
@@ -251,7 +255,7 @@ fn check_consistency(tls: &Tls, values: &Values, Diagnostics { errors, warnings 
             warn(key, "not read unless tls.test.mode.enable is false");
         }
         for (verify_key, path_key) in
-            [("server.authClient", CERTIFICATE_FILE_KEYS[1]), ("client.authServer", CERTIFICATE_FILE_KEYS[3])]
+            [("server.authClient", SERVER_TRUST_FILE_KEY), ("client.authServer", CLIENT_TRUST_FILE_KEY)]
         {
             if values.bool(verify_key) && !values.is_set(TEST_MODE_KEY) {
                 errors.push(missing_key_error(values, verify_key, path_key));

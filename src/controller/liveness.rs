@@ -152,14 +152,14 @@ impl Liveness {
         }
         // Ignore an outdated heartbeat. Within one incarnation of the broker (`life`), `spent_epoch` (the highest
         // master epoch that the replica has given up) never decreases, and `stopping` never returns to false. These two
-        // fields therefore show if the stored heartbeat was sent later than this one.
+        // fields therefore show whether the stored heartbeat was sent later than this one.
         let send_order = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
-        let is_stored_one_newer = |stored: &Heartbeat| {
+        let is_newer_than_received = |stored: &Heartbeat| {
             stored.report_satisfies(|old| {
                 heartbeat.report_satisfies(|new| old.life == new.life && send_order(old) > send_order(new))
             })
         };
-        if !heartbeats.get(&id).is_some_and(is_stored_one_newer) {
+        if !heartbeats.get(&id).is_some_and(is_newer_than_received) {
             heartbeats.insert(id, heartbeat);
         }
         Ok(name)

@@ -1,5 +1,5 @@
-//! Combines the arguments, the system properties and the default files of a start command into the input for loading
-//! its configuration.
+//! Combines the arguments, the system properties and the default files of one of Java's start commands (such as
+//! `mqbroker`) into the input for loading the server's configuration.
 //!
 //! A deployment written for the official image mounts its files at a versioned path, such as
 //! `/home/rocketmq/rocketmq-5.3.1/conf`. If that versioned directory is not ROCKETMQ_HOME but a sibling of it, it is
@@ -54,7 +54,7 @@ impl Plan {
         if !matches!(server, JavaServer::NameServer | JavaServer::Controller) {
             add_override("namesrvAddr", arguments.value(NAMESRV).map(str::to_owned), "-n");
         }
-        let broker_files = arguments.value(BROKER_FILES).map(|files| files.split(':').filter(|it| !it.is_empty()));
+        let broker_files = arguments.value(BROKER_FILES).map(|files| files.split(':').filter(|file| !file.is_empty()));
         add_override(
             "brokerConfigPaths",
             broker_files.map(|files| files.map(locate).collect::<Vec<_>>().join(":")),

@@ -84,7 +84,7 @@ pub enum TopicsRequest {
     Register {
         /// The topic.
         topic: String,
-        /// Its queues.
+        /// The topic's queues, with one entry per broker name.
         queues: Vec<QueueData>,
     },
     /// DELETE_TOPIC_IN_NAMESRV (216).

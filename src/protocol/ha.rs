@@ -12,7 +12,7 @@
 //!   afterwards as above, with an epoch before each offset:
 //!   slave  -> master   epoch i32 | offset i64
 //!   master -> slave    epoch i32 | offset i64 | length i32 | bytes
-//! In a DLedger group the handshakes have version 2 and more fields (in the leader's, before the list of epochs):
+//! In a DLedger group the handshakes have version 2 and more fields (the leader's precede its list of epochs):
 //!   follower -> leader   .. | term i32
 //!   leader -> follower   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
 //! In Controller mode the term is the master epoch, a learner sets the top bit of its version, and a frame is added:
@@ -28,7 +28,7 @@ use super::ids::{BrokerId, PhysicalOffset};
 use super::raft::Term;
 
 /// The magic number that starts both handshakes. It is negative, so it cannot be the start of the offset that a Java
-/// slave sends first. In this module, "greeting" always means a handshake.
+/// slave sends first.
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'H', b'A']);
 
 /// Version of the replication protocol between mqcontainer brokers.
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn native_frames_round_trip_and_partial_frames_are_incomplete() {
+    fn mqcontainer_frames_round_trip_and_partial_frames_are_incomplete() {
         let report = Report { epoch: 3, end: PhysicalOffset(77) };
         let header = TransferHeader { epoch: 3, at: PhysicalOffset(77), length: 5 };
         let (mut reports, mut headers) = (Vec::new(), Vec::new());

@@ -33,8 +33,8 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
         self.saved.as_ref() == Some(value)
     }
 
-    /// Returns whether `value` should be written now. If so, the caller writes it and calls
-    /// [`SaveTracker::on_write_finished`].
+    /// Returns whether `value` should be written now. If so, the write counts as in progress, and the caller must
+    /// perform it and then call [`SaveTracker::on_write_finished`].
     pub fn begin_write(&mut self, now: Moment, value: &T) -> bool {
         let should_write = self.writing.is_none() && !self.is_saved(value) && self.retry_at.is_none_or(|at| at <= now);
         if should_write {

@@ -43,6 +43,7 @@ impl JavaUserDigests {
             }
             self.0.insert(name.clone(), user_digest);
         }
+        // The users that remain were in the previous listing but not in this one, so the master has deleted them.
         previous_digests.keys().for_each(|name| ledger.delete(stamp, name));
     }
 }
@@ -57,7 +58,8 @@ mod tests {
     fn only_changes_on_the_java_master_are_adopted() {
         let (mut java_users, mut ledger) = (JavaUserDigests::default(), Ledger::default());
         let mut poll = |ledger: &mut Ledger, users: &[User]| {
-            let infos: Vec<_> = users.iter().map(|user| user.to_info(true)).collect();
+            let with_password = true;
+            let infos: Vec<_> = users.iter().map(|user| user.to_info(with_password)).collect();
             java_users.adopt(
                 ledger,
                 Millis(1),

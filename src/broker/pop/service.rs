@@ -1,7 +1,7 @@
 //! The POP service: its state and the order of its work in a turn. A `PopService` lasts for one *run*, a period in
 //! which the broker serves POP consumers without interruption.
 //!
-//! A *lease* is the record of one in-flight message. The *write buffer* collects a turn's changes to leases and writes
+//! A *lease* is the state of one in-flight message. The *write buffer* collects a turn's changes to leases and writes
 //! them to the revive topic as checkpoints and acks. A *scan* is a store read outside the turn. A *commit round* notes
 //! how far each group has popped, waits until the checkpoints of those messages are durable, and then commits the
 //! consumer offsets. To *revive* a message is to make it available again after its invisible time has ended.
@@ -167,6 +167,7 @@ impl PopService {
             && self.next_deadline().is_none()
     }
 
+    /// Returns when the service next has work to do. `Moment(0)` is always in the past, and so means at once.
     pub fn next_deadline(&self) -> Option<Moment> {
         if !self.is_replay_complete {
             return self.revive_log.next_deadline();
@@ -223,6 +224,8 @@ impl PopService {
     }
 }
 
+/// Returns the error for a request that needs the service while the service is stopped or still replays the revive
+/// topic.
 pub(super) fn not_loaded_error() -> Error {
     Error::Busy { reason: "this broker does not know yet which messages are in flight, try again".to_owned() }
 }
@@ -301,6 +304,7 @@ impl PopState {
     pub fn next_deadline(&self) -> Option<Moment> {
         let service = self.service.as_ref().and_then(|service| service.next_deadline());
         let deferred = self.deferred_requests.front().map(|deferred| deferred.deadline);
+        // Admin changes are due at once if the service has replayed the revive topic.
         let admin_changes = (self.leases().is_some() && !self.admin_changes.is_empty()).then_some(Moment(0));
         [service, self.paused_until, deferred, admin_changes, self.admin_responses.next_deadline()]
             .into_iter()

@@ -7,9 +7,8 @@
 //!                                               -> Err: Error::to_response, the only mapping of errors to codes
 //! ```
 //!
-//! A `to: RequestId` parameter is the request to respond to.
-//! `ha` is the replication state. A pre-online broker is still catching up with its group. The request codes in `own`
-//! are mqcontainer's additions to RocketMQ's protocol.
+//! A `to: RequestId` parameter is the request to respond to, and `ha` is the replication state. A pre-online broker is
+//! still catching up with its group. The request codes in `own` are mqcontainer's additions to RocketMQ's protocol.
 
 mod admin;
 pub(super) mod body;

@@ -275,6 +275,7 @@ impl Handle {
 
     /// Puts a request into the mailbox, or refuses it if the broker is busy.
     fn enqueue(&self, request: Request) {
+        // The time of the request's admission serves as the current time.
         if is_send(request.command.code)
             && request.reply.admitted_at().is_some_and(|now| self.stages.is_write_stalled(now))
         {
@@ -305,8 +306,8 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, request: Request) {
-        // If the request was authenticated against a user table that may be outdated, hold it until the table is
-        // current.
+        // If the request was authenticated against a user table that may be outdated, hold it until this new master
+        // has collected the users of its replicas.
         if self.users.must_delay(&request.command) {
             let handle = self.clone();
             self.users.delay(request, move |request| handle.route(request));

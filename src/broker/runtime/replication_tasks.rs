@@ -42,6 +42,16 @@ pub(crate) struct ReplicationTaskSpawner<'a> {
 }
 
 impl ReplicationTaskSpawner<'_> {
+    fn starts_as_slave(&self) -> bool {
+        let (role, _) = &self.role_and_id;
+        *role == Role::Slave
+    }
+
+    fn initial_id(&self) -> BrokerId {
+        let (_, id) = &self.role_and_id;
+        *id
+    }
+
     /// On a slave, spawns the task that syncs metadata from the current master. In Controller mode, `users_synced_with`
     /// names the master from which this slave has already copied the ACL users.
     pub(super) fn spawn_slave_sync(
@@ -51,11 +61,11 @@ impl ReplicationTaskSpawner<'_> {
         (is_acting_master, users_synced_with): (watch::Receiver<bool>, Option<watch::Receiver<Option<String>>>),
         task_result_sender: Sender<TaskResult>,
     ) {
-        if self.role_and_id.0 == Role::Slave {
+        if self.starts_as_slave() {
             let clock = Arc::clone(&self.env.clock);
             // This task copies metadata only. The commit log has its own follower task.
             let sync_task = SlaveSyncTask::new(
-                (self.config, self.role_and_id.1),
+                (self.config, self.initial_id()),
                 (client, upstream, self.log_state.clone()),
                 (is_acting_master, task_result_sender),
                 users_synced_with,
@@ -73,7 +83,7 @@ impl ReplicationTaskSpawner<'_> {
         upstream: watch::Receiver<MasterAddresses>,
         task_result_sender: Sender<TaskResult>,
     ) {
-        if self.role_and_id.0 == Role::Slave && self.config.dledger.is_none() {
+        if self.starts_as_slave() && self.config.dledger.is_none() {
             let poller = MasterOffsetPoller::new(self.config, (client, upstream), task_result_sender);
             drop(self.env.tasks.spawn(TaskKind::SlaveMetadataSync, self.broker_label, poller.run()));
         }
@@ -91,7 +101,7 @@ impl ReplicationTaskSpawner<'_> {
         if self.config.uses_elections() {
             let follower_task = self.new_follower(leader, LeaderEndpoint::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
-        } else if self.role_and_id.0 == Role::Slave || is_pre_online {
+        } else if self.starts_as_slave() || is_pre_online {
             let follower_task = self.new_follower(upstream, MasterAddresses::replication_endpoint);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
         }
@@ -111,13 +121,14 @@ impl ReplicationTaskSpawner<'_> {
             leader_source: source,
             leader_endpoint_of,
             options: link_options(self.config),
-            id: self.role_and_id.1,
+            id: self.initial_id(),
             security: self.security.clone(),
             link_kind: if self.config.dledger.is_some() { LinkKind::DledgerReplication } else { LinkKind::Replication },
         }
     }
 
     /// Spawns the task that serves the commit log to followers, and returns the link for followers in this process.
+    /// `log` is the store's view and the broker's share of the I/O pool.
     pub(super) fn spawn_log_server(self, log: (View, PoolShare), listener: Listener) -> LocalLink {
         // Followers in this process connect through `local_link`, and their connections arrive in `local_connections`.
         let (local_link, local_connections) = LocalLink::new();

@@ -35,6 +35,7 @@ pub(super) enum Event {
     MemberStarted { group_member: GroupMemberKey, peers: Vec<Peer>, sink: Arc<dyn MemberSink> },
     PeersChanged { group_member: GroupMemberKey, peers: Vec<Peer> },
     MemberStopped { group_member: GroupMemberKey },
+    // In `Accepted` the other container opened the stream, and in `Dialed` this container did.
     Accepted { container: ContainerId, stream: Stream },
     Dialed { address: String, container: ContainerId, stream: Stream },
     DialFailed { address: String, failure: DialError },
@@ -50,6 +51,7 @@ pub(super) struct TransportActor {
     members: BTreeMap<GroupMemberKey, Arc<dyn MemberSink>>,
     /// The queue of outgoing envelopes of each open stream.
     streams: BTreeMap<StreamId, Sender<Envelope>>,
+    /// Publishes the list of this container's members to the tasks of the streams.
     roster: watch::Sender<Arc<Roster>>,
     /// The envelopes that the members in this process send.
     envelopes: Receiver<Envelope>,

@@ -189,6 +189,7 @@ fn a_quota_has_a_default_rate_and_per_topic_overrides() {
          quota.topic.send_bytes_per_second = \"1MiB; logs=2MiB\"\nquota.topic.receive_bytes_per_second = 7"
     );
     let quotas = load(&text, &test_host()).unwrap().0.brokers.remove(0).access.quotas;
+    // A rate of 0 means no limit.
     let topics = &quotas.send.topics;
     assert_eq!(topics.default, Rate { messages: 100, bytes: 1 << 20 });
     assert_eq!(topics.named["orders"], Rate { messages: 0, bytes: 1 << 20 });
@@ -237,7 +238,7 @@ fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
 }
 
 #[test]
-fn an_open_raft_port_is_reported_if_dledger_brokers_or_the_controller_are_exposed() {
+fn an_unauthenticated_raft_port_causes_a_warning_unless_container_and_controller_bind_to_loopback() {
     let warns_about_raft = |container_bind: &str, controller_bind: &str| {
         let text = format!(
             "[container]\nbindAddress = {container_bind:?}\n[controller]\nbindAddress = {controller_bind:?}\n\

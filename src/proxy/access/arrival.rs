@@ -45,6 +45,7 @@ impl Access {
                 }
                 Err(error) => lookup_result = Err(error),
             },
+            // The signature is valid, but the user is not in the cache of remote users yet.
             (Some(name), Ok(_)) if client.remote_user.is_none() => {
                 client.remote_user = Some(self.remote_users.add(name)?)
             }
@@ -98,7 +99,8 @@ impl Access {
         for users in self.users_of_all_brokers(client.remote_user.as_deref()) {
             match (decide_with_users(&users), &denial) {
                 (Ok(()), _) => return Ok(()),
-                // Keep the denial of a broker that has the user, because it is the most informative.
+                // Keep the most informative denial: a missing right first, then a failed authentication of a user that
+                // the broker has, and an unknown user last.
                 (Err(new_denial), None | Some(Denial::Unauthenticated(AuthenticationError::UnknownUser))) => {
                     denial = Some(new_denial);
                 }

@@ -78,13 +78,14 @@ fn to_message_queue(
     id: Option<u16>,
     endpoints: &Endpoints,
 ) -> MessageQueue {
-    let permission =
-        match [broker_queues.read_queues, broker_queues.write_queues].map(|queues| id.unwrap_or(0) < queues) {
-            [true, true] => Permission::ReadWrite,
-            [true, false] => Permission::Read,
-            [false, true] => Permission::Write,
-            [false, false] => Permission::None,
-        };
+    let is_readable = id.unwrap_or(0) < broker_queues.read_queues;
+    let is_writable = id.unwrap_or(0) < broker_queues.write_queues;
+    let permission = match (is_readable, is_writable) {
+        (true, true) => Permission::ReadWrite,
+        (true, false) => Permission::Read,
+        (false, true) => Permission::Write,
+        (false, false) => Permission::None,
+    };
     MessageQueue {
         topic: topic.clone(),
         id: id.map_or(-1, i32::from),

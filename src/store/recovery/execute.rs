@@ -95,7 +95,7 @@ pub(super) struct Recovery<'a> {
 
 /// The reason why the log scan stopped.
 enum ScanEnd {
-    /// The scan reached the end of the log.
+    /// The scan reached the end of the log. `newest_time` is the store time of the last dispatched record, if any.
     LogEnd { position: PhysicalOffset, newest_time: Option<Millis> },
     /// A queue lacks messages that precede the start of the scan.
     Gap(QueueGap),
@@ -160,7 +160,7 @@ pub(super) fn execute(
 impl Recovery<'_> {
     /// Starts with an empty commit log. The caller has already checked that the log is really empty, and not just
     /// missing from its configured path. As in Java, all data that points into the log is deleted, and the deletion is
-    /// durable.
+    /// durable. Returns the end of the log and the newest store time, which are both 0.
     fn start_empty(&mut self) -> Result<(PhysicalOffset, Millis), Error> {
         for dir in [self.shared.options.store.consume_queue(), self.shared.options.store.index_dir()] {
             let entries = self.disk.list(&dir).map_err(Error::io("list", &dir))?;
@@ -189,6 +189,7 @@ impl Recovery<'_> {
             // does not trust partly rebuilt queues.
             self.lower_checkpoint(plan.start)?;
         }
+        // `search` says how the files of light message queues are found.
         let mut search = plan::file_search(self.disk_state, &plan);
         loop {
             self.load_queues_and_index(&plan, search)?;
@@ -400,7 +401,8 @@ impl Recovery<'_> {
         Ok(Ok(()))
     }
 
-    /// Writes the pending index keys and the buffered entries of the selected queues to their files.
+    /// Writes the pending index keys and the buffered entries of the selected queues to their files. If `queues` is
+    /// `None`, only the index keys are written.
     fn write_tails(&mut self, queues: Option<TailSelection>) -> Result<(), Error> {
         let tails = WriteTails { queues, new_index_file_name: Some(index_file_name(self.now)), checkpoint_work: None };
         let written = tails.run(&self.shared, self.disk);
@@ -520,7 +522,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Returns whether non-zero bytes follow the end of the log. They could later be mistaken for a record.
+    /// Returns whether any of the 8 bytes after the end of the log (where a record would have its size and magic code)
+    /// is non-zero, or they cannot be read. Such bytes could later be mistaken for a record.
     fn has_data_after(&self, end: PhysicalOffset) -> bool {
         let files_end = PhysicalOffset(self.disk_state.files_end);
         match self.shared.log.read_up_to(end, files_end, 8, ReadMode::Blocking) {

@@ -24,7 +24,7 @@ const STALL_MILLIS_MAX: i64 = 600_000;
 pub(crate) enum DiskPressure {
     /// Deletion can wait.
     None,
-    /// A leader rejects sends until files are deleted.
+    /// The disk of a leader is full, so the leader rejects sends until files are deleted.
     Full,
     /// A follower is short of space, but keeps pinned files until it has replicated its leader's copies.
     FollowerLow,
@@ -47,6 +47,7 @@ pub(crate) struct RetentionPins {
 #[derive(Clone, Copy, Debug)]
 struct Stall {
     since: Moment,
+    /// Whether the error that is due after `STALL_REPORT_MILLIS` has been logged.
     is_reported: bool,
 }
 

@@ -136,7 +136,8 @@ impl Slots {
     pub(super) fn advance(&mut self, schedule: &Schedule, now: Duration) -> u64 {
         let mut late_count = 0;
         while let Some((number, due)) = self.scheduled.pop_front_if(|(_, due)| *due <= now) {
-            let timing = SendTiming::new(due, true, now);
+            let slot_was_idle = true;
+            let timing = SendTiming::new(due, slot_was_idle, now);
             late_count += u64::from(timing.is_late);
             self.due_requests.push_back(DueRequest { number, latency_start: timing.latency_start });
         }
@@ -145,7 +146,8 @@ impl Slots {
                 (number, _) if self.requests_max.is_some_and(|max| number >= max) => self.active_count -= 1,
                 (number, Some(due)) if due > now => self.scheduled.push_back((number, due)),
                 (number, due) => {
-                    let latency_start = SendTiming::new(due.unwrap_or(now), false, now).latency_start;
+                    let slot_was_idle = false;
+                    let latency_start = SendTiming::new(due.unwrap_or(now), slot_was_idle, now).latency_start;
                     self.due_requests.push_back(DueRequest { number, latency_start });
                 }
             }

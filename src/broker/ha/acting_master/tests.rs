@@ -28,6 +28,7 @@ use crate::store::NewMessage;
 /// The configuration of a group of three brokers in which slaves may act as master.
 const GROUP_CONFIG: &str = "enableSlaveActingMaster = true\ntotalReplicas = 3\nslaveReadEnable = true\n";
 
+/// Returns a pre-online slave with id 2.
 fn slave(extra_config: &str) -> TestBroker {
     let mut broker =
         TestBroker::with_config(&format!("brokerRole = \"SLAVE\"\nbrokerId = 2\n{GROUP_CONFIG}{extra_config}"));
@@ -72,11 +73,11 @@ fn take_actions(broker: &mut TestBroker) -> Vec<String> {
 /// Replicates a message that the master stored in the queue of delay level 1.
 fn replicate_delayed(broker: &mut TestBroker, name: &str) {
     let properties = format!("DELAY\u{1}1\u{2}KEYS\u{1}{name}\u{2}REAL_TOPIC\u{1}t\u{2}REAL_QID\u{1}3\u{2}");
-    let message = message(broker, "SCHEDULE_TOPIC_XXXX", properties);
+    let message = new_message(broker, "SCHEDULE_TOPIC_XXXX", properties);
     broker.append_as_replicated(message);
 }
 
-fn message(broker: &TestBroker, topic: &str, properties: String) -> NewMessage {
+fn new_message(broker: &TestBroker, topic: &str, properties: String) -> NewMessage {
     NewMessage {
         topic: topic.into(),
         queue: QueueId(0),
@@ -209,7 +210,7 @@ fn an_acting_master_escapes_due_messages() {
     // The returning master asks the slave to step down. From then on the slave forwards no due messages, even before
     // the NameServers list the master again.
     assert_eq!(broker.call(own::STEP_DOWN, &[], "").code, 0);
-    super::tests::replicate_delayed(&mut broker, "three");
+    replicate_delayed(&mut broker, "three");
     broker.advance_millis(2_000);
     report_members(&mut broker, &[0, 2]);
     broker.advance_millis(2_000);
@@ -360,7 +361,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP_CONFIG}"));
         let master_epochs = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
         broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: master_epochs, term: None }));
-        let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
+        let replicated = new_message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
         broker.append_as_replicated(replicated);
         report_members(&mut broker, &[0, 1]);
         assert_eq!(take_actions(&mut broker), ["1007 to 10.0.0.1:10911"]);
@@ -375,21 +376,23 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         assert_eq!(take_actions(&mut broker), expected);
         broker
     };
-    let takes_lead = ["follow None None", "906 to 10.0.0.1:10911"];
-    let broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &takes_lead);
+    let actions_on_taking_lead = ["follow None None", "906 to 10.0.0.1:10911"];
+    let broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &actions_on_taking_lead);
     assert!(broker.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
     // The slave's log has diverged, so the master cannot fetch it without truncating its own.
-    check(r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#, &takes_lead);
-    let follows_slave = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
-    let mut broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &follows_slave);
+    let diverged_log = r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#;
+    check(diverged_log, &actions_on_taking_lead);
+    let actions_on_following_slave = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
+    let longer_log = r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#;
+    let mut broker = check(longer_log, &actions_on_following_slave);
     let rejects_followers_and_truncation = |broker: &TestBroker| {
         !broker.machine.core.ha.accepts_followers(&broker.machine.core.context)
             && !may_truncate(&broker.machine.core.context)
     };
     assert!(rejects_followers_and_truncation(&broker));
-    let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
+    let replicated = new_message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
     broker.append_as_replicated(replicated);
-    assert_eq!(take_actions(&mut broker), takes_lead);
+    assert_eq!(take_actions(&mut broker), actions_on_taking_lead);
     assert!(broker.machine.core.ha.accepts_followers(&broker.machine.core.context));
     // The epochs from a delayed handshake must not replace the master's new epoch.
     let late_epochs = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
@@ -414,7 +417,7 @@ fn a_slave_follows_the_address_sent_by_a_returning_master() {
 fn messages_sent_back_to_a_slave_escape_to_another_master() {
     let mut broker = slave("");
     report_members(&mut broker, &[]);
-    let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
+    let replicated = new_message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
     broker.append_as_replicated(replicated);
     take_actions(&mut broker);
     // Sends a message back with the delay level `level`, checks that the escape's `AfterEscape` contains `expected`,

@@ -37,8 +37,9 @@ pub(super) enum Phase {
     Promoting,
     /// The new epoch is being saved to disk. The value is the time at which the save began.
     SavingEpoch(Moment),
-    /// The first record of the epoch is being appended to the log.
+    /// The epoch marker, which is the first record of the epoch, is being appended to the log.
     AppendingMarker,
+    /// The epoch has begun. The master accepts messages while its lease is valid and no handover is in progress.
     Leading,
 }
 
@@ -126,6 +127,8 @@ impl Master {
         }
     }
 
+    /// Appends the epoch marker once the epoch is saved. In `Phase::Leading`, announces a handover, proposes changes of
+    /// the SyncStateSet and requests the slaves' promises when these are due.
     pub fn tick(
         &mut self,
         now: Moment,
@@ -197,6 +200,8 @@ impl Master {
         }
     }
 
+    /// Handles a slave's response to the request for a promise that was sent at `sent_at`. `response` is `None` if the
+    /// call failed.
     pub fn on_promise_response(&mut self, slave: BrokerId, sent_at: Moment, response: Option<&Command>) {
         self.lease.finish_request(slave);
         let greeting = response.and_then(|response| ReplicaGreeting::decode(&response.ext).ok());
@@ -218,6 +223,7 @@ impl Master {
         self.sync_state.on_proposal_outcome(now, outcome);
     }
 
+    /// Returns when `tick` is next due. `written` is the end of this master's commit log.
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
         let deadlines = [Some(self.lease.next_request_at()), self.sync_state.next_deadline(written), self.resigns_at];
         deadlines.into_iter().flatten().min().filter(|_| self.phase == Phase::Leading)

@@ -103,13 +103,14 @@ struct TableProgress {
     /// When the table was last fetched.
     fetched_at: Duration,
     last_fetch_bytes: usize,
+    /// The number of consecutive failed fetches.
     failures: u32,
     /// The version that was fetched last, for tables that are fetched in pages.
     version: Option<DataVersion>,
     pages: Pages,
 }
 
-/// The pages of a table that have arrived so far.
+/// The pages of a table that have arrived so far. Only the topic table and the group table have pages.
 #[derive(Debug, Default)]
 struct Pages {
     topics: TopicConfigTable,
@@ -165,14 +166,15 @@ impl SyncPlan {
             let Some(progress) = self.progress.get_mut(&table) else { continue };
             let due = match table {
                 Table::Topics | Table::Groups => now,
-                // Offsets change constantly, so their fetches are rate-limited. The larger the response, the longer the
-                // pause.
+                // Offsets change constantly, so their fetches are rate-limited. The pause is a tenth of the poll
+                // interval, so it grows with the size of the response.
                 Table::ConsumerOffsets | Table::DelayOffsets => {
                     now.max(progress.fetched_at + poll_interval(progress.last_fetch_bytes) / 10)
                 }
             };
             progress.due = progress.due.min(due);
         }
+        // The watch request has failed, so fall back to polling instead of waiting up to `POLL_INTERVAL_MAX`.
         if was_active && !self.watch.is_active() {
             for progress in self.progress.values_mut() {
                 progress.due = progress.due.min(now + POLL_INTERVAL);
@@ -256,7 +258,7 @@ impl TableProgress {
                 self.restart_if_changed(table, version)?;
                 self.pages.topics.data_version = version;
                 self.pages.topics.topic_config_table.extend(page.topic_config_table);
-                self.check_complete(table, header.total_topic_num, TOPICS_MAX)
+                self.take_if_complete(table, header.total_topic_num, TOPICS_MAX)
             }
             Table::Groups => {
                 let page: SubscriptionGroupTable = parse(&body)?;
@@ -267,7 +269,7 @@ impl TableProgress {
                 groups.data_version = version;
                 groups.subscription_group_table.extend(page.subscription_group_table);
                 groups.forbidden_table.extend(page.forbidden_table);
-                self.check_complete(table, header.total_group_num, GROUPS_MAX)
+                self.take_if_complete(table, header.total_group_num, GROUPS_MAX)
             }
             Table::ConsumerOffsets => {
                 let offsets = ConsumerOffsets::from_json(&body).map_err(|error| error.to_string())?;
@@ -291,8 +293,9 @@ impl TableProgress {
         Ok(())
     }
 
-    /// Checks whether the table is complete. Masters older than 5.3 report no total and send all entries at once.
-    fn check_complete(&mut self, table: Table, total: Option<i32>, limit: usize) -> Result<PageResult, String> {
+    /// Returns whether more pages are needed. If the table is complete and has a new version, records that version and
+    /// takes the table out of `pages`. Masters older than 5.3 report no total and send all entries at once.
+    fn take_if_complete(&mut self, table: Table, total: Option<i32>, limit: usize) -> Result<PageResult, String> {
         let (received, version) = (self.pages.len(table), self.pages.version(table));
         let total = total.map_or(received, |total| usize::try_from(total).unwrap_or(0));
         if received == 0 {

@@ -1,8 +1,9 @@
 //! Tests of POP durability and recovery after a restart.
 //!
 //! Expected results list message bodies, and each apostrophe marks one earlier delivery. Bodies are named after what
-//! happens to the message; `left` is never acknowledged.
-//! While `store_jobs_enabled` is false, the commit log is not flushed.
+//! happens to the message; `left` is never acknowledged. `broker(config_lines, bodies)` creates a broker with these
+//! messages in topic `t`. `Offsets` says whether the consumer offsets survive a restart. While `store_jobs_enabled` is
+//! false, the commit log is not flushed.
 
 use super::*;
 use crate::broker::engine::action::Action;

@@ -183,7 +183,7 @@ impl TrialRunner<'_> {
             tokio::join!(self.run_send_load(brokers, light_load), self.run_send_load(brokers, heavy_load));
         record(
             Scenario::NoisyNeighbour,
-            with_failures_of(metrics_from_report(&light_report?), &metrics_from_report(&heavy_report?)),
+            with_neighbour_failures(metrics_from_report(&light_report?), &metrics_from_report(&heavy_report?)),
         );
         Ok(())
     }
@@ -256,12 +256,14 @@ impl TrialRunner<'_> {
         Ok([(BenchMetric::DowntimeSeconds, elapsed.as_secs_f64()), (BenchMetric::BrokersDown, crashed_count)].into())
     }
 
+    /// Sends one message to `target`, and returns whether the broker accepted it.
     async fn accepts_sends(&self, target: &TargetQueue) -> bool {
         let shape =
             RequestShape { queue_count: 4, messages_per_request: 1, sizes: BODY_SIZE, has_send_time_property: false };
         let mut builder = RequestBuilder::new("bench-producer", shape, self.env.entropy.next_u64());
         let now = SendTimes { born: Millis(self.env.clock.now_millis()), latency_start_us: 0 };
-        let command = builder.request(0, target, now).0.clone();
+        let (command, _body_bytes) = builder.request(0, target, now);
+        let command = command.clone();
         call_once(self.env, &target.address, command).await.is_some_and(|response| response.code == response::SUCCESS)
     }
 }
@@ -285,7 +287,7 @@ fn metrics_from_report(report: &Report) -> MetricValues {
 }
 
 /// Adds the failed requests of the neighbouring broker to a broker's metrics.
-fn with_failures_of(mut metrics: MetricValues, neighbour: &MetricValues) -> MetricValues {
+fn with_neighbour_failures(mut metrics: MetricValues, neighbour: &MetricValues) -> MetricValues {
     *metrics.entry(BenchMetric::FailedRequests).or_default() +=
         neighbour.get(&BenchMetric::FailedRequests).copied().unwrap_or_default();
     metrics
@@ -321,11 +323,11 @@ mod tests {
         };
         let program = Path::new("/bin/false");
         let (ports, progress) = (Ports::default(), Progress::hidden());
-        let trial = TrialRunner { env: &env, arguments: &arguments, program, class_path: None, ports, progress };
+        let runner = TrialRunner { env: &env, arguments: &arguments, program, class_path: None, ports, progress };
         let mut samples = Vec::new();
         let kind = DeploymentKind::OneProcess;
         let mut record = |scenario, metrics| samples.push(Sample { kind, round: 0, scenario, metrics });
-        let error = trial.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
+        let error = runner.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
         assert!(error.contains("a server has exited"), "{error}");
         assert_eq!(report(samples).max_hosted_brokers(kind), (None, true), "no count was hosted, and one failed");
     }
@@ -333,6 +335,6 @@ mod tests {
     #[test]
     fn failed_requests_of_the_neighbour_are_added_to_the_metrics() {
         let metrics = |failed| MetricValues::from([(BenchMetric::FailedRequests, failed), (BenchMetric::P99Ms, 2.0)]);
-        assert_eq!(with_failures_of(metrics(1.0), &metrics(4.0)), metrics(5.0));
+        assert_eq!(with_neighbour_failures(metrics(1.0), &metrics(4.0)), metrics(5.0));
     }
 }
