@@ -84,6 +84,7 @@ impl AdminService {
     ) -> AdminService {
         let container = config.container.clone();
         let version = DataVersion::new(Millis(env.clock.now_millis()));
+        let pool_weight = 1;
         AdminService {
             shared: Arc::new(AdminState {
                 supervisor,
@@ -92,7 +93,7 @@ impl AdminService {
                 host_env,
                 env: env.clone(),
                 owner: super::CONTAINER_OWNER.into(),
-                config_read_pool: env.pool.create_share(1, CONFIG_READS_MAX),
+                config_read_pool: env.pool.create_share(pool_weight, CONFIG_READS_MAX),
                 changes_in_progress: AtomicUsize::new(0),
                 current_config: Mutex::new(CurrentConfig { container, version }),
             }),
@@ -220,7 +221,8 @@ impl AdminState {
                 tracing::info!(key = change.key, from = change.from, to = change.to, "container configuration changed");
             }
             if !changes.is_empty() {
-                current.version.next(Millis(self.env.clock.now_millis()), 0);
+                let state_version = 0;
+                current.version.next(Millis(self.env.clock.now_millis()), state_version);
             }
             let mut response = Command { remark: container.not_saved_remark(&changes), ..success() };
             current.container = container;

@@ -131,6 +131,7 @@ pub struct Machine<R> {
     has_changes: bool,
     /// Outputs that are held back until the entry with the given index is committed.
     awaiting_commit: Vec<(PhysicalOffset, Output<R>)>,
+    /// The number of probes started so far, which is also the id of the newest probe.
     probe_count: u64,
     now: Moment,
     /// Time since which this Controller has run without a stall.
@@ -364,6 +365,8 @@ impl<R> Machine<R> {
         outputs.extend(waiting.map(|reply| Output::Respond { reply, command: error.to_response() }));
     }
 
+    /// Detects that this Controller has gained or lost the leadership, or leads in a new term. The requests that were
+    /// waiting in the old term are rejected.
     fn update_leadership(&mut self, outputs: &mut Vec<Output<R>>) {
         if self.log.leader_term() == self.leadership.map(|(term, _)| term) {
             return;
@@ -405,6 +408,7 @@ impl<R> Machine<R> {
             self.dirty_groups = self.log.groups.keys().cloned().collect();
         }
         for name in std::mem::take(&mut self.dirty_groups) {
+            // `due` is the time at which this group must be checked again, if any.
             let due = self.decide(context, &name, |handler| handler.election(&name).ok()?.elect_if_needed());
             self.next_scan_at = due.map_or(self.next_scan_at, |due| due.min(self.next_scan_at));
             self.probe_disconnected_replicas(&name, outputs);
@@ -519,6 +523,7 @@ impl<R> Machine<R> {
     }
 }
 
+/// Emits a probe of `address` with a new id, and returns the connection state that waits for its result.
 fn start_probe<R>(probe_count: &mut u64, address: &str, outputs: &mut Vec<Output<R>>) -> ConnectionState {
     *probe_count += 1;
     outputs.push(Output::Probe { address: address.to_owned(), probe: ProbeId(*probe_count) });

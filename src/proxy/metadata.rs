@@ -61,7 +61,7 @@ impl Group {
         self.config.attributes.get("lite.bind.topic").map(String::as_str).filter(|topic| !topic.is_empty())
     }
 
-    /// Returns how many lite topics one client may subscribe to.
+    /// Returns how many lite topics one client may subscribe to. A negative or malformed attribute means no limit.
     pub(super) fn lite_quota(&self) -> i32 {
         let quota = self.config.attributes.get("lite.sub.client.quota");
         quota.map_or(DEFAULT_LITE_QUOTA, |quota| quota.parse().ok().filter(|quota| *quota >= 0).unwrap_or(i32::MAX))
@@ -220,6 +220,7 @@ async fn request_any_master(
     let (healthy, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_healthy(master));
     let mut failure = Error::Unreachable("the NameServers know no master to query".to_owned());
     for (master, attempt) in healthy.into_iter().chain(others).zip(1..) {
+        // Give up on a master early as long as there is another one to try.
         let timeout = if attempt < masters.len() { SHORT_TIMEOUT } else { RESPONSE_TIMEOUT };
         match shared.brokers.request_with_timeout(requester, master, request.clone(), timeout).await {
             Ok(response) => return Ok(response),

@@ -25,6 +25,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
     let extent_at =
         |end: i64| LogExtent { end: PhysicalOffset(end), durable: PhysicalOffset(end), has_disk_space: true };
     let (mut effect_names, mut end, mut effects) = (Vec::new(), 0, Vec::new());
+    // Ten ticks are enough for all steps of the election.
     for _ in 0..10 {
         log.tick(extent_at(end), &mut effects);
         for effect in std::mem::take(&mut effects) {
@@ -47,6 +48,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
                     log.on_promoted(PhysicalOffset(end));
                     assert!(log.epoch_log.begin_write(now).is_some());
                 }
+                // The marker is the first entry of a term (Raft's no-op entry). Here it takes one byte.
                 Effect::AppendMarker { term, .. } => {
                     end = 1;
                     log.on_marker_appended(extent_at(end), term, Ok(PhysicalOffset(end)), &mut effects);
@@ -55,7 +57,8 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
             }
         }
         // Complete the write of the epoch file before the next tick.
-        log.epoch_log.on_write_finished(now, true);
+        let succeeded = true;
+        log.epoch_log.on_write_finished(now, succeeded);
     }
     (log, effect_names)
 }

@@ -123,7 +123,7 @@ impl Raft {
     pub(super) fn on_log_gap(&mut self, term: Term, leader_start: PhysicalOffset) {
         // A gap means that the leader has deleted the data that this log needs next. The leader's log starts at
         // `leader_start`, so there can be no gap if this member has committed data beyond that offset. A leader that
-        // still reports one must belong to another group, and the report is ignored.
+        // reports a gap nevertheless must belong to another group, and its report is ignored.
         if term == self.hard_state.term && self.leader.is_some() && self.committed <= leader_start {
             self.hard_state.suspected_log_loss = Some(SuspectedLogLoss::DiscardPending);
         }

@@ -55,6 +55,8 @@ pub(super) fn log_failed_handshake(transport: &Transport, remote: SocketAddr, er
     }
 }
 
+/// Consumes the PROXY header, if there is one. Its source address becomes the stream's remote address, provided that
+/// the transport accepts PROXY headers from this peer.
 async fn take_proxy_header(stream: &mut Stream, transport: &Transport) -> io::Result<()> {
     let mut inspected_bytes = 0;
     loop {

@@ -154,6 +154,7 @@ impl Inbound {
 
     /// Returns the length of the frame whose first bytes are buffered, if that length is known and valid.
     pub(super) fn next_frame_bytes(&self) -> Option<usize> {
+        // The 4-byte length prefix does not count itself.
         let length = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize + 4;
         (self.stage == Stage::Frames && length <= frame::MAX_FRAME).then_some(length)
     }
@@ -164,6 +165,7 @@ impl Inbound {
         length.checked_sub(self.buffer.len()).filter(|missing| *missing > 0)
     }
 
+    /// Reads up to `bytes_max` bytes into `SCRATCH`, and appends them to the buffer without leaving spare capacity.
     fn poll_read_small(
         &mut self,
         context: &mut Context<'_>,
@@ -184,7 +186,8 @@ impl Inbound {
     }
 
     /// Reads from a busy peer without copying, into a buffer 1.5 times the size of the last read. Decoded frames keep
-    /// that whole buffer alive, so if less than half of it was filled, the bytes are copied to one of the exact size.
+    /// that whole buffer alive, so if less than half of it was filled, the bytes are copied to a buffer of their exact
+    /// size.
     fn poll_read_direct(&mut self, context: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<ReadOutcome>> {
         let spare = (self.last_read_bytes + self.last_read_bytes / 2).min(READ_BYTES_MAX);
         let mut larger = concat(&self.buffer, &[], spare);
@@ -222,7 +225,8 @@ impl Inbound {
         }
     }
 
-    /// Takes the next frame off the buffer.
+    /// Decodes the next item from the buffer: a frame or, at the start of a connection, a PROXY header or the first
+    /// byte.
     pub(super) fn next(&mut self) -> Result<Decoded, DecodeError> {
         while self.stage != Stage::Frames {
             let Some(&first) = self.buffer.first() else { return Ok(Decoded::Incomplete) };

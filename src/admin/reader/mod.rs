@@ -37,7 +37,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which a reader with `follow` refreshes the route.
 const ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Takes the place of the broker name for a failure to fetch the route or open the queues.
+/// The key in `Reader::reported_failures` for a failure to fetch the route or open the queues.
 const NO_BROKER: &str = "";
 
 /// A position in each queue of a topic.
@@ -124,7 +124,7 @@ pub struct Reader {
     follow: bool,
     /// Where to start in a queue that appears later.
     new_queue_start: Position,
-    /// The events that `next` returns first.
+    /// The events that `next` returns before it reads any further.
     ready_events: VecDeque<ReadEvent>,
     backlog: Vec<Cursor>,
     /// The next message of each backlog cursor, oldest first.
@@ -274,7 +274,8 @@ impl Reader {
         }
     }
 
-    /// Reports a failure of `broker`, unless it is known to be failing.
+    /// Queues an event for a failure of `broker`, unless an earlier event has reported that this broker is failing.
+    /// While the reader is being opened, every failure is reported.
     fn report_failure(&mut self, broker: &str, error: Error) {
         // Retrying does not fix denied access, so it is reported even if the broker was already failing.
         let is_denied = error.response_code() == Some(response::NO_PERMISSION);
@@ -302,6 +303,7 @@ impl Reader {
             cursor.broker.clone_from(primary);
         }
         let long_poll = async move {
+            // The timer starts here, so the duration of the pull counts towards the pause.
             let pause = tokio::time::sleep(RETRY_INTERVAL);
             let outcome = cursor.pull(LONG_POLL_TIME).await;
             if !matches!(outcome, Ok(PullOutcome::Advanced)) {

@@ -332,6 +332,7 @@ pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Com
 /// Returns how many slaves must have the metadata before this kind of change is acknowledged.
 fn required_slaves(context: &BrokerContext, change: ChangeKind) -> usize {
     let slaves = match context.role {
+        // `in_sync` includes the master.
         Role::SyncMaster => (context.config.replication.in_sync as usize).saturating_sub(1),
         Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
     };

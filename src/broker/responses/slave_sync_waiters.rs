@@ -201,7 +201,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         })
     }
 
-    /// Removes and returns all waiting responses when this broker stops being the master.
+    /// Removes and returns all waiting responses when this broker stops being the master. No slave is eligible
+    /// afterwards, until `set_eligible_slaves` is called again.
     pub fn take_waiters_on_step_down(&mut self) -> Vec<T> {
         self.eligible_slaves = Some(Vec::new());
         std::mem::take(&mut self.waiters).into_iter().map(|waiter| waiter.response).collect()

@@ -77,6 +77,7 @@ impl MemberListener {
         }
     }
 
+    /// Passes a container stream (`container` is `Some`) to the transport, and a replication connection to the broker.
     async fn forward(&self, (stream, container): (Stream, Option<ContainerId>)) {
         match container {
             Some(container) => {

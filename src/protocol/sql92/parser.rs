@@ -288,6 +288,7 @@ impl<'t> Parser<'t> {
         Ok(operand)
     }
 
+    /// Converts a token to the value of a literal. `None` is NULL.
     fn literal(&self, position: usize, token: Token<'_>) -> Result<Option<Value<String>>, SyntaxError> {
         let error = |reason| Err(self.lexer.error(position, reason));
         Ok(Some(match token {
@@ -295,6 +296,7 @@ impl<'t> Parser<'t> {
             Token::True => Value::Boolean(true),
             Token::False => Value::Boolean(false),
             Token::Text(text) => Value::Text(text.replace("''", "'")),
+            // An integer is an `Int` if it fits, and otherwise a `Long`.
             Token::Integer(digits) => match (digits.parse(), digits.parse()) {
                 (Ok(number), _) => Value::Int(number),
                 (_, Ok(number)) => Value::Long(number),

@@ -55,6 +55,7 @@ pub(super) fn filter_frame(bytes: &mut [u8], pending: &mut PendingMetadata) -> O
         }
         read_position = field_end;
     }
+    // Update the 24-bit payload length in the frame header.
     frame[..3].copy_from_slice(&((write_position - FRAME_HEADER_BYTES) as u32).to_be_bytes()[1..]);
     Some((read_position, write_position))
 }
@@ -70,6 +71,7 @@ fn take_field<'b>(rest: &mut &'b [u8]) -> Option<FieldAction<'b>> {
         _ => false,
     };
     let index = take_integer(rest, if enters_dynamic_table { 0x3f } else { 0x0f })?;
+    // Index 0 means that the name follows as a string. Any other index refers to a name in an HPACK table.
     let name = if index == 0 { take_string(rest)? } else { None };
     let value = take_string(rest)?;
     Some(match (index, name) {

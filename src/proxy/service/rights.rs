@@ -87,6 +87,7 @@ fn send_rights(messages: &[api::Message]) -> Vec<Right<'_>> {
     rights
 }
 
+/// Returns a right that a user has if it may either publish to the topic or subscribe to it.
 fn publish_or_subscribe_right(topic: &Option<api::Resource>) -> Right<'_> {
     let Right { resource, actions } = publish_right(topic);
     Right::new(resource, actions | Action::Sub)

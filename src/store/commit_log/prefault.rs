@@ -36,6 +36,7 @@ impl Prefault {
         end: PhysicalOffset,
         file_end: PhysicalOffset,
     ) -> Option<Range<PhysicalOffset>> {
+        // The current step lasts until the log has grown by `STEP_BYTES`, or has been truncated below the step's start.
         if (0..STEP_BYTES).contains(&(end - self.step_start.1)) || self.is_running {
             return None;
         }

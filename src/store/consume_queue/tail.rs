@@ -1,6 +1,9 @@
-//! The in-memory tail of a consume queue: its newest entries (units), which are not yet in a file. Each small tail
-//! occupies a piece of a large shared allocation, called a slab. When its piece is full, the tail moves to a new piece
-//! that is four times as large. The diagram shows the pieces that the queues a, b and c have taken from one slab:
+//! The in-memory tail of a consume queue: its newest entries, which are not yet in a file. An entry (Java: unit) takes
+//! `UNIT_BYTES` bytes.
+//!
+//! A slab is a large shared allocation, of which each small tail occupies a piece. When its piece is full, the tail
+//! moves to a new piece that is four times as large. The diagram shows the pieces that the queues a, b and c have taken
+//! from one slab:
 //!
 //! ```text
 //!  slab   |4 entries of a|4 of b|16 of a|4 of c|16 of b|64 of a| free ...
@@ -19,10 +22,10 @@ use super::queue::{ConsumeQueueEntry, UNIT_BYTES};
 /// Size of one slab. Only the pages that are touched use physical memory.
 const SLAB_BYTES: usize = 256 << 10;
 /// Capacity of the smallest tail, in entries. Each growth step within the slabs quadruples it.
-const UNITS_MIN: usize = 4;
+const ENTRIES_MIN: usize = 4;
 /// Capacity of the largest tail in a slab, in entries. Larger tails get their own allocation. They belong to the few
 /// busy queues and are soon written to their files.
-const SLAB_UNITS_MAX: usize = 64;
+const SLAB_ENTRIES_MAX: usize = 64;
 
 /// Allocator for the tails of a store. A slab is freed when no tail uses it, at the latest once all tails are written.
 #[derive(Default)]
@@ -31,8 +34,8 @@ pub(crate) struct Slabs {
 }
 
 impl Slabs {
-    fn allocate(&self, unit_count: usize) -> BytesMut {
-        let len = unit_count * UNIT_BYTES;
+    fn allocate(&self, entry_count: usize) -> BytesMut {
+        let len = entry_count * UNIT_BYTES;
         let mut slab = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if slab.capacity() < len {
             *slab = BytesMut::with_capacity(SLAB_BYTES);
@@ -66,23 +69,23 @@ impl Tail {
 
     /// Appends an entry. `is_busy` says that the queue has high traffic. Its tail then does not allocate from the
     /// slabs, because other queues' tails would keep that memory alive after this tail is written.
-    pub(crate) fn push(&mut self, unit: ConsumeQueueEntry, slabs: &Slabs, is_busy: bool) {
+    pub(crate) fn push(&mut self, entry: ConsumeQueueEntry, slabs: &Slabs, is_busy: bool) {
         if self.bytes.capacity() < self.bytes.len() + UNIT_BYTES {
-            let new_capacity = (self.len() * 4).max(UNITS_MIN);
-            let mut larger = match new_capacity <= SLAB_UNITS_MAX && !is_busy {
+            let new_capacity = (self.len() * 4).max(ENTRIES_MIN);
+            let mut larger = match new_capacity <= SLAB_ENTRIES_MAX && !is_busy {
                 true => slabs.allocate(new_capacity),
-                false => BytesMut::with_capacity((self.len() * 2).max(SLAB_UNITS_MAX) * UNIT_BYTES),
+                false => BytesMut::with_capacity((self.len() * 2).max(SLAB_ENTRIES_MAX) * UNIT_BYTES),
             };
             larger.extend_from_slice(&self.bytes);
             self.bytes = larger;
         }
-        self.bytes.extend_from_slice(&unit.to_bytes());
+        self.bytes.extend_from_slice(&entry.to_bytes());
     }
 
     /// Returns up to `count` entries after skipping the first `skip`.
     pub(crate) fn units(&self, skip: usize, count: usize) -> Vec<ConsumeQueueEntry> {
-        let units = self.bytes.as_chunks::<UNIT_BYTES>().0;
-        units.iter().skip(skip).take(count).map(ConsumeQueueEntry::from_bytes).collect()
+        let encoded_entries = self.bytes.as_chunks::<UNIT_BYTES>().0;
+        encoded_entries.iter().skip(skip).take(count).map(ConsumeQueueEntry::from_bytes).collect()
     }
 
     /// Returns all entries in file format.
@@ -90,17 +93,17 @@ impl Tail {
         &self.bytes
     }
 
-    /// Removes the oldest `unit_count` entries. An empty tail releases its memory.
-    pub(super) fn remove_first(&mut self, unit_count: usize) {
-        self.bytes.advance(unit_count * UNIT_BYTES);
+    /// Removes the oldest `entry_count` entries. An empty tail releases its memory.
+    pub(super) fn remove_first(&mut self, entry_count: usize) {
+        self.bytes.advance(entry_count * UNIT_BYTES);
         if self.is_empty() {
             self.clear();
         }
     }
 
-    /// Keeps only the oldest `unit_count` entries.
-    pub(crate) fn truncate(&mut self, unit_count: usize) {
-        self.bytes.truncate(unit_count * UNIT_BYTES);
+    /// Keeps only the oldest `entry_count` entries.
+    pub(crate) fn truncate(&mut self, entry_count: usize) {
+        self.bytes.truncate(entry_count * UNIT_BYTES);
     }
 
     pub(crate) fn clear(&mut self) {
@@ -113,18 +116,18 @@ mod tests {
     use super::*;
     use crate::protocol::ids::PhysicalOffset;
 
-    fn unit(sequence: usize) -> ConsumeQueueEntry {
+    fn entry_at(sequence: usize) -> ConsumeQueueEntry {
         ConsumeQueueEntry { physical_offset: PhysicalOffset(i64::try_from(sequence).unwrap()), size: 1, tags_code: -1 }
     }
 
     #[test]
-    fn tails_that_share_a_slab_keep_their_units() {
+    fn tails_that_share_a_slab_keep_their_entries() {
         let slabs = Slabs::default();
         let mut tails: Vec<Tail> = (0..5).map(|_| Tail::default()).collect();
         for sequence in 0..500 {
             for (index, tail) in tails.iter_mut().enumerate() {
                 let is_busy = index == 4;
-                tail.push(unit(sequence * 10 + index), &slabs, is_busy);
+                tail.push(entry_at(sequence * 10 + index), &slabs, is_busy);
                 if sequence == 300 {
                     tail.remove_first(100 + index);
                 }
@@ -132,7 +135,8 @@ mod tests {
         }
         for (index, tail) in tails.iter_mut().enumerate() {
             let first = 100 + index;
-            let expected: Vec<ConsumeQueueEntry> = (first..500).map(|sequence| unit(sequence * 10 + index)).collect();
+            let expected: Vec<ConsumeQueueEntry> =
+                (first..500).map(|sequence| entry_at(sequence * 10 + index)).collect();
             assert_eq!(tail.units(0, usize::MAX), expected);
             assert_eq!(tail.units(7, 3), expected[7..10]);
             tail.truncate(2);

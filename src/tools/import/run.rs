@@ -1,6 +1,6 @@
 //! The steps of an import: choose a source (the directory of one DLedger member), validate it, copy it and verify the
-//! result. If the broker ran without DLedger at first, the source also has a "preceding log": an ordinary commit log
-//! that ends where the DLedger log starts.
+//! result. If the broker ran without DLedger at first, the source also has a "preceding log" (`pre_dledger_log`): an
+//! ordinary commit log that ends where the DLedger log starts.
 //!
 //! The target is the new store. A `ScanEnd` is the position at which reading a log found no further valid entry. To
 //! relocate a record is to rewrite it for its offset in the new log, which has no DLedger entry headers.
@@ -114,6 +114,7 @@ impl Import<'_> {
         // The last file may be almost empty, so it does not count towards the free space that is required.
         self.target.create_dirs(file_bytes.saturating_mul(file_count as u64 - 1))?;
         let config_file_count = self.copy_config(context.disk.as_ref())?;
+        // Every RocksDB database has a file named `IDENTITY`.
         if context.disk.exists(&source.root.join("config/users/IDENTITY")) {
             (context.print_line)(
                 "users and policies in RocksDB are not imported; copy them with mqadmin copyUser and copyAcl",
@@ -165,8 +166,8 @@ impl Import<'_> {
         Ok(settings)
     }
 
-    /// Returns whether `--cut-damaged` discards entries that follow `end`. That option imports only the entries before
-    /// the first corrupt one.
+    /// Returns whether `--cut-damaged` is given and valid entries follow `end`. Those entries are discarded, because
+    /// that option imports only the entries before the first corrupt one.
     fn discards_entries_after(&self, end: &ScanEnd) -> Result<bool, ImportError> {
         Ok(self.arguments.cut_damaged
             && !self.source.shutdown_confirms_end(end)

@@ -14,6 +14,7 @@ pub(super) const MINUTE_WINDOW_SAMPLE_MILLIS: i64 = 10_000;
 pub(super) const HOUR_WINDOW_SAMPLE_MILLIS: i64 = 600_000;
 pub(super) const HOUR_MILLIS: i64 = 3_600_000;
 
+/// The counter's running totals at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sample {
     at: Moment,
@@ -86,12 +87,12 @@ impl WindowedCounter {
         self.value
     }
 
-    /// Whether anything was ever counted.
+    /// Returns whether `add` was ever called.
     pub(super) fn is_used(&self) -> bool {
         self.event_count > 0
     }
 
-    /// When something was counted last.
+    /// Returns the time of the last `add`.
     pub(super) fn last_updated(&self) -> Moment {
         self.last_updated
     }

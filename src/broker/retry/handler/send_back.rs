@@ -44,7 +44,7 @@ use crate::broker::metadata::lookup::TOPICS_FULL;
 /// Delay level of the first retry when the client leaves it to the broker (10 s with Java's levels).
 const FIRST_RETRY_LEVEL: i32 = 3;
 
-/// A send-back whose message is being looked up.
+/// A CONSUMER_SEND_MSG_BACK request whose message is being read from the commit log.
 #[derive(Debug)]
 pub struct SendBack {
     request_id: RequestId,
@@ -95,7 +95,7 @@ impl SendBack {
 }
 
 impl Core {
-    /// Checks a send-back and looks the message up.
+    /// Validates a send-back and starts to read its message from the commit log. `on_send_back_record` continues.
     pub(in crate::broker) fn send_back(
         &mut self,
         request_id: RequestId,
@@ -146,9 +146,10 @@ fn retry_topic(metadata: &mut Metadata, context: &BrokerContext, send_back: &Sen
     }
     metadata.check_not_being_deleted(context, &name)?;
     let sys_flag = if send_back.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
+    let is_ordered = false;
     let (retry_topic, config) = metadata
         .topics
-        .get_or_create(context.time.wall, &name, send_back.retry_queue_count, false, sys_flag)
+        .get_or_create(context.time.wall, &name, send_back.retry_queue_count, is_ordered, sys_flag)
         .ok_or(TOPICS_FULL)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: name });
@@ -234,8 +235,9 @@ pub(in crate::broker) fn on_send_back_record(
     }
     // In DLedger and Controller mode, wait for replication. After the response, the consumer commits an offset beyond
     // the message. If that offset reached the next master and this copy did not, the message would never be retried.
-    // The second argument requests the wait in Controller mode; a DLedger group always waits.
-    let durability = ha.required_durability(context, ha.controller_replica().is_some())?;
+    // `wait_store_ok` requests the wait in Controller mode; a DLedger group always waits.
+    let wait_store_ok = ha.controller_replica().is_some();
+    let durability = ha.required_durability(context, wait_store_ok)?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())

@@ -101,7 +101,8 @@ impl FastPathSend {
             true => (PreparedMessages::batch(header.topic, body)?, MessageKind::Normal, None),
             false => {
                 let messages = PreparedMessages::single(header.topic, header.flag, client_properties.as_bytes(), body)?;
-                (messages, handler::message_kind(&directives, 0), directives.unique_key)
+                let delay_level = 0;
+                (messages, handler::message_kind(&directives, delay_level), directives.unique_key)
             }
         };
         Some(Box::new(FastPathSend {
@@ -148,6 +149,7 @@ impl FastPathSend {
     }
 }
 
+/// Returns whether a message's properties qualify it for the fast path.
 fn needs_no_special_handling(directives: &Directives<'_>, client_properties: &str) -> bool {
     let is_delayed_or_transactional = super::batch::is_delayed_or_transactional(directives);
     !(is_delayed_or_transactional
