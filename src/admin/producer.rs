@@ -25,7 +25,7 @@ pub(super) const PRODUCER_GROUP: &str = "mqcontainer_tools";
 /// The number of queues that a topic gets when a send creates it automatically, as with Java's producer.
 const AUTO_CREATED_QUEUES: i32 = 4;
 
-/// The delay before each retry of a send whose broker is unavailable. Their sum is longer than an election takes.
+/// The delays before the retries of a send whose broker is unavailable. Their sum is longer than an election takes.
 const RETRY_DELAYS_MILLIS: [u64; 5] = [0, 250, 750, 1_500, 2_500];
 
 /// A placeholder broker id for a broker that is no longer registered with the NameServers. It makes `is_master` false.
@@ -171,6 +171,7 @@ impl AdminClient {
     /// The topic cannot be written or created, or no NameServer responds.
     pub async fn producer(&self, topic: &str) -> Result<Producer, Error> {
         topic_name::check_topic(topic).map_err(Error::invalid)?;
+        // These random bits give the 80-bit prefix of the message ids and the queue at which round-robin starts.
         let [first, second] = [SystemEntropy.next_u64(), SystemEntropy.next_u64()];
         let mut producer = Producer {
             admin: self.clone(),
@@ -311,6 +312,7 @@ impl Producer {
             };
             let is_unsent = matches!(error, Error::Unreachable { source: CallError::Connect { .. }, .. });
             self.may_have_stored |= broker.is_master() && is_transient(&error) && !is_unsent;
+            // The first failure is retried even if that attempt took until after `give_up_at`.
             let may_retry =
                 is_transient(&error) && (failed_broker.is_none() || self.admin.clock.monotonic() < give_up_at);
             let Some(delay) = delays.next().filter(|_| may_retry) else { return Err(error) };

@@ -149,10 +149,10 @@ fn percent_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, others)) = rest.split_first() {
-        let code = others.get(..2).filter(|_| *first == b'%').and_then(|code| std::str::from_utf8(code).ok());
+        let hex = others.get(..2).filter(|_| *first == b'%').and_then(|hex| std::str::from_utf8(hex).ok());
         // `from_str_radix` would accept a leading `+`.
-        let code = code.filter(|code| code.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        let (byte, hex_digit_count) = match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
+        let hex = hex.filter(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        let (byte, hex_digit_count) = match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
             Some(byte) => (byte, 2),
             None => (if *first == b'+' { b' ' } else { *first }, 0),
         };
@@ -191,7 +191,8 @@ impl BoundListener {
     pub fn serve(self, routes: Arc<dyn Routes>, tasks: &Tasks) -> Server {
         let BoundListener { listener, address, tls } = self;
         let owner: Arc<str> = "http".into();
-        drop(tasks.spawn(TaskKind::Http, &owner, accept((listener, tls), routes, tasks.clone(), Arc::clone(&owner))));
+        let accept_loop = accept_connections((listener, tls), routes, tasks.clone(), Arc::clone(&owner));
+        drop(tasks.spawn(TaskKind::Http, &owner, accept_loop));
         tracing::info!(%address, "http listening");
         Server { address }
     }
@@ -219,7 +220,7 @@ impl Server {
 }
 
 /// Accepts connections until `tasks` is cancelled. `owner` names the server in log lines.
-async fn accept(
+async fn accept_connections(
     (listener, tls): (TcpListener, Option<(TlsMode, TlsServer)>),
     routes: Arc<dyn Routes>,
     tasks: Tasks,

@@ -104,6 +104,7 @@ impl<'b> Messages<'b> {
 pub fn encode(message: &BatchMessage<'_>, out: &mut BytesMut) -> Result<(), super::record::EncodeError> {
     let properties_length = super::record::properties_length(message.properties)?;
     out.put_u32((FIXED_FIELDS_BYTES + message.body.len() + message.properties.len()) as u32);
+    // Magic and crc.
     out.put_u64(0);
     out.put_i32(message.flag);
     out.put_u32(message.body.len() as u32);
@@ -130,7 +131,7 @@ mod tests {
     }
 
     /// Asserts that decoding `body` yields the expected number of messages, or the expected error.
-    fn check(body: &[u8], expected: Result<usize, BatchError>) {
+    fn assert_decodes(body: &[u8], expected: Result<usize, BatchError>) {
         let read: Result<Vec<_>, _> = messages(body).collect();
         assert_eq!(read.map(|messages| messages.len()), expected);
     }
@@ -140,21 +141,21 @@ mod tests {
         // The two messages have 30 and 22 bytes. In the first, the total size is at byte 0, the body length at byte 16
         // and the properties length at byte 24.
         let good = encoded(&[(1, b"body".to_vec(), b"a\x01b\x02".to_vec()), (2, vec![], vec![])]);
-        check(&good, Ok(2));
-        check(&[], Ok(0));
+        assert_decodes(&good, Ok(2));
+        assert_decodes(&[], Ok(0));
         let error = |index, field, length, left| Err(BatchError::Length { index, field, length, left });
-        check(&good[..good.len() - 1], error(1, "total size", 22, 21));
-        check(&good[..3], error(0, "fixed part of", 22, 3));
+        assert_decodes(&good[..good.len() - 1], error(1, "total size", 22, 21));
+        assert_decodes(&good[..3], error(0, "fixed part of", 22, 3));
         let corrupted = |at: usize, value: &[u8]| {
             let mut bad = good.clone();
             bad[at..at + value.len()].copy_from_slice(value);
             bad
         };
-        check(&corrupted(0, &[0xFF; 4]), error(0, "total size", -1, 52));
-        check(&corrupted(0, &[0, 0, 0, 21]), error(0, "total size", 21, 52));
-        check(&corrupted(16, &[0x7F, 0xFF, 0xFF, 0xFF]), error(0, "body length", i64::from(i32::MAX), 10));
-        check(&corrupted(16, &[0, 0, 0, 9]), error(0, "properties length of", 2, 1));
-        check(&corrupted(24, &[0, 5]), error(0, "properties length", 5, 4));
+        assert_decodes(&corrupted(0, &[0xFF; 4]), error(0, "total size", -1, 52));
+        assert_decodes(&corrupted(0, &[0, 0, 0, 21]), error(0, "total size", 21, 52));
+        assert_decodes(&corrupted(16, &[0x7F, 0xFF, 0xFF, 0xFF]), error(0, "body length", i64::from(i32::MAX), 10));
+        assert_decodes(&corrupted(16, &[0, 0, 0, 9]), error(0, "properties length of", 2, 1));
+        assert_decodes(&corrupted(24, &[0, 5]), error(0, "properties length", 5, 4));
     }
 
     proptest! {

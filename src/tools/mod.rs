@@ -1,6 +1,7 @@
 //! Commands that do not run a broker service: `commands` holds the subcommands that use and administer any cluster,
 //! `bench` measures a cluster, `mqadmin` replaces Java's tool of that name, `import` converts a Java DLedger directory
-//! into a store, and `secure` generates credentials and certificates.
+//! into a store, and `secure` generates credentials and certificates. `connection` holds the options with which a
+//! command connects to a cluster, and `progress` draws a progress bar.
 //!
 //! This module must not depend on the container, and brokers must not depend on it.
 

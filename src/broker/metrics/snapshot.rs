@@ -79,11 +79,11 @@ pub struct Snapshot {
     pub timers: Option<Arc<timers::WheelMetrics>>,
     /// Timer counts by topic.
     pub timers_by_topic: Vec<(Arc<str>, timers::TimerCounts)>,
-    /// Sends the store refused.
+    /// Number of sends that the store has rejected.
     pub puts_failed: u64,
-    /// Pulls that found nothing.
+    /// Number of pulls that found no message.
     pub pulls_missed: u64,
-    /// How long puts took.
+    /// Latency of storing sent messages (Java: put latency).
     pub put_latency: PutLatency,
     /// Latency of creating topics and groups, by kind of request and by whether it succeeded.
     pub creation_latency: Vec<(CreationKind, bool, CreationHistogram)>,
@@ -142,7 +142,7 @@ pub struct GroupCounts {
     pub is_retry: bool,
     /// `is_system`.
     pub is_system: bool,
-    /// The counts.
+    /// The group's counters for this topic, such as those of delivered and sent-back messages.
     pub totals: GroupTotals,
     /// Messages recently delivered per second. It is not tracked for [`OVERFLOW_LABEL`].
     pub delivery_rate: f64,
@@ -182,9 +182,9 @@ pub struct ConsumerConnections {
 /// says what remains to be collected in its phase. A position of `None` is the start of the phase.
 #[derive(Debug)]
 pub enum SnapshotCursor {
-    /// The incoming counts of these remaining topics.
+    /// The incoming counts of the topics in `remaining`.
     Topics {
-        /// The topics.
+        /// The topics whose counts have not been collected yet.
         remaining: Vec<Arc<str>>,
         /// Whether the topic table has changed since the last snapshot. If not, `NewTopics` is skipped.
         has_table_changed: bool,

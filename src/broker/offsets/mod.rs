@@ -126,6 +126,9 @@ pub struct ConsumerOffsets {
 /// Number of commits after which the data version advances (Java: `consumerOffsetUpdateVersionStep`).
 const COMMITS_PER_VERSION: u32 = 500;
 
+/// The `stateVersion` that the table's data version gets whenever it advances.
+const STATE_VERSION: i64 = 0;
+
 impl ConsumerOffsets {
     /// Whether something changed since the last [`ConsumerOffsets::begin_persist`].
     #[must_use]
@@ -317,7 +320,7 @@ impl ConsumerOffsets {
         self.committed.contains_key(pair)
     }
 
-    /// Copies the offsets of one group to another.
+    /// Replaces the offsets of the group `to` in `topic` with those of the group `from`, if that group has any.
     pub fn clone_group(&mut self, now: Millis, topic: &str, from: &str, to: &str) {
         if let Some(offsets) = self.committed.get(&TopicGroup::key(topic, from)).cloned() {
             let key = TopicGroup::key(topic, to);
@@ -445,7 +448,8 @@ impl ConsumerOffsets {
         table
     }
 
-    /// Notes that a record from [`ConsumerOffsets::take_unlogged`] is in the commit log.
+    /// Called when an offset record with the changes from [`ConsumerOffsets::take_unlogged`] has been appended to the
+    /// commit log.
     pub fn on_record_appended(&mut self) {
         self.fully_logged_count += u64::from(!self.has_unlogged());
     }
@@ -499,7 +503,7 @@ impl ConsumerOffsets {
     fn record_rewind(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         if self.log_position.is_none() {
             self.rewinds.record(now, keys);
-            self.version.next(now, 0);
+            self.version.next(now, STATE_VERSION);
         }
     }
 
@@ -508,11 +512,12 @@ impl ConsumerOffsets {
         self.commits_since_version += 1;
         if self.commits_since_version >= COMMITS_PER_VERSION {
             self.commits_since_version = 0;
-            self.version.next(now, 0);
+            self.version.next(now, STATE_VERSION);
         }
     }
 }
 
+/// Returns the key of each entry, that is, each of the given pairs with each queue in which it has an offset.
 fn entries<'a>(
     pairs: impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)>,
 ) -> impl Iterator<Item = (TopicGroup, QueueId)> {

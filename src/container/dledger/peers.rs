@@ -57,6 +57,7 @@ fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     }
 }
 
+/// The blocking part of `with_effective_peers`. Also saves the resulting list to `raftPeers`.
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
     let state = disk.read(&root.join("raftState")).unwrap_or_default();
@@ -145,7 +146,7 @@ mod tests {
         Peer { member, address: format!("h{member}:1") }
     }
 
-    fn configured(members: &[u32], learners: &[u32]) -> Dledger {
+    fn dledger_config(members: &[u32], learners: &[u32]) -> Dledger {
         Dledger {
             group: "g".to_owned(),
             me: 0,
@@ -158,7 +159,7 @@ mod tests {
         }
     }
 
-    fn group(voters: &[u32], learners: &[u32]) -> Membership {
+    fn membership(voters: &[u32], learners: &[u32]) -> Membership {
         let learners = learners.iter().copied().map(MemberId).collect();
         Membership { learners, ..Membership::initial(voters.iter().copied().map(MemberId)) }
     }
@@ -167,7 +168,7 @@ mod tests {
     fn voter_mismatch_is_reported_with_advice() {
         // `members` and `learners` are configured, `voters` are the group's, and `expected` are parts of the warning.
         let check = |members: &[u32], learners: &[u32], voters: &[u32], expected: &[&str]| {
-            let warning = describe_mismatch(&configured(members, learners), &group(voters, &[]));
+            let warning = describe_mismatch(&dledger_config(members, learners), &membership(voters, &[]));
             assert_eq!(warning.is_none(), expected.is_empty(), "{warning:?}");
             for part in expected {
                 assert!(warning.as_ref().is_some_and(|text| text.contains(part)), "{part}: {warning:?}");
@@ -186,14 +187,15 @@ mod tests {
     fn saved_addresses_complete_the_configured_peers() {
         let saved_peers: Vec<Peer> = (0..6).map(peer).collect();
         let check = |members: &[u32], group: &Membership, expected: Option<&str>| {
-            assert_eq!(missing_peer_properties(&configured(members, &[]), group, &saved_peers).as_deref(), expected);
+            let configured = dledger_config(members, &[]);
+            assert_eq!(missing_peer_properties(&configured, group, &saved_peers).as_deref(), expected);
         };
-        check(&[0, 1, 2], &group(&[0, 1, 2], &[]), None);
-        check(&[0, 1, 2, 3], &group(&[0, 1, 2], &[]), None);
+        check(&[0, 1, 2], &membership(&[0, 1, 2], &[]), None);
+        check(&[0, 1, 2, 3], &membership(&[0, 1, 2], &[]), None);
         let with_a_voter = "dLegerPeers=n0-h0:1;n1-h1:1;n2-h2:1;n3-h3:1\nraft.learners=\n";
-        check(&[0, 1, 2], &group(&[0, 1, 2, 3], &[]), Some(with_a_voter));
+        check(&[0, 1, 2], &membership(&[0, 1, 2, 3], &[]), Some(with_a_voter));
         let with_a_learner = "dLegerPeers=n0-h0:1;n1-h1:1;n2-h2:1;n4-h4:1\nraft.learners=n4\n";
-        check(&[0, 1, 2], &group(&[0, 1, 2], &[4]), Some(with_a_learner));
-        check(&[0, 1, 2], &group(&[0, 1, 2, 9], &[]), None);
+        check(&[0, 1, 2], &membership(&[0, 1, 2], &[4]), Some(with_a_learner));
+        check(&[0, 1, 2], &membership(&[0, 1, 2, 9], &[]), None);
     }
 }

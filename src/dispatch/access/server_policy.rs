@@ -31,6 +31,7 @@ impl ServerPolicy {
         ServerPolicy { port, unsigned_addresses, security: Arc::clone(security), guards: guards.clone() }
     }
 
+    /// Decides whether to allow a request from the address `source`, and returns its sender or the denial.
     pub(super) fn decide(&self, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
         let is_route_query = self.port.policy(command.code).is_some_and(|it| it.permission == Permission::Route);
         // Route queries need no credentials unless the configuration sets `namesrv.close_routes`.

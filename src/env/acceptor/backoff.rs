@@ -17,7 +17,7 @@ const IMMEDIATE_RETRIES_MAX: u32 = 16;
 /// A streak of errors ends after this long without an error.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
-/// A streak of repeated errors, so that only its first error and its end are logged.
+/// Tracks a streak of repeated errors, so that only the first error and the end of the streak are logged.
 #[derive(Debug, Default)]
 pub(super) struct ErrorStreak {
     count: u64,
@@ -103,7 +103,8 @@ mod tests {
         Accepted(u64, Option<u64>),
     }
 
-    fn check(events: impl IntoIterator<Item = Event>) {
+    /// Feeds the events to a new backoff, and asserts the expected result of each.
+    fn check_events(events: impl IntoIterator<Item = Event>) {
         let mut backoff = AcceptBackoff::default();
         for (number, event) in events.into_iter().enumerate() {
             match event {
@@ -123,17 +124,17 @@ mod tests {
     fn listener_errors_back_off_and_connection_errors_do_not() {
         use Event::{Accepted, Error};
         for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::NOSPC, Errno::INVAL] {
-            check([Error(0, errno, (20, true)), Error(20, errno, (40, false)), Error(60, errno, (80, false))]);
+            check_events([Error(0, errno, (20, true)), Error(20, errno, (40, false)), Error(60, errno, (80, false))]);
         }
         for errno in [Errno::CONNABORTED, Errno::INTR, Errno::PROTO, Errno::PERM, Errno::HOSTUNREACH, Errno::NETDOWN] {
-            check([Error(0, errno, (0, false)), Error(0, errno, (0, false)), Accepted(0, None)]);
+            check_events([Error(0, errno, (0, false)), Error(0, errno, (0, false)), Accepted(0, None)]);
         }
     }
 
     #[test]
     fn backoff_grows_to_a_limit_and_resets_on_accept() {
         use Event::{Accepted, Error};
-        check([
+        check_events([
             Error(0, Errno::MFILE, (20, true)),
             Error(20, Errno::MFILE, (40, false)),
             Error(60, Errno::MFILE, (80, false)),
@@ -148,7 +149,7 @@ mod tests {
     #[test]
     fn repeated_errors_are_logged_once_per_streak() {
         use Event::{Accepted, Error};
-        check([
+        check_events([
             Error(0, Errno::MFILE, (20, true)),
             Accepted(20, None),
             Error(9_000, Errno::MFILE, (20, false)),
@@ -164,6 +165,6 @@ mod tests {
     fn endless_connection_errors_count_as_listener_errors() {
         let immediate = (0..IMMEDIATE_RETRIES_MAX).map(|_| Event::Error(0, Errno::PERM, (0, false)));
         let delayed = [Event::Error(0, Errno::PERM, (20, true)), Event::Error(20, Errno::PERM, (40, false))];
-        check(immediate.chain(delayed));
+        check_events(immediate.chain(delayed));
     }
 }

@@ -26,6 +26,7 @@ const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// once, because the consumer's last acks may still be in transit.
 const FINAL_ACK_GRACE_MILLIS: i64 = 1_000;
 
+/// Handles the Telemetry call: a bidirectional stream on which the client sends its settings and receives commands.
 pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFailure> {
     if let Err(error) = call.caller.authenticate::<TelemetryCommand>().await {
         return Box::pin(refuse(call, error)).await;
@@ -62,7 +63,7 @@ async fn refuse(Call { caller, requests, responses }: &mut Call, refusal: Error)
     Ok(refusal.code())
 }
 
-/// Serves the stream. Returns `None` when the client closes it, or the refusal when access control ends it.
+/// Serves the telemetry stream. Returns `None` if the client closes the stream, or the error if access control ends it.
 async fn run_telemetry(
     Call { caller, requests, responses }: &mut Call,
     session: &Arc<Session>,
@@ -158,11 +159,13 @@ pub(in crate::proxy) async fn heartbeat(
         kind @ (ClientType::PushConsumer | ClientType::LitePushConsumer) => {
             session.set_group_if_unknown(required_group(&request.group)?, kind == ClientType::LitePushConsumer);
         }
+        // For any other consumer, only validate the group.
         _ => _ = required_group(&request.group)?,
     }
     Ok(api::HeartbeatResponse::default())
 }
 
+/// Handles NotifyClientTermination: ends the client's lite topic subscriptions and its session.
 pub(in crate::proxy) async fn terminate(
     caller: &Caller,
     _: &api::NotifyClientTerminationRequest,

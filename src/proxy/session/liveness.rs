@@ -40,6 +40,7 @@ impl LivenessCheck {
         }
     }
 
+    /// Returns what the caller must do now. After `QueryBrokers`, the caller must pass the result to `on_check_result`.
     pub(super) fn step(&mut self, now: Duration) -> LivenessStep {
         if self.is_dead {
             return LivenessStep::ReleaseMessages;

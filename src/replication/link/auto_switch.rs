@@ -70,6 +70,7 @@ pub async fn handshake(
     ))
 }
 
+/// The receiving half of a connection, with the bytes that are not decoded yet.
 struct Reader {
     reader: ReadHalf,
     buffer: BytesMut,
@@ -109,6 +110,7 @@ impl ReportSource {
     pub(super) async fn next(&mut self) -> Result<Report, LinkError> {
         loop {
             if let SlaveFrame::Report(end) = self.0.next(SlaveFrame::decode).await? {
+                // Java's reports carry no epoch.
                 return Ok(Report { epoch: 0, end });
             }
         }
@@ -121,7 +123,7 @@ pub struct FrameSink {
     /// The log's epochs. No epoch is added during the lifetime of a link.
     epochs: Epochs,
     confirm_offset: PhysicalOffset,
-    /// Where the last frame ended.
+    /// The commit log offset at which the last frame ended, or `None` before the first frame.
     next_frame_offset: Option<PhysicalOffset>,
 }
 

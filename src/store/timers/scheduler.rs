@@ -50,7 +50,9 @@ pub(in crate::store) struct TimerScheduler {
 /// The wheel's state after its last step: when it next has work, and which part of the commit log it still needs.
 #[derive(Clone, Copy, Default)]
 struct WheelStatus {
+    /// When the wheel next has work other than delivery, such as saving its state.
     next_maintenance: Option<Moment>,
+    /// When the next timer is due for delivery.
     next_due: Option<Millis>,
     /// Whether the wheel knows of deliveries that no progress record covers yet.
     has_unlogged_progress: bool,
@@ -63,6 +65,7 @@ impl TimerScheduler {
     pub(in crate::store) fn new(shared: &Shared) -> TimerScheduler {
         let range = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range()).unwrap_or_default();
         let is_active = shared.options.timers.is_some() && range.min < range.max;
+        // Without timer records, no timer is pending at any time. With them, the first step sets the real value.
         shared.timers.set_delivered_until(Millis(if is_active { 0 } else { i64::MAX }));
         TimerScheduler { is_active, has_new_records: is_active, ..TimerScheduler::default() }
     }
@@ -194,7 +197,7 @@ impl Store {
         let has_timers_in_expiring_file = status
             .oldest_pending_record_offset
             .zip(self.shared.pending_deletion_end())
-            .is_some_and(|(oldest, before)| oldest < before);
+            .is_some_and(|(oldest, deletion_end)| oldest < deletion_end);
         let has_to_append =
             delivery == Some(DeliveryMode::Append) && (has_timers_in_expiring_file || status.has_unlogged_progress);
         let deadlines = [

@@ -71,6 +71,7 @@ impl ConsumeStatsReader {
     ) -> Result<ConsumeStatsList, ReadError> {
         let mut body = ConsumeStatsList { broker_addr: self.broker_address.clone(), ..ConsumeStatsList::default() };
         for GroupTopics { group, topics } in groups {
+            // The body has a separate `ConsumeStats` for each topic, so the topics are read one at a time.
             let per_topic = topics.chunks(1).map(|topic| self.read_topics(view, group, topic, read_mode));
             let per_topic = per_topic.collect::<Result<Vec<_>, _>>()?;
             for offset in per_topic.iter().flat_map(|progress| progress.offset_table.values()) {

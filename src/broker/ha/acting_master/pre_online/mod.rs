@@ -38,7 +38,7 @@ const RETRY_MILLIS: i64 = 1_000;
 const STALL_MILLIS: i64 = LINK_TIMEOUT_MILLIS;
 /// After this many consecutive stalls of the catch-up with a member, the master stops waiting for that member's log.
 const STALLS_MAX: u32 = 3;
-/// The most step-down requests that one slave is sent. Each request pauses the slave, so without a limit a master that
+/// Maximum number of step-down requests to one slave. Each request pauses the slave, so without a limit a master that
 /// repeatedly fails to come online would keep the slave from serving.
 const STEP_DOWNS_MAX: u32 = 10;
 /// How long a member may take to connect once it knows the HA address (a Java slave tries every 5 s).
@@ -126,6 +126,7 @@ enum Stage {
         since: Moment,
     },
     ExchangeHaInfo,
+    /// Waiting, from the time `since`, for the replication link to the member to open.
     AwaitLink {
         since: Moment,
     },
@@ -217,8 +218,8 @@ impl PreOnline {
         &self.compared_members
     }
 
-    /// Returns the next step. `end` is the end of the local log, and `has_link_to` returns whether a replication link
-    /// to the given member is open.
+    /// Returns the next step. `members` is the group as the NameServers report it, or `None` if they have not. `end` is
+    /// the end of the local log, and `has_link_to` returns whether a replication link to the given member is open.
     pub fn step(
         &mut self,
         now: Moment,
@@ -461,6 +462,7 @@ impl PreOnline {
         self.own_id == BrokerId::MASTER && self.new_epoch == NewEpoch::NotStarted
     }
 
+    /// Returns the next step when there is no member to contact: wait for missing slaves, begin to lead, or go online.
     fn step_after_last_member(&mut self, now: Moment, slave_wait_deadline: Moment) -> Step {
         if self.own_id != BrokerId::MASTER || self.new_epoch == NewEpoch::Saved {
             return Step::Online;
