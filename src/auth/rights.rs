@@ -88,7 +88,7 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
     };
     let mut resources = request_resources(command)?;
     // Remove duplicates, because a body may repeat a name many times, and each right costs a scan of the user's
-    // policies.
+    // policies. `dedup` removes only adjacent duplicates, so more than two resources must be sorted first.
     if resources.len() > 2 {
         resources.sort_unstable();
     }
@@ -113,7 +113,7 @@ fn producer_request_rights<'a>(command: &'a Command, cluster: &'a str) -> Result
         SEND_MESSAGE | SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2 => {
             let header = send::SendRequest::decode(ext)?;
             let mut rights = rights_to_send_to(header.topic, cluster);
-            rights.extend(light_queue_rights(&header, command));
+            rights.extend(lmq_publish_rights(&header, command));
             return Ok(rights);
         }
         // Checking the named topic is enough, because the handler rejects a recall handle of another topic.
@@ -128,7 +128,7 @@ fn producer_request_rights<'a>(command: &'a Command, cluster: &'a str) -> Result
 }
 
 /// Returns the rights needed for the light message queues that the messages of a send request list in their properties.
-fn light_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec<Right<'static>> {
+fn lmq_publish_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec<Right<'static>> {
     let mut rights = Vec::new();
     let mut add = |properties: &str| {
         let list = lmq::dispatch_list(properties.as_bytes());

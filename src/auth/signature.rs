@@ -82,7 +82,7 @@ impl AuthenticationError {
     }
 }
 
-/// The user that a request claims to come from, and the evidence for it, not yet verified.
+/// The signature of a request and the user that the request claims to come from. Neither is verified yet.
 #[derive(Clone, Copy)]
 pub struct Signature<'a> {
     access_key: &'a str,
@@ -91,6 +91,7 @@ pub struct Signature<'a> {
     content: Content<'a>,
 }
 
+/// What a signature covers: a remoting request, or the date header of a gRPC call.
 #[derive(Clone, Copy)]
 enum Content<'a> {
     Remoting(&'a Command),
@@ -150,7 +151,7 @@ impl<'a> Signature<'a> {
     /// # Errors
     /// The user is unknown, or the signature is wrong.
     pub fn verify(&self, secret: Option<&Secret>) -> Result<(), AuthenticationError> {
-        let is_valid = std::hint::black_box(self.is_made_with(secret.unwrap_or(&PLACEHOLDER_SECRET)));
+        let is_valid = std::hint::black_box(self.is_signed_with(secret.unwrap_or(&PLACEHOLDER_SECRET)));
         match (secret, is_valid) {
             (None, _) => Err(AuthenticationError::UnknownUser),
             (Some(_), false) => Err(AuthenticationError::WrongSignature),
@@ -158,7 +159,7 @@ impl<'a> Signature<'a> {
         }
     }
 
-    fn is_made_with(&self, secret: &Secret) -> bool {
+    fn is_signed_with(&self, secret: &Secret) -> bool {
         let Some(claimed_digest) = self.digest else { return false };
         let matches = |digest: Digest| bool::from(digest[..].ct_eq(&claimed_digest[..]));
         match self.content {
@@ -170,6 +171,7 @@ impl<'a> Signature<'a> {
                 let is_unsigned_field = |name: &str| may_be_added_after_signing(command, name);
                 let is_valid =
                     |content: SignedContent<'_>| matches(content.digest(secret)) && content.permits_code(command.code);
+                // Try all fields first, then again without those that stock clients add after signing.
                 is_valid(SignedContent::new(command, |_| false))
                     || (command.ext.iter().any(|(name, _)| is_unsigned_field(name))
                         && is_valid(SignedContent::new(command, is_unsigned_field)))
@@ -202,8 +204,8 @@ impl Credentials {
     }
 }
 
-/// Returns whether stock clients send this field without signing it. Accepting these fields unsigned is safe, because
-/// none of them selects a resource such as a topic or group.
+/// Returns whether stock (Apache RocketMQ) clients send this field without signing it. Accepting these fields unsigned
+/// is safe, because none of them selects a resource such as a topic or group.
 fn may_be_added_after_signing(command: &Command, name: &str) -> bool {
     match name {
         "__ZONE_NAME" | "__ZONE_MODE" | UNIQUE_KEY_QUERY => true,
@@ -214,7 +216,7 @@ fn may_be_added_after_signing(command: &Command, name: &str) -> bool {
 
 /// The bytes that the signature of a remoting request covers.
 struct SignedContent<'a> {
-    /// Ordered by name.
+    /// The signed header fields as (name, value), ordered by name. Only the values are hashed.
     fields: SmallVec<[(&'a str, &'a str); 32]>,
     body: &'a Body,
 }

@@ -26,7 +26,8 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
 /// Moves the keys of `[security]` out of a Java file's table.
 ///
 /// Unknown keys are tolerated in Java formats, but ignoring a misspelled security key could leave a port accessible
-/// without credentials. Clearing `properties_info` makes the checks of these keys as strict as in TOML.
+/// without credentials. The keys therefore lose their `properties_info`, which marks an entry as coming from a Java
+/// file, so that they are checked as strictly as in TOML.
 pub(super) fn take_security_keys(table: &mut RawTable) -> Option<RawTable> {
     let entries: Vec<RawEntry> = table
         .entries
@@ -87,6 +88,8 @@ fn check_credentials(values: &Values, errors: &mut Errors) {
     }
 }
 
+/// Reports each port that requires credentials although none are configured. Also reports `namesrv.close_routes`, which
+/// makes route queries require credentials, if the NameServer port does not require them.
 fn check_ports(values: &Values, errors: &mut Errors) {
     let has_credentials = |port_key: &str| {
         !values.text("access_key").is_empty() || (port_key.starts_with("http.") && !values.text("http.user").is_empty())

@@ -20,9 +20,10 @@ use crate::raft::HardState;
 /// The encoded state of all broker groups as of one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Snapshot {
-    /// Term (`epoch`) and index (`end`) of the entry. The Raft module measures a log in bytes. The Controller presents
-    /// each entry to it as one byte long, so an entry's index serves as the log's end offset.
+    /// Term (`epoch`) and index (`end`) of the entry. The Raft module measures a log in bytes, and the Controller
+    /// counts each entry as one byte, so an entry's index serves as the log's end offset.
     pub(super) position: LogEnd,
+    /// The entry as JSON, which is the last line of the state file.
     pub(super) bytes: Bytes,
 }
 

@@ -1,4 +1,5 @@
-//! Runs a start command: loads the configuration, then prints it or serves until a signal arrives.
+//! The start commands, such as `mqbroker` and `mqnamesrv`. Each loads the configuration, then prints it or serves until
+//! a signal arrives.
 
 use std::collections::BTreeMap;
 
@@ -73,8 +74,8 @@ fn load(options: &JavaOptions, host_env: &HostEnv, warnings: &mut Vec<String>) -
     // The ownership marker is a file in the store that names the broker to which the store belongs.
     let marker = owner::read_marker(&SystemDisk, &broker.store.root);
     let Some(marker) = marker.filter(|marker| marker.broker != broker.identity.name) else { return Ok(loaded) };
-    // Load again with the stored broker name in place of the host name. This changes nothing if the file sets
-    // `brokerName`.
+    // Load again with the stored broker name in place of the host name. This changes nothing if the configuration file
+    // sets `brokerName`.
     let renamed = Config::load_java(&JavaOptions { host_name: marker.broker.clone(), ..options.clone() }, host_env);
     let matches_store =
         |renamed: &config::Broker| renamed.identity.name == marker.broker && renamed.store.root == broker.store.root;
@@ -96,8 +97,8 @@ fn start_logging(server: JavaServer, config: &Config, host_env: &HostEnv, filter
         return Ok(logs::start_with_optional_file(Some(file), filter, env_filter.as_deref())?);
     }
     let path = host_env.home().join("logs/rocketmqlogs").join(server_names(server).log_file);
-    let copy = LogFile { path, size: LOG_FILE_BYTES, files: LOG_FILES_KEPT };
-    Ok(logs::start_with_copy(&copy, filter, env_filter.as_deref())?)
+    let java_log_file = LogFile { path, size: LOG_FILE_BYTES, files: LOG_FILES_KEPT };
+    Ok(logs::start_with_copy(&java_log_file, filter, env_filter.as_deref())?)
 }
 
 /// Returns the configuration keys and values of the server that the command starts, without secrets.

@@ -42,8 +42,8 @@ pub(crate) fn push_hex(bytes: &[u8], out: &mut String) {
     out.push_str(std::str::from_utf8(&digits[..2 * bytes.len()]).unwrap_or_default());
 }
 
-/// Decodes an id, or returns `None` if it is invalid. A client-generated `UNIQ_KEY` has the same length, but is usually
-/// rejected because the digits in place of the port exceed 65535.
+/// Returns the store host and commit log offset in an id, or `None` if the id is invalid. A client-generated `UNIQ_KEY`
+/// has the same length, but is usually rejected because the digits in place of the port exceed 65535.
 #[must_use]
 pub fn decode(id: &str) -> Option<(SocketAddr, PhysicalOffset)> {
     let mut bytes = [0_u8; 28];

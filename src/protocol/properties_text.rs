@@ -47,6 +47,7 @@ pub(crate) fn entries(text: &str, is_blank: fn(char) -> bool) -> impl Iterator<I
     std::iter::from_fn(move || {
         let (first_line, first) = lines.find(|(_, line)| !line.is_empty() && !line.starts_with(['#', '!']))?;
         let (mut joined, mut last_line) = (first.to_owned(), first_line);
+        // An odd number of trailing backslashes continues the entry on the next line.
         while joined.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
             joined.pop();
             let Some((number, next)) = lines.next() else { break };
@@ -60,6 +61,7 @@ pub(crate) fn entries(text: &str, is_blank: fn(char) -> bool) -> impl Iterator<I
     })
 }
 
+/// Returns the byte index of the first unescaped `=`, `:` or whitespace, or the length of the line if it has none.
 fn key_end(line: &str) -> usize {
     let mut is_escaped = false;
     let end = line.find(|character| {
@@ -140,21 +142,21 @@ mod tests {
 
     use super::*;
 
-    fn check(text: &str, expected: &[(&str, &str)]) {
+    fn assert_parses(text: &str, expected: &[(&str, &str)]) {
         let expected: Vec<_> = expected.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         assert_eq!(parse(text), Ok(expected), "{text:?}");
     }
 
     #[test]
     fn parsing_matches_java() {
-        check("", &[]);
-        check("# a=b\n  ! c=d\n\n \t\n", &[]);
-        check("a=b\r\nc:d\ne f", &[("a", "b"), ("c", "d"), ("e", "f")]);
-        check("  a \t= : b ", &[("a", ": b ")]);
-        check("key\nnone=\n=v", &[("key", ""), ("none", ""), ("", "v")]);
-        check("a=b,\\\n   c,\\\r\n   d\ne=\\\\\nf=g\\", &[("a", "b,c,d"), ("e", "\\"), ("f", "g")]);
-        check("a\\=\\:\\ b=c\\td\\u0041\\uD83D\\uDE00\\x", &[("a=: b", "c\tdA\u{1F600}x")]);
-        check("größe=1 # no comment", &[("größe", "1 # no comment")]);
+        assert_parses("", &[]);
+        assert_parses("# a=b\n  ! c=d\n\n \t\n", &[]);
+        assert_parses("a=b\r\nc:d\ne f", &[("a", "b"), ("c", "d"), ("e", "f")]);
+        assert_parses("  a \t= : b ", &[("a", ": b ")]);
+        assert_parses("key\nnone=\n=v", &[("key", ""), ("none", ""), ("", "v")]);
+        assert_parses("a=b,\\\n   c,\\\r\n   d\ne=\\\\\nf=g\\", &[("a", "b,c,d"), ("e", "\\"), ("f", "g")]);
+        assert_parses("a\\=\\:\\ b=c\\td\\u0041\\uD83D\\uDE00\\x", &[("a=: b", "c\tdA\u{1F600}x")]);
+        assert_parses("größe=1 # no comment", &[("größe", "1 # no comment")]);
         assert_eq!(parse("a=b\nc=\\u12x4"), Err(MalformedEscape { line: 2 }));
     }
 

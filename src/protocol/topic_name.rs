@@ -132,7 +132,7 @@ pub enum NameError {
         /// The name.
         name: String,
     },
-    /// Too long.
+    /// The name is longer than the limit.
     #[error("The specified {kind}: {name}, is longer than {kind} max length: {limit}")]
     TooLong {
         /// "topic" or "group".
@@ -156,7 +156,7 @@ pub fn has_legal_characters(name: &str) -> bool {
 /// The name is blank, has an illegal character or is too long.
 pub fn check_topic(topic: &str) -> Result<(), NameError> {
     let limit = if is_retry(topic) || is_dlq(topic) { RETRY_TOPIC_LENGTH_MAX } else { TOPIC_LENGTH_MAX };
-    check("topic", topic, limit)
+    check_name("topic", topic, limit)
 }
 
 /// Checks a group (`TopicValidator.validateGroup`).
@@ -164,10 +164,10 @@ pub fn check_topic(topic: &str) -> Result<(), NameError> {
 /// # Errors
 /// The name is blank, has an illegal character or is too long.
 pub fn check_group(group: &str) -> Result<(), NameError> {
-    check("group", group, GROUP_LENGTH_MAX)
+    check_name("group", group, GROUP_LENGTH_MAX)
 }
 
-fn check(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> {
+fn check_name(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> {
     if name.trim().is_empty() {
         return Err(NameError::Blank { kind });
     }
@@ -182,14 +182,14 @@ fn check(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> 
     Ok(())
 }
 
-/// Returns whether this is a system topic. This does not cover the topics named after a broker or its cluster, which
-/// that broker also treats as system topics.
+/// Returns whether `topic` is a system topic on every broker. A broker also treats the topics named after itself or its
+/// cluster as system topics, but this function returns `false` for those.
 #[must_use]
 pub fn is_system(topic: &str) -> bool {
     topic.starts_with(SYSTEM_PREFIX) || SYSTEM_TOPICS.contains(&topic)
 }
 
-/// The fixed system topics.
+/// Returns the system topics that are recognized by their full name, not by `SYSTEM_PREFIX`.
 #[must_use]
 pub fn system_topics() -> &'static [&'static str] {
     &SYSTEM_TOPICS
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     /// Checks `name` as a topic and as a group. Each expectation is the error text, or `None` if the name is valid.
-    fn check(name: &str, topic: Option<&str>, group: Option<&str>) {
+    fn assert_name_errors(name: &str, topic: Option<&str>, group: Option<&str>) {
         let text = |result: Result<(), NameError>| result.err().map(|error| error.to_string());
         assert_eq!(text(check_topic(name)).as_deref(), topic, "topic {name}");
         assert_eq!(text(check_group(name)).as_deref(), group, "group {name}");
@@ -256,15 +256,16 @@ mod tests {
 
     #[test]
     fn names_are_checked_as_in_java() {
-        check("%RETRY%a|b-C_9", None, None);
-        check(" ", Some("The specified topic is blank."), Some("The specified group is blank."));
-        check(
+        assert_name_errors("%RETRY%a|b-C_9", None, None);
+        assert_name_errors(" ", Some("The specified topic is blank."), Some("The specified group is blank."));
+        assert_name_errors(
             "a b",
             Some("The specified topic: a b, contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$"),
             Some("The specified group: a b, contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$"),
         );
         let long = "x".repeat(121);
-        check(&long, None, Some(&format!("The specified group: {long}, is longer than group max length: 120")));
+        let too_long_error = format!("The specified group: {long}, is longer than group max length: 120");
+        assert_name_errors(&long, None, Some(&too_long_error));
         let longer = "x".repeat(128);
         assert!(check_topic(&longer).is_err());
         assert!(check_topic(&retry_topic(&longer)).is_ok());

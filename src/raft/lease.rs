@@ -14,8 +14,8 @@ use crate::protocol::ids::Moment;
 
 impl Raft {
     /// Returns when the leader sent the newest heartbeat that a majority has acknowledged. A member's acknowledgement
-    /// also covers all earlier heartbeats. `acked_send_time` returns the same kind of time for a single member. The
-    /// leader counts as having acknowledged a heartbeat sent at `now`.
+    /// also covers all earlier heartbeats. `acked_send_time` returns when the leader sent the newest heartbeat that one
+    /// member has acknowledged. The leader counts as having acknowledged a heartbeat sent at `now`.
     fn quorum_acked_send_time(
         &self,
         now: Moment,
@@ -36,8 +36,8 @@ impl Raft {
     }
 
     /// Returns when the leader must step down if it gets no further acknowledgements. Every voter is treated as having
-    /// acknowledged at `membership_effective_at`, the election or the last membership change. This gives new voters
-    /// a full election timeout to respond.
+    /// acknowledged at `membership_effective_at`, which is the time of the election or of the last membership change.
+    /// This gives new voters a full election timeout to respond.
     pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
         let acked_send_time = |member: MemberId| {
             let sent_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);

@@ -31,7 +31,8 @@ const TRANSFER_BATCH_MAX: usize = 64;
 /// Maximum number of rounds (one batch in each direction) before the task yields to other tasks.
 const ROUNDS_MAX: usize = 16;
 
-/// One end of a local connection. Dropping it, for any reason, notifies everything that waits on it.
+/// One end of a local connection. Dropping the endpoint, for any reason, closes its connection and notifies all
+/// waiters.
 pub(super) struct Endpoint {
     connection: Connection,
     service: Arc<dyn Service>,
@@ -114,8 +115,8 @@ impl Endpoint {
         }
     }
 
-    /// Moves the commands in this end's outbox to `pending`, and handles granted reads and shutdown. Returns `false` if
-    /// this end has closed.
+    /// Moves the commands in this end's outbox to `pending`, resumes store reads that backpressure had delayed, and
+    /// handles shutdown. Returns `false` if this end has closed.
     fn poll_outbox(&mut self, context: &Context<'_>) -> bool {
         let delivered_bytes = std::mem::take(&mut self.delivered_bytes);
         let work = self.connection.poll_local(delivered_bytes, self.pending.is_empty(), context.waker());
@@ -179,7 +180,7 @@ impl Endpoint {
 
 impl Drop for Endpoint {
     fn drop(&mut self) {
-        // A close reason that this end has already recorded takes precedence over this one.
+        // If the connection has already recorded a close reason, that takes precedence over `reason`.
         let reason = if self.is_serving { CloseReason::Panicked } else { CloseReason::Peer };
         finish_connection(&self.connection, &*self.service, reason);
     }

@@ -1,4 +1,5 @@
-//! A master's record of which replicas have its users, and the decisions that follow from it. This module does no I/O.
+//! A master's record of which replicas have saved its users and policies. The record decides when a change may be
+//! acknowledged and when a new master may serve clients. This module does no I/O.
 //!
 //! A change of users or policies is acknowledged as soon as every connected replica has saved it. After a timeout, it
 //! is enough that the *required* replicas have saved it: a majority of a DLedger group, the whole SyncStateSet, or as
@@ -42,14 +43,14 @@ pub(super) enum HaMode {
     MasterSlave { required_slaves: usize, known_slaves: Vec<BrokerId>, expects_slave: bool },
     /// Controller mode. `is_fenced` means that this master must not write, because the Controller may have replaced it.
     Controller { sync_state_set: Vec<BrokerId>, is_fenced: bool },
-    /// DLedger mode. Half of `voters`, rounded up, form a majority together with this broker.
+    /// DLedger mode. A majority consists of this broker and half of `voters`, rounded up.
     Dledger { voters: Vec<BrokerId> },
 }
 
 impl ReplicaGroupView {
     /// Returns whether a new master may serve clients after its wait for the replicas' ledgers has timed out. A DLedger
-    /// leader may do so only if a majority has had the chance to send them: enough followers must have replicated its
-    /// commit log for `FIRST_REQUEST_TIMEOUT`.
+    /// leader may do so only if a majority has had the chance to send their ledgers: enough followers must have
+    /// replicated the leader's commit log for `FIRST_REQUEST_TIMEOUT`.
     pub(super) fn may_give_up_on_reports(&self) -> bool {
         let HaMode::Dledger { voters } = &self.mode else { return true };
         let has_had_time_to_report = |voter: &&BrokerId| {
@@ -83,7 +84,8 @@ impl Replicas {
         self.0.entry(id).and_modify(|replica| replica.connected_until = Duration::ZERO);
     }
 
-    /// Returns whether the replica has saved at least this revision. With revision 0, that is whether it has reported.
+    /// Returns whether the replica has saved at least this revision. Passing revision 0 tests whether the replica has
+    /// reported.
     fn has_saved(&self, id: BrokerId, revision: i64) -> bool {
         self.0.get(&id).is_some_and(|replica| replica.revision >= Some(revision))
     }
@@ -126,6 +128,7 @@ impl Replicas {
     /// `started_empty` is whether the master started without its file of users.
     pub(super) fn enough_have_reported(&self, view: &ReplicaGroupView, started_empty: bool) -> bool {
         match &view.mode {
+            // The master may have lost its data, including its list of slaves, so it waits for any one slave.
             HaMode::MasterSlave { known_slaves, expects_slave: true, .. }
                 if known_slaves.is_empty() && started_empty =>
             {

@@ -37,15 +37,16 @@ struct AdminQueryScan {
     lookup: PendingLookup,
 }
 
+/// What the scan must read from the store. A queue is identified by its LMQ name.
 #[derive(Debug)]
 enum PendingLookup {
     /// The min and max offsets of a queue.
     OffsetRange(Arc<str>),
     /// The lag of a group in one queue, given its consumer offset.
     QueueLag(Arc<str>, QueueOffset),
-    /// The lag of a group in all queues. The fields are its consumer offset in each queue, and the number of most
-    /// lagging queues to list.
-    GroupLag(Vec<(Arc<str>, QueueOffset)>, usize),
+    /// The lag of a group in all queues, given its consumer offset in each. The response lists the `top_k` queues that
+    /// lag the most.
+    GroupLag { consumer_offsets: Vec<(Arc<str>, QueueOffset)>, top_k: usize },
 }
 
 impl Lite {
@@ -142,10 +143,9 @@ fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result
     let consumer_offset = |queue: &str| context.offsets.get(queue, header.group, LMQ_QUEUE_ID);
     let lookup = if header.lite_topic.is_empty() {
         let queues = context.broker.view.lite_queues(Some(parent)).into_iter();
-        PendingLookup::GroupLag(
-            queues.filter_map(|queue| consumer_offset(&queue).map(|offset| (queue, offset))).collect(),
-            list_limit(header),
-        )
+        let consumer_offsets =
+            queues.filter_map(|queue| consumer_offset(&queue).map(|offset| (queue, offset))).collect();
+        PendingLookup::GroupLag { consumer_offsets, top_k: list_limit(header) }
     } else {
         let queue = attributes::lmq_name(parent, header.lite_topic)?;
         let offset = consumer_offset(&queue).unwrap_or_default();
@@ -200,7 +200,7 @@ impl Scan for AdminQueryScan {
                 body["earliestUnconsumedTimestamp"] = store_time(queue, *offset)?.into();
                 body["liteTopicOffsetWrapper"] = json!({ "brokerOffset": max_offset(queue).0, "consumerOffset": offset.0, "lastTimestamp": last_store_time });
             }
-            PendingLookup::GroupLag(consumer_offsets, top_k) => {
+            PendingLookup::GroupLag { consumer_offsets, top_k } => {
                 let mut lags = Vec::new();
                 for (queue, offset) in consumer_offsets {
                     let range = view.queue_range(queue, LMQ_QUEUE_ID);

@@ -12,7 +12,8 @@ use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 
-/// Tombstones of this broker that the store may not have dispatched yet (`store/consume_queue/pending_tombstones.rs`).
+/// Tombstones that this broker has written and that the store may not have dispatched yet. See also
+/// `store/consume_queue/pending_tombstones.rs`.
 #[derive(Debug, Default)]
 pub struct PendingTombstones {
     /// The commit log offset at which each topic's tombstone ends; `None` until it is appended.
@@ -40,7 +41,7 @@ impl PendingTombstones {
     /// Returns whether an undispatched tombstone of `topic` follows the commit log offset `position`. A tombstone whose
     /// append is still in progress counts too. The tombstone's end offset is capped at the end of the log. Otherwise a
     /// tombstone that was truncated away would stay pending.
-    fn is_pending(&self, context: &BrokerContext, topic: &str, position: PhysicalOffset) -> bool {
+    fn has_pending_after(&self, context: &BrokerContext, topic: &str, position: PhysicalOffset) -> bool {
         let is_undispatched_and_later =
             |end: PhysicalOffset| position.max(context.view.dispatched()) < end.min(context.view.log_range().1);
         self.ends.get(topic).is_some_and(|end| end.is_none_or(is_undispatched_and_later))
@@ -61,10 +62,11 @@ impl Metadata {
         position: PhysicalOffset,
     ) -> Result<Option<QueueId>, Error> {
         self.check_not_being_deleted(context, topic)?;
-        // `None` means that the store cannot tell yet, because undispatched records may include a tombstone.
+        // `is_deleted_after` returns `None` if the store cannot tell yet, because undispatched records may include a
+        // tombstone.
         match context.view.is_deleted_after(topic, position) {
             Some(true) => Ok(None),
-            Some(false) if !self.pending_tombstones.is_pending(context, topic, position) => {
+            Some(false) if !self.pending_tombstones.has_pending_after(context, topic, position) => {
                 Ok(Some(self.readable_queue(topic, queue)))
             }
             _ => Err(Error::Busy { reason: format!("topic {topic} may be being deleted, try again") }),

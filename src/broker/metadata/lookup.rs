@@ -101,11 +101,11 @@ impl Metadata {
         self.find_or_create_group(context, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
-    /// Returns a group, creating it if automatic creation is allowed. In two cases, the new group is returned with
+    /// Returns a group, creating it if automatic creation is allowed. In two cases, a missing group is returned with
     /// default settings but not added to the table:
     ///
     /// - The broker is a slave, or a DLedger leader with too many uncommitted metadata changes.
-    /// - It is a `%LMQ%` group and `enableLmq` is set. This applies even if automatic creation is off.
+    /// - The name is that of a `%LMQ%` group and `enableLmq` is set. This applies even if automatic creation is off.
     fn find_or_create_group(
         &mut self,
         context: &BrokerContext,
@@ -133,7 +133,7 @@ impl Metadata {
     /// Checks that no deletion of the topic is in progress.
     ///
     /// # Errors
-    /// [`Error::Busy`] if one is.
+    /// [`Error::Busy`] if the topic is being deleted.
     pub fn check_not_being_deleted(&self, context: &BrokerContext, topic: &str) -> Result<(), Error> {
         match self.is_being_deleted(context, topic) {
             true => Err(Error::Busy { reason: format!("topic {topic} is being deleted, try again") }),

@@ -1,4 +1,4 @@
-//! Unique keys for messages whose producer did not set one (Java: `MessageClientIDSetter`).
+//! Generation of the `UNIQ_KEY` property for messages whose producer did not set it (Java: `MessageClientIDSetter`).
 
 use std::net::IpAddr;
 
@@ -13,6 +13,7 @@ const TIME_WRAP_MILLIS: i64 = 31 * 24 * 3_600_000;
 /// time and a counter.
 #[derive(Debug)]
 pub struct UniqueKeyGenerator {
+    /// The IP address and six bytes of the seed, in hexadecimal.
     prefix: String,
     counter: u16,
 }

@@ -24,6 +24,7 @@ pub struct CheckpointOffsets {
     pub op_offset: QueueOffset,
 }
 
+/// The state from which the broker decides when to compute and store the next checkpoint.
 #[derive(Default)]
 pub(super) struct Checkpoints {
     /// The highest observed max offsets of the half message queue and the op queue.
@@ -80,8 +81,7 @@ impl Transactions {
     ) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
         // An acting master cannot write, so it forwards open transactions to other masters. It does not wait between
-        // checkpoints, because the master that it stands in for may return at any moment and ask which transactions
-        // were forwarded.
+        // checkpoints, because the original master may return at any moment and ask which transactions were forwarded.
         let is_master = self.role == TransactionRole::Master;
         checkpoints.next_due = context.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {

@@ -25,7 +25,7 @@ sendMessageThreadPoolNums=16
 ";
 
 /// Loads `text` with `broker-b.conf` available and asserts that its errors or warnings are `expected`.
-fn check(text: &str, expected: &[&str]) {
+fn assert_diagnostics(text: &str, expected: &[&str]) {
     let host_env = fake_host(&[("broker-b.conf", STOCK_JAVA_CONF)], &[("HOME", "/home/mq")]);
     assert_eq!(diagnostic_lines(load(text, &host_env)), expected, "{text}");
 }
@@ -59,13 +59,13 @@ broker-d-1  DefaultCluster  DLEDGER      127.0.0.1:20921  20919  20922  async  d
 broker-d-2  DefaultCluster  DLEDGER      127.0.0.1:20931  20929  20932  async  data/broker-d-2
 ";
     assert_eq!(summary(&load_config(BUILT_IN)), expected);
-    check(BUILT_IN, &[]);
+    assert_diagnostics(BUILT_IN, &[]);
 }
 
 #[test]
 fn a_stock_java_file_loads_unchanged() {
     let text = "[[broker]]\ninclude = \"broker-b.conf\"\nfileReservedTime = \"3d\"";
-    check(
+    assert_diagnostics(
         text,
         &[
             "warning: broker-b.conf:11: storePathConsumeQueue: Java ignores this key: consume queues are always in \
@@ -114,7 +114,7 @@ listenPort = 20911
 ";
     let roots: Vec<_> = load_config(text).brokers.into_iter().map(|broker| broker.store.root).collect();
     assert_eq!(roots, [PathBuf::from("/d/c/a-0"), PathBuf::from("/d/c/b-0")]);
-    check(
+    assert_diagnostics(
         "[[broker]]\nbrokerName = \"a\"\nstorePathRootDir = \"${user.home}/store\"",
         &["container.toml:3: storePathRootDir = \"${user.home}/store\": only ${brokerName}, ${brokerId} and \
            ${brokerClusterName} are filled in"],
@@ -134,7 +134,7 @@ fn computed_defaults_derive_from_other_keys() {
 }
 
 #[test]
-fn namesrv_addr_falls_back_to_the_environment_then_the_embedded_one() {
+fn namesrv_addr_falls_back_to_the_environment_then_the_embedded_name_server() {
     let namesrv_addrs_or_error = |text: &str, vars: &[(&str, &str)]| match load(text, &fake_host(&[], vars)) {
         Ok((config, _)) => config.container.namesrv_addrs.join(" "),
         Err(errors) => errors.to_string(),
@@ -154,7 +154,7 @@ fn namesrv_addr_falls_back_to_the_environment_then_the_embedded_one() {
 }
 
 #[test]
-fn a_java_container_file_is_a_configuration_too() {
+fn a_java_container_file_is_loaded_and_its_brokers_are_checked_for_conflicts() {
     let text = "listenPort=10000\nnamesrvAddr=n:9876\nbrokerConfigPaths=b.conf:c.conf\nserverSelectorThreads=3\n";
     let files = [("/etc/mq/b.conf", "brokerName=b"), ("/etc/mq/c.conf", "brokerName=c\nlistenPort=7000")];
     let host_env = fake_host(&files, &[]);
@@ -166,7 +166,7 @@ fn a_java_container_file_is_a_configuration_too() {
 
 #[test]
 fn unknown_keys_are_errors_that_suggest_the_most_similar_key() {
-    check(
+    assert_diagnostics(
         "[container]\nlistenport = 1\n[brokers]\n[http]\n[[broker]]\nbrokerName = \"a\"\nbrokerIp1 = \"::1\"\n\
          limits.inflight_byte = 1\nkvConfigPath = 1\nwhatever = 1\nmaxMessagesSize = 1\n",
         &[
@@ -183,7 +183,7 @@ fn unknown_keys_are_errors_that_suggest_the_most_similar_key() {
 
 #[test]
 fn errors_for_invalid_values_say_what_is_expected() {
-    check(
+    assert_diagnostics(
         "[[broker]]\nbrokerName = \"a b\"\nbrokerRole = \"MASTER\"\nlistenPort = 2\nbrokerIP1 = \"10.0.1\"\n\
          deleteWhen = \"24\"\nmappedFileSizeCommitLog = \"3GiB\"\nfileReservedTime = \"90m\"\nautoCreateTopicEnable = \"yes\"\n\
          messageDelayLevel = \"1s 2x\"\ntraceOn = 1.5\n",
@@ -206,26 +206,29 @@ fn errors_for_invalid_values_say_what_is_expected() {
 
 #[test]
 fn malformed_file_structure_is_reported() {
-    check("", &["container.toml: nothing to run: add a [[broker]], [namesrv], [controller] or [proxy] table"]);
-    check(
+    assert_diagnostics(
+        "",
+        &["container.toml: nothing to run: add a [[broker]], [namesrv], [controller] or [proxy] table"],
+    );
+    assert_diagnostics(
         "[namesrv]\n[broker]\nbrokerName = \"a\"",
         &["container.toml:2: broker must be written as [[broker]], once for each broker"],
     );
-    check(
+    assert_diagnostics(
         "namesrv = 9876\n[[broker]]",
         &[
             "container.toml:1: namesrv must be written as a table in square brackets",
             "container.toml:2: brokerName is missing in [[broker]]",
         ],
     );
-    check(
+    assert_diagnostics(
         "[namesrv]\n[defaults]\ndeleteWhen = 24\ninclude = \"x.conf\"",
         &[
             "container.toml:3: deleteWhen = 24: expected hours of the day, 00 to 23, separated by ;",
             "container.toml:4: include must be written as a key of a [[broker]] table",
         ],
     );
-    check(
+    assert_diagnostics(
         "[container]\nbrokerConfigPaths = \"none.conf\"\n[[broker]]\ninclude = \"x.conf\"\n[[broker]]\ninclude = 1",
         &[
             "container.toml:2: none.conf: no such file",
@@ -233,12 +236,17 @@ fn malformed_file_structure_is_reported() {
             "container.toml:6: include = 1: expected path",
         ],
     );
-    check("[[broker]]\nbrokerName = \n", &["container.toml:2: string values must be quoted, expected literal string"]);
+    assert_diagnostics(
+        "[[broker]]\nbrokerName = \n",
+        &["container.toml:2: string values must be quoted, expected literal string"],
+    );
 }
 
 #[test]
 fn roles_ids_and_replica_counts_must_be_consistent() {
-    let check = |keys: &str, expected: &[&str]| check(&format!("[[broker]]\nbrokerName = \"a\"\n{keys}"), expected);
+    let check = |broker_keys: &str, expected: &[&str]| {
+        assert_diagnostics(&format!("[[broker]]\nbrokerName = \"a\"\n{broker_keys}"), expected);
+    };
     check("brokerRole = \"SYNC_MASTER\"", &[]);
     check("brokerId = 1", &["container.toml:3: brokerRole = ASYNC_MASTER with brokerId = 1: the id of a master is 0"]);
     check(
@@ -287,7 +295,7 @@ fn roles_ids_and_replica_counts_must_be_consistent() {
 
 #[test]
 fn ports_must_not_collide() {
-    check(
+    assert_diagnostics(
         "[container]\nlistenPort = 10911\n[http]\nlisten = \"127.0.0.1:9876\"\n[namesrv]\nlistenPort = 9876\n\
          [defaults]\nstorePathRootDir = \"/d/${brokerName}\"\n\
          [[broker]]\nbrokerName = \"a\"\nlistenPort = 10913\n\
@@ -300,9 +308,12 @@ fn ports_must_not_collide() {
              container.toml:14",
         ],
     );
-    check("[container]\nbindAddress = \"127.0.0.1\"\n[namesrv]\nbindAddress = \"127.0.0.2\"\nlistenPort = 10811", &[]);
+    assert_diagnostics(
+        "[container]\nbindAddress = \"127.0.0.1\"\n[namesrv]\nbindAddress = \"127.0.0.2\"\nlistenPort = 10811",
+        &[],
+    );
     // A master and its slave collide if both inherit `listenPort` from `[defaults]`.
-    check(
+    assert_diagnostics(
         "[defaults]\nbrokerName = \"a\"\nlistenPort = 20911\nstorePathRootDir = \"/d/${brokerId}\"\n\
          [[broker]]\nhaListenPort = 1\n[[broker]]\nbrokerId = 1\nbrokerRole = \"SLAVE\"\nhaListenPort = 2\n",
         &[
@@ -315,7 +326,7 @@ fn ports_must_not_collide() {
 
 #[test]
 fn brokers_must_not_share_identity_or_directories() {
-    check(
+    assert_diagnostics(
         "[[broker]]\nbrokerName = \"a\"\nstorePathRootDir = \"d/a\"\n\
          [[broker]]\nbrokerName = \"a\"\nlistenPort = 20911\nstorePathRootDir = \"d/b\"\n\
          [[broker]]\nbrokerName = \"c\"\nlistenPort = 30911\nstorePathRootDir = \"/work/d/./x/../a/c\"\n\
@@ -332,7 +343,7 @@ fn brokers_must_not_share_identity_or_directories() {
 
 #[test]
 fn a_broker_name_belongs_to_one_cluster() {
-    check(
+    assert_diagnostics(
         "[defaults]\nbrokerName = \"a\"\nstorePathRootDir = \"/d/${brokerClusterName}\"\n\
          [[broker]]\nbrokerClusterName = \"x\"\n[[broker]]\nbrokerClusterName = \"y\"\nlistenPort = 7000",
         &["container.toml:2: brokerName = a is taken in x too: NameServers know brokers by name and id only"],
@@ -341,12 +352,12 @@ fn a_broker_name_belongs_to_one_cluster() {
 
 #[test]
 fn unreachable_addresses_are_reported() {
-    check(
+    assert_diagnostics(
         "[[broker]]\nbrokerName = \"a\"\nbrokerIP1 = \"0.0.0.0\"\nbrokerIP2 = \"::1\"",
         &["container.toml:3: brokerIP1 = 0.0.0.0: clients and slaves cannot connect to this address; to choose \
              where to listen, set bindAddress"],
     );
-    check(
+    assert_diagnostics(
         "[container]\nbindAddress = \"127.0.0.1\"\n[[broker]]\nbrokerName = \"a\"",
         &["warning: container.toml:3: brokerIP1: this address is advertised to remote clients, but bindAddress of \
              [container] is loopback"],
@@ -355,7 +366,7 @@ fn unreachable_addresses_are_reported() {
 
 #[test]
 fn an_unknown_key_does_not_hide_a_port_collision() {
-    check(
+    assert_diagnostics(
         "[container]\nlistenPort = 7000\n[[broker]]\nbrokerName = \"a\"\nbrokerID = 1\nlistenPort = 7000",
         &[
             "container.toml:5: unknown key brokerID in [[broker]], did you mean brokerId?",
@@ -375,7 +386,7 @@ fn invalid_utf_8_is_an_error() {
 
 #[test]
 fn a_key_set_in_several_tables_gets_one_warning() {
-    check(
+    assert_diagnostics(
         "[defaults]\ntimerStopEnqueue = false\nstorePathRootDir = \"/d/${brokerName}\"\n\
          [[broker]]\nbrokerName = \"a\"\n[[broker]]\nbrokerName = \"b\"\nlistenPort = 7000\ntimerStopEnqueue = true",
         &["warning: container.toml:2: timerStopEnqueue: known to Java, not implemented here (and 1 more)"],

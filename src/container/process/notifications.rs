@@ -20,9 +20,12 @@ pub(super) enum Phase {
 /// Remembers what systemd has been sent.
 #[derive(Debug)]
 pub(super) struct Notifier {
+    /// Whether systemd expects regular `Watchdog` notifications.
     has_watchdog: bool,
     phase: Phase,
+    /// The status line that was sent last, which `systemctl status` shows.
     summary: String,
+    /// The recovery progress counter at the last update.
     progress: Option<u64>,
 }
 

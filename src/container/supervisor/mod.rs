@@ -50,8 +50,8 @@ const PRE_ONLINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a shutdown checks its progress.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Number of services besides the brokers that need a share of the process's memory budget for in-flight requests: the
-/// container's admin service and the NameServer.
+/// Number of services other than brokers: the container's admin service and the NameServer. Each needs a share of the
+/// process's memory budget for in-flight requests.
 const NON_BROKER_SERVICES: usize = 2;
 
 /// Manages the brokers of a container. Clones are cheap and share their state.
@@ -262,6 +262,8 @@ impl Supervisor {
         self.table().brokers.get(identity).map(|entry| Arc::clone(&entry.config))
     }
 
+    /// Adds a broker to `table` and spawns its lifecycle task. `other_store_roots` are the store directories of the
+    /// container's other brokers.
     fn spawn_broker(
         &self,
         table: &mut BrokerTable,

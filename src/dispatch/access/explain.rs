@@ -16,6 +16,7 @@ const ACCESS_CONTROL_OFF: &str = "access control is off on this broker";
 struct Query<'a> {
     user: &'a str,
     right: Right<'static>,
+    /// The client address for which the access is evaluated: the request's `sourceIp`, or else the caller's address.
     source: IpAddr,
 }
 
@@ -23,7 +24,7 @@ struct Query<'a> {
 pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command, source: IpAddr) -> Command {
     let query = match parse(command, source) {
         Ok(query) => query,
-        Err(reason) => return error(response::INVALID_PARAMETER, reason),
+        Err(reason) => return error_response(response::INVALID_PARAMETER, reason),
     };
     let rules = broker.rules();
     let may_query = match (caller, &rules) {
@@ -34,7 +35,8 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
         _ => false,
     };
     if !may_query {
-        return error(response::NO_PERMISSION, "only a super user may query the rights of another user".to_owned());
+        let remark = "only a super user may query the rights of another user".to_owned();
+        return error_response(response::NO_PERMISSION, remark);
     }
     let Query { user, right, source } = &query;
     let (is_allowed, reason) = match &rules {
@@ -42,7 +44,9 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
             (true, "the container's credentials are a super user".to_owned())
         }
         Rules::Disabled => (true, ACCESS_CONTROL_OFF.to_owned()),
-        Rules::Loading => return error(response::SYSTEM_BUSY, "the broker has not loaded its users yet".to_owned()),
+        Rules::Loading => {
+            return error_response(response::SYSTEM_BUSY, "the broker has not loaded its users yet".to_owned());
+        }
         Rules::AclV2(_) if !broker.config().authorizes && rules.secret(user).is_some() => {
             (true, "authorizationEnabled is false, so every enabled user may do everything".to_owned())
         }
@@ -50,7 +54,7 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
             let verdict = table.decide(user, &right.resource, right.actions, *source);
             (verdict.is_allowed(), verdict.to_string())
         }
-        Rules::AclV1(acl) => explain_plain(acl, &query),
+        Rules::AclV1(acl) => explain_acl_v1(acl, &query),
     };
     to_response(is_allowed, &reason, *source)
 }
@@ -59,11 +63,12 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
 pub(crate) fn explain_without_access_control(command: &Command, source: IpAddr) -> Command {
     match parse(command, source) {
         Ok(query) => to_response(true, ACCESS_CONTROL_OFF, query.source),
-        Err(reason) => error(response::INVALID_PARAMETER, reason),
+        Err(reason) => error_response(response::INVALID_PARAMETER, reason),
     }
 }
 
-fn explain_plain(acl: &PlainAcl, Query { user, right, source }: &Query<'_>) -> (bool, String) {
+/// Returns whether ACL 1.0 allows the access, and the reason.
+fn explain_acl_v1(acl: &PlainAcl, Query { user, right, source }: &Query<'_>) -> (bool, String) {
     if acl.is_whitelisted(None, *source) {
         (true, "the address is in globalWhiteRemoteAddresses".to_owned())
     } else if acl.secret(user).is_none() {
@@ -95,6 +100,6 @@ fn to_response(is_allowed: bool, reason: &str, source: IpAddr) -> Command {
     command
 }
 
-fn error(code: i32, remark: String) -> Command {
+fn error_response(code: i32, remark: String) -> Command {
     Command { code, remark: Some(remark), ..Command::default() }
 }

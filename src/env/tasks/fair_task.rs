@@ -3,8 +3,8 @@
 //!
 //! ```text
 //! woken: counted as waiting ─> polled: may it run? ── yes ─> runs, its share is charged for the time
-//!                                ^                └ no ─> to the end of the queue ─┐
-//!                                └─────────────────────────────────────────────────┘
+//!                                ^                └ no ─> deferred: sent to the end of the run queue ─┐
+//!                                └────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Tokio keeps the task that a thread woke last in that thread's LIFO slot, where no other thread can steal it. The
@@ -95,7 +95,8 @@ pub(super) fn mark_lifo_slot_empty() {
 /// Counts a task as waiting in its share, from its first wakeup until it runs.
 struct WakeTracker {
     share: Option<Arc<CpuShare>>,
-    /// Whether the task is currently counted as waiting.
+    /// Whether the task has been woken since it last ran, and so is counted as waiting. It also stays set once the task
+    /// has been dropped.
     is_woken: AtomicBool,
     /// The runtime's own waker, which stays the same while the task lives.
     runtime_waker: OnceLock<Waker>,
@@ -162,7 +163,7 @@ impl Wake for WakeTracker {
 }
 
 impl Drop for ScheduleState {
-    /// Leaves the task marked as woken, so that waking a finished task does not count it as waiting.
+    /// Stops counting the task as waiting, but leaves `is_woken` set, so that a later wakeup does not count it again.
     fn drop(&mut self) {
         self.tracker.stop_waiting(true);
     }

@@ -40,7 +40,8 @@ impl TlsFileContents {
     }
 }
 
-/// Builds a TLS configuration from the files and puts it into use. On an error, the current one stays in use.
+/// Builds a TLS configuration from the files and puts it into use. On an error, the current configuration stays in
+/// use.
 type ApplyContents = Box<dyn Fn(&TlsFileContents) -> Result<(), TlsError> + Send + Sync>;
 
 /// The certificate, key and trust files of one server or client.
@@ -111,6 +112,7 @@ impl TlsFiles {
         if self.paths.is_empty() {
             return;
         }
+        // The share of the I/O pool has weight 1 and allows one job at a time.
         let (files, disk, tasks, pool) =
             (Arc::clone(self), Arc::clone(&env.disk), env.tasks.clone(), env.pool.create_share(1, 1));
         let reload = async move {

@@ -18,7 +18,7 @@ pub struct UserInfo {
     /// `Super` or `Normal`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_type: Option<String>,
-    /// The name. In a request, Java takes it from the header instead.
+    /// The user's name. A Java broker ignores this field in a request and uses the name in the request header.
     pub username: String,
 }
 

@@ -12,7 +12,8 @@ pub(super) enum Value<T> {
     Double(f64),
 }
 
-/// The error when a property cannot be converted to the type that it is compared with. The message is filtered out.
+/// The error when a property cannot be converted to the type that it is compared with. The consumer does not
+/// receive the message that has the property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a property cannot be converted to the type that it is compared with")]
 pub struct Incomparable;

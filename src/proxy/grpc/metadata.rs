@@ -1,6 +1,6 @@
 //! The request headers that the Proxy uses. The `h2` crate would copy and hash each name and value, so these headers
-//! are extracted from the incoming frames before `h2` sees them. They wait in a queue until `h2` yields the stream that
-//! they belong to. This module does no I/O.
+//! are extracted from the incoming frames before `h2` sees them. The extracted values wait in a queue until `h2` yields
+//! the stream that they belong to. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -77,6 +77,7 @@ fn parse_address(text: &str) -> Option<IpAddr> {
 /// skips those that it refuses.
 #[derive(Default)]
 pub struct PendingMetadata {
+    /// Stream ids with their headers, in ascending order of id.
     waiting: VecDeque<(u32, CallMetadata)>,
     highest_stream_id: u32,
 }

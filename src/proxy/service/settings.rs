@@ -22,7 +22,8 @@ use crate::proxy::{Error, Shared};
 const DEFAULT_RETRY_SECONDS: [i64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1_200, 1_800, 3_600, 7_200];
 
-/// The maximum encoded size of one client's settings. They take many times as much memory once decoded.
+/// The maximum encoded size of one client's settings. The limit is low because decoded settings take many times as
+/// much memory.
 const SETTINGS_BYTES_MAX: usize = 128 * 1024;
 
 /// Completes the `settings` that a client has sent with the values that the server decides, such as the retry policy.
@@ -85,8 +86,8 @@ async fn complete_consumer_settings(
     let (options, group_name) = (&shared.options, required_group(&subscription.group)?.to_owned());
     let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
-        // An invalid filter is skipped here and rejected only when it is used. If the settings were rejected instead,
-        // some clients would wait forever for the server's settings.
+        // An invalid filter is skipped here and rejected only when it is used. If the Proxy rejected the client's
+        // settings instead, some clients would wait forever for the server's settings.
         topics.extend(
             filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok(),
         );

@@ -3,8 +3,8 @@
 //! All replicas therefore have the same lite topics, regardless of their clocks.
 //!
 //! Such a record is a message in queue [`LITE_DELETIONS_QUEUE`] of the system topic [`topic_name::LITE_JOURNAL`]. Its
-//! body has one [`LiteDeletion`] on each line. Java brokers and older mqcontainer releases store it but ignore it, and
-//! keep expiring lite topics on their own.
+//! body has one [`LiteDeletion`] on each line. Java brokers and older mqcontainer releases store the record but
+//! ignore it, and keep expiring lite topics on their own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,8 +69,8 @@ impl fmt::Display for LiteDeletion<'_> {
 /// and the number of entries that it held in memory. The caller must schedule the deletion of their files.
 ///
 /// A master may already have appended later messages whose offsets continue a removed queue. That queue is then
-/// recreated at those offsets instead of restarting at 0. `offset_source` shows whether this is possible: it is `Local`
-/// or `Inherited` on a master.
+/// recreated at those offsets instead of restarting at 0. Such messages can exist only if
+/// `offset_source` is `Local` or `Inherited`, which means that this broker is the master.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL
         || record.queue_id != LITE_DELETIONS_QUEUE

@@ -42,7 +42,8 @@ pub(super) async fn get(arguments: GetArguments, admin: &AdminClient, out: &mut 
     Ok(())
 }
 
-/// Describes `broker` as a master, or as the slave of another broker in `cluster`.
+/// Returns the heading above the configuration of `broker`: its address and role and, for a slave, the address of its
+/// master in `cluster`.
 fn role_title(broker: &Broker, cluster: &[Broker]) -> String {
     if broker.is_master() {
         return format!("Master: {}", broker.address);

@@ -13,11 +13,11 @@ use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// How long a query waits before it is rejected and the client retries. This is less than the clients' 3 s request
-/// timeout.
+/// How long a query or reset waits before it is rejected and the client retries. This is less than the clients' 3 s
+/// request timeout.
 const WAIT_MILLIS: i64 = 2_000;
 
-/// The most queries that may wait. The same limit applies to offset resets.
+/// The maximum number of waiting queries. The same limit applies separately to offset resets.
 const WAITING_MAX: usize = 10_000;
 
 /// The waiting queries and offset resets, oldest first.
@@ -85,7 +85,7 @@ impl DeferredQueries {
         self.resets.pop_front().map(|reset| (reset.lookup, context.view.dispatched() >= reset.acknowledged_end))
     }
 
-    /// Returns when the oldest reset must be handled.
+    /// Returns when the oldest reset is due: now if its lookup can start, and otherwise when it times out.
     pub(super) fn next_reset_deadline(&self, context: &BrokerContext) -> Option<Moment> {
         let oldest = self.resets.front()?;
         Some(if context.view.dispatched() >= oldest.acknowledged_end { context.time.steady } else { oldest.deadline })

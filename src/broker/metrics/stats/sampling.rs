@@ -2,8 +2,8 @@
 //!
 //! A round of sampling proceeds in slices, between which the broker serves requests. A *key* is a topic or a
 //! topic-group pair. Each of a key's counters keeps samples for three windows: the last minute, hour and day. The day
-//! window is sampled once an hour. That round also discards the samples of *idle* keys, whose counters have not changed
-//! for `IDLE_EXPIRY_MILLIS`.
+//! window is sampled once an hour. That hourly round also discards the samples of *idle* keys, whose counters have not
+//! changed for `IDLE_EXPIRY_MILLIS`.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -21,8 +21,9 @@ const SLICE_KEYS_MAX: usize = 2_048;
 pub(super) struct SamplingRound {
     /// The windows that this round samples.
     due: DueWindows,
-    /// The last topic sampled so far. The next slice starts after it, and likewise after `last_pair`.
+    /// The last topic sampled so far. The next slice starts after it.
     last_topic: Option<Arc<str>>,
+    /// The last topic-group pair sampled so far. The next slice starts after it.
     last_pair: Option<TopicGroup>,
 }
 
@@ -49,7 +50,7 @@ impl SamplingRound {
 
 impl Stats {
     /// Samples the next slice of the round in progress. An idle key is removed if `exists` reports that its topic or
-    /// pair is gone. Otherwise it loses only its windowed counters and keeps its cumulative totals.
+    /// pair is gone. Otherwise the key loses only its windowed counters and keeps its cumulative totals.
     pub(super) fn continue_sampling(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         let Some(mut round) = self.sampling.take() else { return };
         let unsampled_range = (round.last_topic.clone().map_or(Unbounded, Excluded), Unbounded);

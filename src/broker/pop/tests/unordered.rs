@@ -1,8 +1,9 @@
 //! Tests of unordered POP consumption: acks, invisible time and redelivery.
 //!
-//! `broker` takes configuration lines and the bodies of the messages to store in topic `t`. The group is `g`. Expected
-//! results list message bodies with one apostrophe per earlier delivery, so `c''` is the third delivery of `c`. A
-//! request with the header field `exactHandle` is valid only with the message's newest receipt handle.
+//! The helper `broker` takes configuration lines and the bodies of the messages to store in topic `t`. The consumer
+//! group is `g`. Expected results list message bodies with one apostrophe per earlier delivery, so `c''` is the third
+//! delivery of `c`. A request with the header field `exactHandle` is valid only with the message's newest receipt
+//! handle.
 //!
 //! Response codes: 0 is SUCCESS, 1 SYSTEM_ERROR, 13 MESSAGE_ILLEGAL, 17 TOPIC_NOT_EXIST, 23 SUBSCRIPTION_PARSE_FAILED,
 //! 29 INVALID_PARAMETER, 208 NO_MESSAGE and 210 POLLING_TIMEOUT.
@@ -116,24 +117,24 @@ fn initial_offset_of_a_new_group_matches_java() {
 #[test]
 fn invalid_requests_are_rejected_with_a_reason() {
     let test_broker = &mut broker("", &["a"]);
-    let mut check = |code, fields: &[(&str, &str)], expected: i32, expected_remark: &str| {
+    let mut assert_rejected = |code, fields: &[(&str, &str)], expected: i32, expected_remark: &str| {
         let Command { code, remark, .. } = call(test_broker, code, fields);
         assert!(
             code == expected && remark.as_ref().unwrap().contains(expected_remark),
             "{fields:?}: {code} {remark:?}"
         );
     };
-    check(request::POP_MESSAGE, &[("maxMsgNums", "33")], 29, "32 messages at most");
-    check(request::POP_MESSAGE, &[("topic", "u")], 17, "topic[u] not exist");
-    check(request::POP_MESSAGE, &[("queueId", "2")], 29, "has 2 queues");
-    check(request::POP_MESSAGE, &[("exp", "||")], 23, "names no tag");
-    check(request::POP_MESSAGE, &[("expType", "SQL92"), ("exp", "a = 1")], 1, "enablePropertyFilter");
-    check(request::POP_MESSAGE, &[("bornTime", "1")], 210, "pop message is timeout too much");
+    assert_rejected(request::POP_MESSAGE, &[("maxMsgNums", "33")], 29, "32 messages at most");
+    assert_rejected(request::POP_MESSAGE, &[("topic", "u")], 17, "topic[u] not exist");
+    assert_rejected(request::POP_MESSAGE, &[("queueId", "2")], 29, "has 2 queues");
+    assert_rejected(request::POP_MESSAGE, &[("exp", "||")], 23, "names no tag");
+    assert_rejected(request::POP_MESSAGE, &[("expType", "SQL92"), ("exp", "a = 1")], 1, "enablePropertyFilter");
+    assert_rejected(request::POP_MESSAGE, &[("bornTime", "1")], 210, "pop message is timeout too much");
     let ack_fields = |queue, offset, handle| [("queueId", queue), ("offset", offset), ("extraInfo", handle)];
-    check(request::ACK_MESSAGE, &ack_fields("0", "0", "0 x"), 1, "the handle is \"0 x\"");
-    check(request::ACK_MESSAGE, &ack_fields("0", "5", "0 1 1 0 0 b 0 5"), 208, "goes from 0 to 1");
-    check(request::ACK_MESSAGE, &ack_fields("-1", "0", "0 1 1 0 0 b 0 0"), 13, "no queue -1");
-    check(request::BATCH_ACK_MESSAGE, &[], 208, "no acks");
+    assert_rejected(request::ACK_MESSAGE, &ack_fields("0", "0", "0 x"), 1, "the handle is \"0 x\"");
+    assert_rejected(request::ACK_MESSAGE, &ack_fields("0", "5", "0 1 1 0 0 b 0 5"), 208, "goes from 0 to 1");
+    assert_rejected(request::ACK_MESSAGE, &ack_fields("-1", "0", "0 1 1 0 0 b 0 0"), 13, "no queue -1");
+    assert_rejected(request::BATCH_ACK_MESSAGE, &[], 208, "no acks");
 }
 
 #[test]
@@ -197,7 +198,8 @@ fn priority_factor_sets_the_share_of_pops_served_by_priority() {
         broker.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
     }
     // `factor` is the percentage of pops that respect priority, and `expected` is how many of 100 pops get a message of
-    // the higher priority. The other pops alternate between the two queues, so about half of them get one too.
+    // the higher priority. The other pops alternate between the two queues, so about half of them get such a
+    // message too.
     for (factor, expected) in [("100", 100), ("60", 80), ("0", 50)] {
         let group = format!(r#"{{"groupName":"{factor}","attributes":{{"+priority.factor":"{factor}"}}}}"#);
         assert_eq!(broker.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);

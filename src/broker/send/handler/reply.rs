@@ -105,7 +105,8 @@ impl Core {
         Ok(())
     }
 
-    /// Handles the result of appending a reply to the commit log.
+    /// Handles the result of appending a reply to the commit log, and responds to the replier. `elapsed` is recorded as
+    /// the put latency unless the response must wait for the flush or replication.
     pub(in crate::broker) fn on_reply_stored(
         &mut self,
         elapsed: Duration,
@@ -123,6 +124,7 @@ impl Core {
         // Report a failed push without waiting for the flush. If that wait timed out, the push error would be replaced
         // by FLUSH_DISK_TIMEOUT, which clients treat as success.
         let must_wait = push_result.is_ok() && !durability.is_immediate();
+        // The gate is the condition that must hold before the response is sent.
         let gate =
             if must_wait { ResponseGate::Stored { durability, end: appended.end } } else { ResponseGate::Immediate };
         if !must_wait {

@@ -4,7 +4,7 @@
 struct Endpoint {
     name: &'static str,
     purpose: &'static str,
-    /// The fields of the response or, for a list, of each item.
+    /// The name and meaning of each field of the response or, for a list, of each item.
     fields: &'static [(&'static str, &'static str)],
 }
 

@@ -1,4 +1,5 @@
-//! The metrics snapshots of all brokers, and the data that is derived from them once per collection.
+//! The metrics sample behind the JSON API: a snapshot of every broker, and the totals that are computed from those
+//! snapshots. The sample is cached and shared between requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -221,7 +221,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
         self.0.abandon_field();
         Ok(())
     }
-    /// No header field of RocketMQ is an object or a list; it is skipped like an unknown key.
+    /// RocketMQ has no header field whose value is an object or a list, so such a field is skipped like an unknown key.
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         self.0.abandon_field();
         while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}

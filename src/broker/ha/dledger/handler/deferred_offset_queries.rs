@@ -5,9 +5,9 @@
 //! in this state, because the NameServers may still list it as the leader from before the restart. Such queries
 //! therefore wait until the member has dispatched everything committed before the current term.
 //!
-//! In DLedger and Controller mode, a master may also acknowledge a send before it is dispatched. An offset reset waits
-//! for that dispatch. Otherwise, a reset to the end of the queue would land before the message, and the group would
-//! still receive it.
+//! In DLedger and Controller mode, a master may also acknowledge a send before the message is dispatched. An offset
+//! reset waits for that dispatch. Otherwise, a reset to the end of the queue would set the offset before the message,
+//! and the consumer group would still receive the message.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
@@ -115,7 +115,7 @@ pub(crate) fn must_defer_query(
     let needs_max_offset = match requirement {
         // A query for the min or max offsets of queues.
         Requirement::Ends => true,
-        // A consumer offset request. It needs the max offset only if the group has no committed offset.
+        // A consumer offset request. It needs the max offset only if the consumer group has no offset for the queue.
         Requirement::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
             consumer_state.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()
         }),
