@@ -51,6 +51,7 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
 }
 
 /// Builds the Controller's options. If the options are invalid, adds the errors to `diagnostics` and returns `None`.
+/// `container` holds the values of `[container]`, which supply the default `bindAddress`.
 pub(super) fn build(
     table: &RawTable,
     container: &Values,
@@ -80,6 +81,7 @@ fn find_contradiction(values: &Values, peers: &[Peer]) -> Option<(&'static str, 
             format!("{PEERS_KEY} has {} members: a group of Controllers has 1 to {PEERS_MAX}", peers.len()),
         ));
     }
+    // The file may not exist yet, so `is_toml` gets no content and judges by the extension alone.
     if values.optional_path(CONFIG_STORE_PATH_KEY).is_some_and(|file| is_toml(&file, "")) {
         return Some((
             CONFIG_STORE_PATH_KEY,

@@ -55,7 +55,7 @@ pub(super) struct Replica {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Master {
     pub(super) id: i64,
-    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which takes no lease.
+    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which uses no lease.
     #[serde(rename = "life")]
     pub(super) incarnation: Option<i64>,
     /// The longest lease that any Controller leader grants this master.
@@ -79,18 +79,20 @@ impl Group {
         self.replica(self.master_id()?).map(|replica| replica.address.as_str())
     }
 
+    /// Inserts a replica, keeping `replicas` sorted by id.
     pub(super) fn add(&mut self, replica: Replica) {
         self.last_id = self.last_id.max(replica.id);
         self.replicas.insert(self.replicas.partition_point(|other| other.id < replica.id), replica);
     }
 
+    /// Replaces the SyncStateSet and increments its epoch.
     pub(super) fn set_in_sync(&mut self, ids: Vec<i64>) {
         self.in_sync = ids;
         self.in_sync_epoch = self.in_sync_epoch.saturating_add(1);
     }
 
-    /// Removes the master and starts a new epoch. The SyncStateSet is kept, because it determines the eligible
-    /// successors.
+    /// Removes the master and increments `master_epoch`. The SyncStateSet is kept, because it determines the
+    /// eligible successors.
     pub(super) fn clear_master(&mut self) {
         self.master = None;
         self.master_epoch = self.master_epoch.saturating_add(1);

@@ -56,6 +56,7 @@ pub struct Raft {
     pub(super) saved_hard_state: HardState,
     /// The hard state that is being written, if a save is in progress.
     saving: Option<HardState>,
+    /// When a failed save of the hard state is retried. No save starts before then.
     save_retry_at: Option<Moment>,
     pub(super) state: State,
     /// The leader of the term, as far as known.
@@ -87,8 +88,9 @@ pub struct Raft {
     reported_committed: PhysicalOffset,
     /// Messages that are sent once the hard state on which they depend is on disk.
     awaiting_save: Vec<(MemberId, Message)>,
+    /// Messages that are ready to send. `emit_actions` turns them into actions.
     outbox: Vec<(MemberId, Message)>,
-    members_changed: bool,
+    has_unreported_membership: bool,
 }
 
 impl Raft {
@@ -144,7 +146,7 @@ impl Raft {
             reported_committed: committed,
             awaiting_save: Vec::new(),
             outbox: Vec::new(),
-            members_changed: false,
+            has_unreported_membership: false,
         }
     }
 
@@ -351,8 +353,8 @@ impl Raft {
         self.election_at = now.plus(wait);
     }
 
-    /// Adopts a membership from another member if it is newer. A leader never does, because its own membership is the
-    /// newest of its term.
+    /// Adopts a membership from another member if it is newer. A leader never adopts one, because its own membership is
+    /// the newest of its term.
     pub(super) fn adopt_membership(&mut self, now: Moment, membership: Membership) {
         let is_newer = membership.id > self.hard_state.membership.id && !matches!(self.state, State::Leader(_));
         if !is_newer || self.should_ignore_leader(now, self.hard_state.term, &membership) {
@@ -391,7 +393,7 @@ impl Raft {
             self.outbox.append(&mut self.awaiting_save);
         }
         if self.saved_hard_state.membership != before.membership {
-            self.members_changed = true;
+            self.has_unreported_membership = true;
             self.on_membership_saved(now);
         }
         self.count_own_vote(now);
@@ -412,7 +414,7 @@ impl Raft {
         }
         self.clear_log_loss_if_caught_up(log);
         self.report_role(actions);
-        if std::mem::take(&mut self.members_changed) {
+        if std::mem::take(&mut self.has_unreported_membership) {
             actions.push(Action::MembershipChanged { membership: self.saved_hard_state.membership.clone() });
         }
         if self.hard_state != self.saved_hard_state

@@ -42,6 +42,7 @@ pub(super) struct LeaderState {
     /// responded yet. New voters thus have one election timeout to respond before the leader steps down for lack of a
     /// majority.
     pub(super) membership_effective_at: Moment,
+    /// `None` until the term's marker has been appended.
     pub(super) term_start: Option<TermStart>,
     /// Durable offset of the leader's own log, as reported in this term.
     pub(super) durable: PhysicalOffset,
@@ -167,6 +168,7 @@ impl Raft {
     /// Handles [`super::Event::Matched`]: up to `end`, `member` has the same log as the leader of `term`.
     pub(super) fn on_matched(&mut self, member: MemberId, term: Term, end: PhysicalOffset) {
         let State::Leader(leader_state) = &mut self.state else {
+            // On a follower, the event reports how far its own log matches the leader's.
             if member == self.me {
                 self.on_log_verified(term, end);
             }
@@ -182,7 +184,7 @@ impl Raft {
         }
     }
 
-    /// Returns the offset that a majority of the voters has reached.
+    /// Returns the offset up to which a majority of the voters has the leader's log.
     pub(super) fn majority_matched_offset(&self, leader_state: &LeaderState) -> PhysicalOffset {
         let matched = leader_state.progress.iter().map(|(member, progress)| (*member, progress.matched)).collect();
         majority_matched(&self.saved_hard_state.membership, self.me, leader_state.durable, &matched)

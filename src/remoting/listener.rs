@@ -1,4 +1,4 @@
-//! One listening port.
+//! A listening port of the remoting server: binding it, accepting connections and draining them at shutdown.
 //!
 //! A `Greeter` inspects each new connection first, for example to perform the TLS handshake. A `Driver` is the task of
 //! one connection. The sweep is the periodic check of all connections for timeouts. `owner` is the name of the broker
@@ -73,9 +73,9 @@ impl Listener {
         Listener { greeter, ..self }
     }
 
-    /// Serves until `tasks` is cancelled. It then stops accepting and reading, writes outstanding responses for at most
-    /// [`Limits::drain`](super::Limits::drain), and closes. All its tasks belong to `tasks`, so `tasks.ended()` waits
-    /// until the port and its connections are closed.
+    /// Serves until `tasks` is cancelled. The port then stops accepting and reading, writes outstanding responses for
+    /// at most [`Limits::drain`](super::Limits::drain), and closes. All its tasks belong to `tasks`, so `tasks.ended()`
+    /// waits until the port and its connections are closed.
     pub fn serve(self, owner: &Arc<str>, service: Arc<dyn Service>, transport: &Arc<Transport>, tasks: &Tasks) {
         let port = Port {
             local: self.local,
@@ -134,7 +134,7 @@ impl Port {
         self.open_connections.drain(self.transport.limits().drain).await;
     }
 
-    /// Runs the greeter in its own task, so that a slow peer delays no other.
+    /// Runs the greeter in its own task, so that a slow peer does not delay other connections.
     fn greet(&self, accepted: AcceptedConnection, greeter: Arc<dyn Greeter>) {
         let port = self.clone();
         self.tasks.spawn(TaskKind::Connection, &self.owner, async move {

@@ -17,7 +17,8 @@ use crate::remoting::{TlsClient, TlsClientOptions, TlsIdentity, Transport};
 /// The heading of these options in `--help`.
 const HEADING: &str = "Connection";
 
-/// Short enough to report an unreachable cluster within seconds. Java's clients use the same limit.
+/// The default time limit for each request. It is short enough to report an unreachable cluster within seconds. Java's
+/// clients use the same limit.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The NameServer of the built-in configuration, and the default of RocketMQ's own examples.
@@ -162,7 +163,7 @@ impl AccessOptions {
         let is_other_user = chosen_user.is_some() && file.access_key.is_some() && chosen_user != file.access_key;
         let access_key = chosen_user.or(file.access_key);
         let file_secret = file.secret_key.filter(|_| !is_other_user);
-        // A variable that Kubernetes fills from a secret file includes the file's final line break.
+        // If a Kubernetes Secret was created from a file, the variable includes that file's final line break.
         let env_secret = env_var("MQCONTAINER_SECRET_KEY").map(|key| key.trim_end_matches('\n').to_owned());
         let secret_key = env_secret.or(file_secret).map(Secret::new);
         let credentials = match (access_key, self.secret_key.clone().or(secret_key)) {
@@ -201,11 +202,12 @@ impl AccessOptions {
             verifies_host_name: self.tls_verify_host_name || file.tls_verify_host_name,
             ..TlsClientOptions::default()
         };
-        let is_requested = match env_var(host, "MQCONTAINER_TLS") {
+        let is_enabled_by_env_or_file = match env_var(host, "MQCONTAINER_TLS") {
             Some(text) => text.parse().map_err(|_| invalid("MQCONTAINER_TLS must be true or false"))?,
             None => file.tls,
         };
-        if !self.tls && !is_requested && options == TlsClientOptions::default() {
+        // Any TLS option, such as a CA file, also enables TLS.
+        if !self.tls && !is_enabled_by_env_or_file && options == TlsClientOptions::default() {
             return Ok(None);
         }
         TlsClient::new(&options)

@@ -12,7 +12,7 @@ pub(super) enum Caller {
     /// An enabled normal user.
     Normal,
     /// The request has no valid signature. This occurs only if the broker does not require authentication for the
-    /// request, because it would otherwise have been rejected earlier.
+    /// request. Otherwise, such a request is rejected before its caller is identified.
     Anonymous,
 }
 

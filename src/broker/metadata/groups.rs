@@ -104,7 +104,8 @@ impl Groups {
         json::from_java::<GroupsFile>(content).map(drop)
     }
 
-    /// Parses a `subscriptionGroup.json` written by Java or mqcontainer, and adds missing system groups.
+    /// Parses a `subscriptionGroup.json` written by Java or mqcontainer, and adds missing system groups. `content` is
+    /// `None` if the file does not exist.
     ///
     /// # Errors
     /// The content is not JSON of the expected shape.
@@ -162,7 +163,8 @@ impl Groups {
         self.table.get_key_value(name)
     }
 
-    /// Returns a group, first creating it with default settings if that is allowed (`findSubscriptionGroupConfig`).
+    /// Returns a group, first creating it with default settings if it is missing and may be created (Java:
+    /// `findSubscriptionGroupConfig`). A system group may be created even without `auto_create`.
     pub fn find_or_create(
         &mut self,
         now: Millis,
@@ -346,7 +348,8 @@ impl Table for Groups {
 
     fn mark_changed(&mut self, now: Millis) {
         self.versioning.version.next(now, self.versioning.version.state_version);
-        // The file holds only committed changes, so with an undo log it needs saving only once the change is committed.
+        // The file holds only committed changes. With the undo log enabled, the file therefore needs saving only once
+        // the change is committed.
         self.versioning.changes.record_change_if(!self.versioning.undo_log.is_enabled());
     }
 
@@ -366,6 +369,7 @@ impl Table for Groups {
     }
 }
 
+/// Replaces a group's forbidden topics. A group without any is removed from `table`.
 fn set_forbidden(table: &mut ForbiddenTopics, group: &str, topics: BTreeMap<String, i32>) {
     match topics.is_empty() {
         true => _ = table.remove_mut(group),

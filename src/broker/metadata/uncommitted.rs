@@ -40,6 +40,7 @@ pub struct UncommittedChanges {
     /// The responses produced while handling the current event, such as an admin request. They are held until that
     /// event's changes are committed.
     pub(in crate::broker) responses: Vec<(RequestId, Command)>,
+    /// The `PendingChange::sequence` of the next change.
     pub(in crate::broker) next_sequence: u64,
     /// Changes that are not committed, in log order.
     pub(in crate::broker) pending: VecDeque<PendingChange>,
@@ -80,6 +81,7 @@ impl UnsavedChanges {
         }
     }
 
+    /// Returns the commit log offset of the oldest change that is not known to be in the file.
     pub(in crate::broker) fn oldest(self) -> Option<PhysicalOffset> {
         self.oldest_unwritten.into_iter().chain(self.oldest_in_write).min()
     }

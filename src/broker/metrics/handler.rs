@@ -154,7 +154,7 @@ impl Core {
     }
 
     /// Collects the progress of the next pairs after `after` that have committed offsets. Returns the last pair
-    /// visited.
+    /// visited, or `None` if no pairs remain or this broker does not report lag.
     fn collect_progress(
         &mut self,
         after: Option<&TopicGroup>,
@@ -183,7 +183,7 @@ impl Core {
     }
 
     /// Collects the connections of the next groups after `after`, and their progress in topics without committed
-    /// offsets. Returns the last group visited.
+    /// offsets. Returns the last group visited, or `None` if no groups remain.
     fn collect_consumers(&mut self, after: Option<&Arc<str>>, chunk: &mut SnapshotChunk) -> Option<Arc<str>> {
         let mut last = None;
         for (name, group) in self.clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
@@ -205,6 +205,8 @@ impl Core {
         last
     }
 
+    /// Returns the offsets from which a pair's lag is computed. `group` holds the group's clients and subscriptions, if
+    /// known. Returns `None` if the topic does not exist, or if it is neither readable nor writable on this broker.
     fn group_progress(
         &self,
         pair: &TopicGroup,
@@ -227,6 +229,7 @@ impl Core {
         // Ignore the committed offsets of a broadcasting group. An offset reset may have stored offsets for it on the
         // broker, but the group's consumers never advance them.
         let committed = committed.filter(|_| default_offset != DefaultOffset::MaxOffset);
+        // For a lite topic, `name` is the name of its parent topic.
         let is_lite_topic = *name != pair.topic;
         let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);
         let in_flight = match is_lite {
@@ -248,8 +251,8 @@ impl Core {
 }
 
 impl HaState {
-    /// Returns whether this broker reports consumer lag. Only the replica that serves consumers does, so a slave
-    /// reports it only while its master is unreachable. A DLedger follower does not report it.
+    /// Returns whether this broker reports consumer lag. Only the replica that serves consumers reports the lag, so
+    /// a slave reports it only while its master is unreachable. A DLedger follower does not report it.
     fn reports_lag(&self, context: &BrokerContext) -> bool {
         self.performs_master_duties(context)
             || context.is_slave()
@@ -305,7 +308,8 @@ fn incoming_of_other_topics(metadata: &Metadata, stats: &Stats) -> Vec<TopicCoun
     MessageKind::ALL.map(|kind| topic_counts(&topic, false, kind, others[kind as usize])).into()
 }
 
-/// Collects the delivery counts of the next pairs after `after`. Returns the last pair visited.
+/// Collects the delivery counts of the next pairs after `after`. Returns the last pair visited, or `None` if no pairs
+/// remain.
 fn collect_outgoing(
     metadata: &Metadata,
     stats: &Stats,
@@ -373,6 +377,7 @@ fn expected_kind(topic: &str, config: &TopicConfig) -> Option<MessageKind> {
         return None;
     }
     Some(match config.attributes.get(MESSAGE_TYPE_ATTRIBUTE).map(String::as_str) {
+        // Retries reach a retry topic as delayed messages.
         _ if topic_name::is_retry(topic) => MessageKind::Delay,
         Some("DELAY") => MessageKind::Delay,
         Some("FIFO") => MessageKind::Fifo,

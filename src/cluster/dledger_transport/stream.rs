@@ -31,7 +31,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Minimum free buffer space for each read.
-const READ_BYTES: usize = 16 * 1024;
+const READ_CAPACITY_MIN: usize = 16 * 1024;
 
 /// Why a stream ended.
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +95,7 @@ pub(super) struct StreamTask {
     pub(super) greeting: Option<Greeting>,
     /// Outgoing envelopes. The stream ends when the sending half of this channel is dropped.
     pub(super) envelopes: Receiver<Envelope>,
+    /// This container's current roster, which is sent at the start and after each change.
     pub(super) roster: watch::Receiver<Arc<Roster>>,
     pub(super) events: Sender<Event>,
 }
@@ -143,7 +144,7 @@ async fn read_frames(
             events.send(Event::Frame { stream, frame }).await.map_err(|_| CloseCause::Unwanted)?;
         }
         // Grow the buffer with the data received, never by the untrusted length that a frame announces.
-        buffer.reserve(READ_BYTES);
+        buffer.reserve(READ_CAPACITY_MIN);
         match tokio::time::timeout(IDLE_TIMEOUT, reader.read_buf(&mut buffer)).await {
             Ok(Ok(0)) => return Err(CloseCause::Closed),
             Ok(Ok(_)) => {}
@@ -181,8 +182,8 @@ async fn write_frames(
                 }
                 while !batch.is_empty() {
                     let consumed_count = encode_frame(&batch, &mut bytes);
-                    // Envelopes are normally far smaller than a frame. If one does not fit by itself, `max(1)` drops
-                    // it.
+                    // Envelopes are normally far smaller than a frame. If the first envelope alone exceeds a frame,
+                    // `consumed_count` is 0, and `max(1)` discards that envelope so that the loop makes progress.
                     batch.drain(..consumed_count.max(1));
                 }
             }

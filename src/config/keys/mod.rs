@@ -71,7 +71,7 @@ impl Section {
         }
     }
 
-    /// The implemented keys.
+    /// Returns the keys of this section that mqcontainer implements.
     pub fn keys(self) -> impl Iterator<Item = &'static Key> {
         let tables: &[&[Key]] = match self {
             Section::Container => &[container::CONTAINER, tls::USE_TLS],
@@ -146,7 +146,7 @@ impl Section {
         self.obsolete_keys()
     }
 
-    /// Returns whether `name` is an implemented, refused, obsolete or Java-only key of this section.
+    /// Returns whether `name` is an implemented, fixed-value, obsolete or Java-only key of this section.
     #[must_use]
     pub fn knows(self, name: &str) -> bool {
         self.key(name).is_some()
@@ -166,7 +166,7 @@ impl Section {
         self.key(name)?.kind.read(&super::raw::RawValue::Text(text.to_owned()))
     }
 
-    /// Returns the title of another table that implements `name`, if any.
+    /// Returns the title of another section that implements `name`, if any.
     #[must_use]
     pub fn other_section_with(self, name: &str) -> Option<&'static str> {
         let mut others = Section::ALL.into_iter().filter(|other| *other != self);
@@ -278,7 +278,7 @@ pub enum Default {
     Required,
 }
 
-/// A key for which every value except `allowed` is refused. The key may also be absent.
+/// A fixed-value key: every value except `allowed` is refused. The key may also be absent.
 #[derive(Debug)]
 pub struct Refused {
     /// Java's spelling.
@@ -345,9 +345,9 @@ pub enum Kind {
     Members,
     /// A range of two durations in milliseconds, the shorter first, as a list or as one string separated by `;`.
     Span {
-        /// Minimum for both times.
+        /// Minimum for both durations.
         min: i64,
-        /// Maximum for both times.
+        /// Maximum for both durations.
         max: i64,
     },
     /// Hours of the day, 00 to 23, separated by `;`.

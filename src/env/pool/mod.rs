@@ -1,9 +1,9 @@
 //! The shared pool of I/O threads. Its size is fixed for the whole container, regardless of the number of brokers.
 //!
 //! ```text
-//! broker a --share a--> its jobs --\                         /-- thread 1
-//! broker b --share b--> its jobs ---> fair: by weight and ---+-- thread 2
-//! broker c --share c--> its jobs --/  by thread time used    \-- ...
+//! broker a --share a--> its jobs --\                    /-- thread 1
+//! broker b --share b--> its jobs ---> fair scheduler ---+-- thread 2
+//! broker c --share c--> its jobs --/                    \-- ...
 //! ```
 //!
 //! A share is one broker's part of the pool: it has a weight, and limits how many of the broker's jobs may be queued or
@@ -170,8 +170,8 @@ impl IoPool {
         }
     }
 
-    /// Returns the device (file system) that holds `path`. All shares of the pool use the same queue of fsync requests
-    /// for it.
+    /// Returns the device (file system) that holds `path`. Each device has one queue of fsync requests, which all
+    /// shares of the pool use.
     ///
     /// # Errors
     /// The path cannot be opened.

@@ -12,11 +12,11 @@ use tokio::sync::{Mutex, Semaphore};
 /// item, it blocks that thread for about a millisecond at most.
 pub const INLINE_ITEMS_MAX: usize = 256;
 
-/// The amount of JSON that counts as one item, so that up to 64 KiB are parsed on a thread of the runtime.
+/// The amount of JSON that counts as one item, so that at most 64 KiB are parsed on a thread of the runtime.
 const JSON_BYTES_PER_ITEM: usize = 256;
 
 /// The number of computations that the process runs at a time. Further ones wait in order of arrival.
-const THREADS: usize = 2;
+const DEFAULT_THREAD_COUNT: usize = 2;
 
 /// Work that owns its input, does no blocking I/O, and takes time in proportion to a number of items, such as the
 /// entries of a table.
@@ -75,7 +75,7 @@ pub struct ComputePool {
 
 impl Default for ComputePool {
     fn default() -> Self {
-        ComputePool::new(THREADS)
+        ComputePool::new(DEFAULT_THREAD_COUNT)
     }
 }
 
@@ -112,6 +112,7 @@ impl ComputePool {
 #[derive(Clone, Debug)]
 pub struct ComputeQueue {
     pool: ComputePool,
+    /// Locked while one of this queue's long computations is in the pool.
     running: Arc<Mutex<()>>,
 }
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Changes of subscriptions. Java: `LiteSubscriptionCtlRequestBody`.
+/// A list of changes to lite topic subscriptions. Java: `LiteSubscriptionCtlRequestBody`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
@@ -12,7 +12,7 @@ pub struct LiteSubscriptions {
     pub subscription_set: Vec<LiteSubscription>,
 }
 
-/// One change. Java: `LiteSubscriptionDTO`.
+/// One change to a client's subscription to lite topics. Java: `LiteSubscriptionDTO`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
@@ -71,7 +71,8 @@ pub enum OffsetKind {
     Policy,
     /// The value is a queue offset.
     Offset,
-    /// The value is a number of messages before the end of the queue.
+    /// The value is a number of messages to go back from the group's consumer offset, or from the end of the queue if
+    /// the group has no offset.
     TailN,
     /// The value is a timestamp.
     Timestamp,

@@ -143,6 +143,7 @@ fn classify_invalid_length(first: [u8; 4]) -> FrameError {
     const OTHER_PROTOCOL_PREFIXES: [&[u8; 4]; 10] =
         [b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"CONN", b"PRI ", b"PROX", b"\r\n\r\n"];
     match first {
+        // A TLS record of type handshake (0x16) with major version 3.
         [0x16, 0x03, ..] => FrameError::Tls,
         _ if OTHER_PROTOCOL_PREFIXES.contains(&&first) => {
             FrameError::OtherProtocol { first: String::from_utf8_lossy(&first).into_owned() }
@@ -155,6 +156,7 @@ fn word_at(input: &[u8], position: usize) -> Option<[u8; 4]> {
     input.get(position..)?.first_chunk().copied()
 }
 
+/// Removes a frame of `end` bytes from `input` and returns its body, which begins at `start`.
 fn take_body(input: &mut BytesMut, start: usize, end: usize) -> Body {
     if start == end {
         input.advance(end);
@@ -169,10 +171,11 @@ fn take_body(input: &mut BytesMut, start: usize, end: usize) -> Body {
 /// `command`. The pieces of the body can then follow in the same vectored write without being copied.
 ///
 /// The length word includes the body. The caller must keep the frame within [`MAX_FRAME`], because the peer would
-/// reject a longer one. For a broker's responses, its transfer limits ensure that. This function panics if the header's
-/// length needs more than 24 bits, so the caller must also limit the length of the remark.
+/// reject a longer one. A broker's transfer limits keep its responses within that size. This function panics if the
+/// header's length needs more than 24 bits, so the caller must also limit the length of the remark.
 pub fn encode_head(command: &Command, out: &mut BytesMut) {
     let start = out.len();
+    // Reserve space for the length word and the header word, which are filled in below.
     out.put_u64(0);
     match command.serialization {
         Serialization::Json => json::encode(command, out),

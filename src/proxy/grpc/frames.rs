@@ -65,6 +65,7 @@ impl FrameDecoder {
         if bytes.len() < PREFIX_BYTES {
             return Ok(None);
         }
+        // The compression flag is 0 for an uncompressed message and 1 for a compressed one.
         match (bytes.get_u8(), bytes.get_u32() as usize) {
             (2.., _) => Err(FrameError::UnsupportedCompression),
             (_, length) if length > limit => Err(FrameError::TooLong(length, limit)),
@@ -90,7 +91,7 @@ pub fn encode_frame(message: &impl Message) -> Vec<u8> {
 pub fn append_frame(message: &impl Message, out: &mut Vec<u8>) {
     let length = message.encoded_len();
     out.reserve(PREFIX_BYTES + length);
-    out.push(0);
+    out.push(0); // The compression flag: not compressed.
     out.extend_from_slice(&(length as u32).to_be_bytes());
     message.encode_raw(out);
 }

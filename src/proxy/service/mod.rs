@@ -49,11 +49,13 @@ const NAME_BYTES_MAX: usize = 255;
 const ILLEGAL_CHARACTERS: &str =
     "contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$; these are letters, digits, %, |, _ and -";
 
+/// Returns the name of a request's topic. Fails if the topic is missing or `checked_topic` rejects it.
 fn required_topic(topic: &Option<Resource>) -> Result<&str, Error> {
     let missing = || Error::refused(Code::IllegalTopic, "The specified topic is blank; the request names no topic");
     checked_topic(topic.as_ref().ok_or_else(missing)?)
 }
 
+/// Returns a topic's name. Fails if the name is invalid or that of a system topic, or if the namespace is too long.
 fn checked_topic(Resource { resource_namespace, name }: &Resource) -> Result<&str, Error> {
     topic_name::check_topic(name).map_err(|error| {
         let reason = match error {
@@ -77,6 +79,7 @@ fn checked_topic(Resource { resource_namespace, name }: &Resource) -> Result<&st
     Ok(name)
 }
 
+/// Returns the name of a request's consumer group. Fails if the name is missing, invalid or that of a system group.
 fn required_group(group: &Option<Resource>) -> Result<&str, Error> {
     let name = group.as_ref().map_or("", |group| &group.name);
     topic_name::check_group(name).map_err(|error| {
@@ -98,6 +101,8 @@ fn required_group(group: &Option<Resource>) -> Result<&str, Error> {
     Ok(name)
 }
 
+/// Returns the requested invisible time in milliseconds. Fails if it is below `min` or above the configured maximum. A
+/// maximum of 0 means no limit.
 fn checked_invisible_millis(shared: &Shared, requested: Option<api::Duration>, min: Duration) -> Result<i64, Error> {
     let (requested, min, max) =
         (requested.map_or(0, api::Duration::millis), millis(min), millis(shared.options.invisible_max));

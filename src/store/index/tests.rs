@@ -12,7 +12,7 @@ const SLOTS: u32 = 20_000;
 const FILE_TIMESTAMP: u64 = 20_260_101_000_000_000;
 
 /// Creates an index under `dir` whose files have space for `entries` items each.
-fn index(dir: &tempfile::TempDir, entries: u32) -> Index {
+fn create_index(dir: &tempfile::TempDir, entries: u32) -> Index {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     // `safe` is Java's `messageIndexSafe`, which has no effect.
     let options = KeyIndex { enabled: true, safe: false, hash_slots: SLOTS, entries };
@@ -24,7 +24,7 @@ fn index(dir: &tempfile::TempDir, entries: u32) -> Index {
 #[test]
 fn keys_are_found_after_writes_of_all_sizes() {
     let dir = tempfile::tempdir().unwrap();
-    let index = index(&dir, 15_000);
+    let index = create_index(&dir, 15_000);
     let mut expected: HashMap<i32, Vec<PhysicalOffset>> = HashMap::new();
     let mut sequence = 0;
     // The batch sizes cover these cases: fewer keys than the slot table has 4 KiB pages, more keys than that, more keys
@@ -32,7 +32,7 @@ fn keys_are_found_after_writes_of_all_sizes() {
     for count in [1, 7, 300, 10_000, 0, 20_000, 3] {
         for _ in 0..count {
             sequence += 1;
-            // Use 1,500 slots spread over the file, with three hashes per slot.
+            // Use 1,500 slots spread over the file, with three hashes per slot. The prime 7,919 shuffles their order.
             let hash = sequence * 7_919 % 1_500 * 13 + SLOTS.cast_signed() * (sequence / 1_500 % 3);
             let physical_offset = PhysicalOffset(i64::from(sequence) * 100);
             index.push(std::iter::once(Key { hash, physical_offset, store_time: Millis(physical_offset.0) }));
@@ -86,7 +86,7 @@ impl File for FailingFile {
 #[test]
 fn keys_are_found_after_partially_failed_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let index = index(&dir, 15_000);
+    let index = create_index(&dir, 15_000);
     let hashes = [3, 5_000, 19_000];
     let mut expected = Vec::new();
     let mut failed_rounds = 0;

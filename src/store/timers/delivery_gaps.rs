@@ -1,8 +1,8 @@
 //! Time ranges in which the timer wheel's delivery progress (the set of timers that count as delivered) is not
 //! accurate. This module does no I/O.
 //!
-//! A Java broker's progress is a single time, up to which all timers are delivered. A returning Java master may take
-//! over that time from this slave. If the slave lacks or has skipped some earlier timers, the master would then never
+//! A Java broker's progress is a single time, up to which all timers are delivered. A Java master that comes back
+//! online may copy that time from this slave. If the slave lacks or has skipped earlier timers, the master would never
 //! deliver them. This module records the time ranges of those timers, and the ranges in which a timer could be
 //! delivered twice.
 //!
@@ -47,13 +47,14 @@ impl InexactProgressRanges {
         }
     }
 
+    /// Encodes the three ranges, then the length and bytes of `processed_as_acting_master`, then a CRC32 of all these.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let escaped = self.processed_as_acting_master.encode();
+        let progress_bytes = self.processed_as_acting_master.encode();
         let times = [&self.not_replicated, &self.left_to_master, &self.rolled]
             .into_iter()
             .flat_map(|slots| [slots.start.0, slots.end.0]);
         let mut bytes: Vec<u8> =
-            times.chain([escaped.len() as i64]).flat_map(i64::to_be_bytes).chain(escaped).collect();
+            times.chain([progress_bytes.len() as i64]).flat_map(i64::to_be_bytes).chain(progress_bytes).collect();
         bytes.put_u32(crc32fast::hash(&bytes));
         bytes
     }
@@ -64,13 +65,13 @@ impl InexactProgressRanges {
         let mut next_range = || Some(Millis(fields.try_get_i64().ok()?)..Millis(fields.try_get_i64().ok()?));
         let (not_replicated, left_to_master, rolled) = (next_range()?, next_range()?, next_range()?);
         let len = usize::try_from(fields.try_get_i64().ok()?).ok()?;
-        let (escaped, mut rest) = fields.split_at_checked(len)?;
+        let (progress_bytes, mut rest) = fields.split_at_checked(len)?;
         let is_valid = crc32fast::hash(&bytes[..bytes.len() - rest.len()]) == rest.try_get_u32().ok()?;
         is_valid.then_some(InexactProgressRanges {
             not_replicated,
             left_to_master,
             rolled,
-            processed_as_acting_master: TimerProgress::decode(escaped)?,
+            processed_as_acting_master: TimerProgress::decode(progress_bytes)?,
         })
     }
 }

@@ -70,6 +70,7 @@ impl TimerUnit {
         let last_slot = timer::slot_of(store_time, precision_millis).plus(SPAN_SLOTS * precision_millis);
         let key_to_recall = properties.recalls;
         let (is_recall, is_beyond_span) = (key_to_recall.is_some(), slot > last_slot);
+        // The second argument of `Tick::new` selects the slot's second half.
         let is_in_first_half = properties
             .delivery_time(store_time)
             .is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));
@@ -102,6 +103,7 @@ impl TimerUnit {
         out.put_i64(self.physical_offset.0);
         out.put_u32(self.size);
         out.put_i32(self.topic_hash);
+        // Pack the queue offset and the four flags into 6 bytes, with the flags in the lowest bits.
         out.put_int(flags.into_iter().fold(self.queue_offset.0, |bits, flag| bits << 1 | i64::from(flag)), 6);
         out.extend(checksum(&out[start..]));
     }
@@ -137,6 +139,7 @@ impl TimerUnit {
     }
 }
 
+/// Returns a 16-bit checksum of a unit's fields other than `magic`.
 fn checksum(fields: &[u8]) -> [u8; 2] {
     let crc = crc32fast::hash(&fields[..MAGIC_AT]) ^ crc32fast::hash(&fields[MAGIC_AT + 4..]);
     let [high, low, ..] = crc.to_be_bytes();

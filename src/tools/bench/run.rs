@@ -88,6 +88,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     if let Some(path) = &common.json {
         write_json(&env, path, &report)?;
     }
+    // A consume run without errors may simply have found no messages, which is not a failure.
     if report.result.requests == 0 && (report.load == "send" || !report.result.errors.is_empty()) {
         return Err(Error::NothingDone { reasons: report::error_summary(&report.result.errors) });
     }
@@ -98,7 +99,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     }
 }
 
-/// Returns the files and environment variables from which connection settings are read.
+/// Returns the access to files and environment variables through which connection settings are read.
 fn host_env() -> HostEnv {
     HostEnv {
         read: Box::new(|path| SystemDisk.read(path)),
@@ -144,6 +145,7 @@ pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool)
     Ok(build_report(workload, env, settings, &targets, measurement))
 }
 
+/// Starts the workers of a load.
 async fn start(workload: &Workload, env: &Env) -> Result<RunningLoad, Error> {
     // Use a child task group, so that stopping this run does not cancel the tasks of other runs.
     let env = Env { tasks: env.tasks.child(), ..env.clone() };

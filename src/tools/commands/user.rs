@@ -131,7 +131,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
 }
 
-/// Prints the result of a change. A generated password is printed if any broker has it or may have it.
+/// Prints the result of a change. A generated password is printed if any broker has stored it or may have stored it.
 fn print_change(
     user: &str,
     generated_password: Option<Secret>,
@@ -157,6 +157,7 @@ fn print_change(
     generated_password.map_or(Ok(()), |password| out.line(format!("Password: {}", password.expose())))
 }
 
+/// Returns whether the broker may have stored the new password despite `error`.
 fn may_have_set_password(error: &admin::Error) -> bool {
     match error {
         admin::Error::Unconfirmed { .. } => true,

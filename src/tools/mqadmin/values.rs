@@ -1,4 +1,4 @@
-//! Parsers for the values of options.
+//! Parsers for the values of `mqadmin`'s command-line options.
 
 use std::collections::BTreeMap;
 

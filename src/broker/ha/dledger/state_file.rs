@@ -75,9 +75,10 @@ pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
     hard_state.is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending))
 }
 
-/// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next. The
-/// consume queues and the index are removed when the store is opened. The Raft state keeps the discard marked as
-/// pending until `open_raft_state` runs, so a discard that a crash interrupts is repeated.
+/// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next.
+/// Does nothing unless the Raft state in `path` marks the discard as pending. The consume queues and the index are
+/// removed when the store is opened. The mark stays until `open_raft_state` runs, so a discard that a crash interrupts
+/// is repeated.
 ///
 /// # Errors
 /// Returns [`StateFileError::Io`] if the files cannot be removed.
@@ -128,7 +129,7 @@ pub fn open_raft_state(
     // Only a leader creates a membership with a term above 0. A member that has saved one has therefore had that
     // leader's epoch in its log, so a log without epochs must have been emptied since.
     let was_log_emptied = newest_epoch.is_none() && hard_state.membership.id.term > Term(0);
-    // A pending discard has been carried out by now.
+    // `discard_log_if_pending` has already run, so `DiscardPending` means that the whole log has been discarded.
     let suspected_loss = if was_log_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending) {
         Some(SuspectedLogLoss::AnyData)
     } else {
@@ -146,8 +147,8 @@ pub fn open_raft_state(
 }
 
 /// Returns the Raft state to start with: the saved one or a new one, with a term that is at least `newest_epoch`. An
-/// epoch above the saved term was written in master-slave mode, so the term then starts `TERM_GAP_AFTER_EPOCHS` above
-/// it.
+/// epoch above the saved term was written in master-slave mode. In that case, the term is set to that epoch plus
+/// `TERM_GAP_AFTER_EPOCHS`.
 fn initial_hard_state(saved: Option<HardState>, newest_epoch: Option<Term>, config: &Dledger) -> HardState {
     let is_newer_than_saved_term = |newest_epoch: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest_epoch);
     let first_term = newest_epoch
@@ -182,6 +183,7 @@ mod tests {
     use super::*;
     use crate::config::Peer;
 
+    /// Returns the configuration of member 2 in a group with the members 0, 1 and 2.
     fn config(learners: &[u32]) -> Dledger {
         let peer = |member| Peer { member, address: format!("127.0.0.1:{}", 10_000 + member) };
         Dledger {
@@ -203,7 +205,7 @@ mod tests {
     }
 
     /// Checks the initial state, given the state found in the file and the number of the log's newest epoch.
-    fn check(found: Option<HardState>, newest: Option<i32>, expected: HardState) {
+    fn assert_initial_state(found: Option<HardState>, newest: Option<i32>, expected: HardState) {
         assert_eq!(initial_hard_state(found, newest.map(Term), &config(&[])), expected);
     }
 
@@ -217,12 +219,12 @@ mod tests {
             membership: membership.clone(),
             suspected_log_loss: log_loss,
         };
-        check(None, None, new_state(0));
-        check(None, Some(7), new_state(1_007));
-        check(Some(saved(7, Some(1))), Some(7), saved(7, Some(1)));
-        check(Some(saved(7, Some(1))), None, saved(7, Some(1)));
+        assert_initial_state(None, None, new_state(0));
+        assert_initial_state(None, Some(7), new_state(1_007));
+        assert_initial_state(Some(saved(7, Some(1))), Some(7), saved(7, Some(1)));
+        assert_initial_state(Some(saved(7, Some(1))), None, saved(7, Some(1)));
         // The store has been used in master-slave mode since the state was saved.
-        check(Some(saved(7, Some(1))), Some(9), saved(1_009, None));
+        assert_initial_state(Some(saved(7, Some(1))), Some(9), saved(1_009, None));
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The actor's I/O in Controller mode: writing state files, pointing replication at a new master, and publishing status
 //! to the container.
 //!
-//! `Replica` is this broker's Controller mode state, and a `Term` is a
-//! master epoch.
+//! `Replica` is this broker's Controller mode state, and a `Term` is a master epoch.
 
 use std::path::PathBuf;
 
@@ -36,7 +35,7 @@ impl ActorHost {
     }
 
     /// Publishes the replica's status to the container. If this broker was asked to hand over its master role before a
-    /// shutdown, also signals when that has finished.
+    /// shutdown, also signals `handover_waiter` once the handover has finished.
     pub(super) fn publish_controller_mode_status(&mut self, core: &Core) {
         if let Some(done) =
             self.handover_waiter.take_if(|_| core.ha.controller_replica().is_none_or(Replica::is_ready_to_stop))

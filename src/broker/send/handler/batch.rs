@@ -62,7 +62,8 @@ pub(crate) fn prepare_for_store(
 }
 
 /// Records each message of a batch in the stats of the topic that stores it. `sent_to` is the topic that the producer
-/// named. A delayed message is stored in a system topic, and is counted for `sent_to` only when it is delivered.
+/// named, and `stored_topics` has the topic of each stored message. A delayed message is stored in a system topic, and
+/// is counted for `sent_to` only when it is delivered.
 pub(crate) fn record_stats(
     stats: &mut Stats,
     context: &BrokerContext,

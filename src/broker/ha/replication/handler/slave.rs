@@ -66,7 +66,8 @@ pub struct LocalLog {
     pub end: PhysicalOffset,
     /// The offset up to which consumers may have read the log.
     pub confirmed: PhysicalOffset,
-    /// The store times of the oldest and the newest message that the truncation would remove.
+    /// The store times of the oldest and the newest message that the truncation would remove. `None` if there is no
+    /// such message, or if the decision does not depend on store times.
     pub truncated_time_range: Option<(Millis, Millis)>,
     /// The end of the leader's commit log at the time when the leader reported the max offsets of its queues (the
     /// "queue ends"). `None` unless that report is saved on disk.
@@ -137,8 +138,9 @@ impl Core {
                 let master_is_java =
                     self.ha.controller_replica().is_some_and(|replica| replica.replication_state().master_is_java);
                 match local.truncated_time_range {
-                    // The truncation would remove the whole log, and more than a power failure can explain. This
-                    // happens if an empty replica was elected while this one, which has the group's history, was down.
+                    // The truncation would remove the whole log, which spans more time than a power failure can lose.
+                    // This happens if an empty replica was elected while this one, which has the group's history, was
+                    // down.
                     Some((oldest, newest))
                         if to <= local.first && newest.since(oldest) > POWER_FAILURE_LOSS_MILLIS_MAX =>
                     {
@@ -148,6 +150,7 @@ impl Core {
                     _ => ReplicationDecision::Truncate,
                 }
             }
+            // Master-slave mode, or Controller mode with a local epoch that is later than the master's.
             ReplicationRequest::Truncate { to } => match local.truncated_time_range {
                 None => ReplicationDecision::Truncate,
                 Some((oldest, newest)) if to > local.first && newest.since(oldest) <= POWER_FAILURE_LOSS_MILLIS_MAX => {
