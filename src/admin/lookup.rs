@@ -14,7 +14,7 @@ use crate::protocol::message_id;
 /// and paging through further results is unreliable. A result of this size is therefore treated as truncated.
 const INDEX_RESULTS_MAX: usize = 32;
 
-/// A result of this many bytes also counts as truncated, because brokers limit the size of a response.
+/// A result of at least this many bytes also counts as truncated, because brokers limit the size of a response.
 const INDEX_RESULT_BYTES_MAX: usize = 1 << 20;
 
 impl AdminClient {
@@ -34,6 +34,7 @@ impl AdminClient {
         self.query_offset(broker, command(request::SEARCH_OFFSET_BY_TIMESTAMP, |ext| header.encode(ext))).await
     }
 
+    /// Sends a request whose response holds a queue offset, and returns that offset. A negative offset becomes 0.
     async fn query_offset(&self, broker: &Broker, query: Command) -> Result<i64, Error> {
         let response = self.call(broker, query).await?;
         Ok(OffsetResponse::decode(&response.ext)
@@ -69,7 +70,7 @@ impl AdminClient {
         Some(Partial { value: messages, errors })
     }
 
-    /// Queries one broker's key index. `is_id` is whether `key` is a unique message id (index type `U`) rather than a
+    /// Queries one broker's key index. `is_id` says that `key` is a unique message id (index type `U`) rather than a
     /// message key (`K`). Returns `None` if the result may be truncated.
     async fn query_index(
         &self,
@@ -107,6 +108,7 @@ impl AdminClient {
         let reads = replica_groups.into_iter().map(|group| async move {
             Message::decode_all(&group.primary, &self.call(&group.primary, view_request.clone()).await?.body.to_bytes())
         });
+        // Failed reads are ignored, because a broker may have the same port without holding the message.
         concurrently(reads.collect()).await.into_iter().flatten().flatten().collect()
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! Operators send the same requests as to a Java broker, which accepts every key. To accept as many of them as
 //! possible, each key is either applied at once, saved for the next start, or skipped because it has no effect here.
-//! The whole request is refused if a key is blacklisted or invalid, or if none of these three treatments is allowed for
-//! it.
+//! The whole request is refused if any key is blacklisted, is invalid or allows none of these three treatments.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -104,7 +103,7 @@ impl BrokerUpdate {
         !self.skipped.is_empty() || !self.not_saved.is_empty()
     }
 
-    /// Returns what the response says about the request if the file cannot be written.
+    /// Returns the remark for the response if the broker's file cannot be written.
     pub(crate) fn remark_on_failed_write(&self) -> String {
         let keys: Vec<&str> = self.after_restart.iter().map(|change| change.key).collect();
         match (keys.is_empty(), self.applied.is_empty()) {
@@ -119,7 +118,9 @@ impl BrokerUpdate {
 enum Treatment {
     /// [`Broker::update`] applies the value, or gives the reason for refusing it.
     ApplyOrRefuse,
+    /// The value is only written to the broker's file, and takes effect at the next start.
     SaveForRestart(Change, Entry),
+    /// The key is ignored, because it has no effect in mqcontainer.
     Skip,
     /// Refused, because the key configures the whole process and its value can be validated only by starting the
     /// process.
@@ -129,13 +130,14 @@ enum Treatment {
 }
 
 impl Broker {
-    /// Handles the properties in `text` as an operator's request.
+    /// Decides how to treat each property in `text`, the body of an operator's request. Changes neither `self` nor any
+    /// file.
     ///
     /// # Errors
     /// Returns every problem with the request. In that case nothing changes.
     pub(crate) fn plan_update(&self, text: &str) -> Result<BrokerUpdate, Errors> {
         let entries = read_properties(&Path::new("request").into(), text).entries;
-        // As in a file, the last line of a key counts.
+        // As in a file, the last value wins if a key is repeated.
         let request: BTreeMap<&str, &RawEntry> = entries.iter().map(|entry| (entry.key.as_str(), entry)).collect();
         let request_has_known_key = request.keys().any(|name| Section::Broker.knows(name));
         let (mut immediate, mut after_restart, mut skipped) = (BTreeMap::new(), Vec::new(), Vec::new());

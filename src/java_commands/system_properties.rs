@@ -32,6 +32,7 @@ impl SystemProperties {
         )
     }
 
+    /// Returns a property's value. An empty value counts as not set.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }

@@ -159,7 +159,8 @@ pub async fn start_with_credentials(
     env: &Env,
     transport: &Arc<Transport>,
 ) -> Result<Handle, StartError> {
-    let share = env.pool.create_share(1, WRITES_MAX);
+    let share_weight = 1;
+    let share = env.pool.create_share(share_weight, WRITES_MAX);
     let files = Arc::new(Files::new(options.kv_config, Arc::clone(&env.disk)));
     let task_files = Arc::clone(&files);
     let pool_error =
@@ -334,7 +335,7 @@ impl NameServerTask {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
-                outcome = write_finished(&mut self.current_write) => self.end_write(&outcome),
+                outcome = wait_for_write(&mut self.current_write) => self.end_write(&outcome),
                 () = closed.added.notified() => self = self.on_connections_closed().await,
                 _ = self.scan_timer.tick() => self = self.on_scan_due().await,
                 Some(check) = self.finished_checks.recv() => {
@@ -351,12 +352,12 @@ impl NameServerTask {
             self.counts.topics.store(table.topic_count(), Ordering::Relaxed);
         }
         while self.current_write.is_some() {
-            let outcome = write_finished(&mut self.current_write).await;
+            let outcome = wait_for_write(&mut self.current_write).await;
             self.end_write(&outcome);
         }
     }
 
-    /// Runs `step`, which visits `topic_count` topics. If these are more than `INLINE_ITEMS_MAX`, the task's state
+    /// Runs `step`, which visits `topic_count` topics. If that count exceeds `INLINE_ITEMS_MAX`, the task's state
     /// moves to another thread and back, so that the runtime's thread can serve the brokers of this process meanwhile.
     async fn run_step(mut self, topic_count: usize, step: impl FnOnce(&mut Self) + Send + 'static) -> NameServerTask {
         if topic_count <= INLINE_ITEMS_MAX {
@@ -376,13 +377,14 @@ impl NameServerTask {
         for _ in 0..BATCH_MAX {
             let Some(queued) = first.take().or_else(|| self.requests.try_recv().ok()) else { break };
             let topic_count = self.core.topics_visited_by(&queued.request);
-            self = self.run_step(topic_count, |task| task.check_conflict_or_process(queued)).await;
+            self = self.run_step(topic_count, |task| task.process_unless_conflicting(queued)).await;
         }
         self
     }
 
-    /// Processes a request. A registration that conflicts with a registered master is checked first.
-    fn check_conflict_or_process(&mut self, queued: QueuedRequest) {
+    /// Processes a request. If it is a registration that conflicts with a registered master, starts a duplicate-master
+    /// check instead.
+    fn process_unless_conflicting(&mut self, queued: QueuedRequest) {
         let (table, connection) = (self.core.table(), queued.connection.id());
         let existing_master =
             registration(&queued).and_then(|registration| table.conflicting_master(registration, connection));
@@ -415,7 +417,7 @@ impl NameServerTask {
         match self.core.table().conflicting_master(registrant, queued.connection.id()).map(str::to_owned) {
             None => return self.process(queued),
             // A third master has registered meanwhile, so check again.
-            Some(other) if other != holder => return self.check_conflict_or_process(queued),
+            Some(other) if other != holder => return self.process_unless_conflicting(queued),
             Some(_) => {}
         }
         let (name, address) = (registrant.name.clone(), registrant.address.clone());
@@ -499,6 +501,7 @@ impl NameServerTask {
         self.apply_effects(effects);
     }
 
+    /// Removes the brokers whose connections have closed. Topics are visited only if there is such a broker.
     async fn on_connections_closed(self) -> NameServerTask {
         let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
         let table = self.core.table();
@@ -506,6 +509,7 @@ impl NameServerTask {
         self.run_step(topic_count, |task| task.remove_brokers_on(closed)).await
     }
 
+    /// Removes the brokers whose heartbeat has timed out. Topics are visited only if there is such a broker.
     async fn on_scan_due(self) -> NameServerTask {
         let (table, now) = (self.core.table(), self.env.clock.monotonic());
         let topic_count = if table.next_expiry().is_some_and(|expiry| expiry < now) { table.topic_count() } else { 0 };
@@ -562,6 +566,7 @@ impl NameServerTask {
         self.current_write = Some((Box::pin(write), waiting));
     }
 
+    /// Sends the responses that waited for the finished write, and starts the next write if one is needed.
     fn end_write(&mut self, outcome: &Result<(), String>) {
         let Some((_, waiting)) = self.current_write.take() else { return };
         for PendingResponse { file, reply, response, fails_if_not_written } in waiting {
@@ -595,7 +600,7 @@ fn registration(queued: &QueuedRequest) -> Option<&Registration> {
 }
 
 /// Waits for the write in progress; never completes if there is none.
-async fn write_finished(current_write: &mut Option<(WriteFuture, Vec<PendingResponse>)>) -> Result<(), String> {
+async fn wait_for_write(current_write: &mut Option<(WriteFuture, Vec<PendingResponse>)>) -> Result<(), String> {
     match current_write {
         Some((write, _)) => write.await,
         None => std::future::pending().await,

@@ -4,11 +4,11 @@
 /// Computes Java's `String.hashCode`, which hashes UTF-16 code units.
 #[must_use]
 pub fn string_hash(text: &str) -> i32 {
-    extend(0, text)
+    extend_hash(0, text)
 }
 
 /// Continues a hash: given the `hash` of a prefix, returns the hash of that prefix followed by `text`.
-fn extend(hash: i32, text: &str) -> i32 {
+fn extend_hash(hash: i32, text: &str) -> i32 {
     let step = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
     if text.is_ascii() {
         // Hash four bytes at a time, so that the CPU can overlap the multiplications.
@@ -22,8 +22,8 @@ fn extend(hash: i32, text: &str) -> i32 {
     text.encode_utf16().fold(hash, step)
 }
 
-/// The tags code of a consume queue entry: the hash of `TAGS`, sign-extended; 0 without tags
-/// (`MessageExtBrokerInner.tagsString2tagsCode`).
+/// Returns the tags code of a consume queue entry: the sign-extended hash of the `TAGS` property, or 0 without tags
+/// (Java: `MessageExtBrokerInner.tagsString2tagsCode`).
 #[must_use]
 pub fn tags_code(tags: Option<&str>) -> i64 {
     tags.map_or(0, |tags| i64::from(string_hash(tags)))
@@ -39,7 +39,7 @@ pub fn index_key_hash(topic: &str, key: &str) -> i32 {
 /// Like `index_key_hash`, for a key that is the concatenation of `parts`.
 #[must_use]
 pub fn index_key_hash_of<'k>(topic: &str, parts: impl IntoIterator<Item = &'k str>) -> i32 {
-    let hash = parts.into_iter().fold(extend(string_hash(topic), "#"), extend);
+    let hash = parts.into_iter().fold(extend_hash(string_hash(topic), "#"), extend_hash);
     hash.checked_abs().unwrap_or(0)
 }
 
@@ -49,6 +49,7 @@ pub fn index_key_hash_of<'k>(topic: &str, parts: impl IntoIterator<Item = &'k st
 pub fn consistent_hash(key: i64, buckets: usize) -> usize {
     let (mut state, mut bucket) = (key.cast_unsigned(), 0);
     loop {
+        // Guava's linear congruential generator. Its top 31 bits give a pseudorandom fraction.
         state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
         let uniform = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1_u32 << 31);
         match usize::try_from(((bucket + 1) as f64 / uniform) as i32) {
@@ -62,18 +63,18 @@ pub fn consistent_hash(key: i64, buckets: usize) -> usize {
 mod tests {
     use super::*;
 
-    fn check(text: &str, expected: i32) {
+    fn assert_hash(text: &str, expected: i32) {
         assert_eq!(string_hash(text), expected, "{text:?}");
     }
 
     #[test]
     fn hashes_match_java() {
-        check("", 0);
-        check("TagA", 2598919);
-        check("hello world", 1794106052);
-        check("polygenelubricants", i32::MIN);
-        check("\u{1F600}", 1772899);
-        check("中文", 646394);
+        assert_hash("", 0);
+        assert_hash("TagA", 2598919);
+        assert_hash("hello world", 1794106052);
+        assert_hash("polygenelubricants", i32::MIN);
+        assert_hash("\u{1F600}", 1772899);
+        assert_hash("中文", 646394);
     }
 
     #[test]

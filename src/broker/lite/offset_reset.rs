@@ -37,8 +37,8 @@ pub(super) struct ResolvedOffset {
 /// Resolved offsets by queue name.
 pub(super) type ResolvedOffsets = BTreeMap<Arc<str>, ResolvedOffset>;
 
-/// Finds the first offset at or after `time` in each of the queues that exists, or its max offset if `time` is `None`.
-/// Blocks on disk reads.
+/// Finds, for each queue, the offset of the first message stored at or after `time`, or the max offset if `time` is
+/// `None`. Queues that do not exist are skipped. Blocks on disk reads.
 pub(super) fn resolve_offsets(
     view: &View,
     queues: impl IntoIterator<Item = Arc<str>>,
@@ -109,6 +109,7 @@ impl Lite {
         lookup: ResetLookup,
         resolved: ResolvedOffsets,
     ) -> Result<(), Error> {
+        // Fail if the group has been deleted, or a later request has changed its offsets, since the lookup began.
         context.metadata.group(&lookup.group)?;
         context.recent_changes.check_not_superseded(&lookup)?;
         let topic_group = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&lookup.group) };

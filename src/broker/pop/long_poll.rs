@@ -34,6 +34,7 @@ pub(super) struct Poll {
     /// The queue to read, or `None` for all queues.
     pub queue: Option<QueueId>,
     pub messages_max: usize,
+    /// How long the popped messages stay invisible, in milliseconds.
     pub invisible_time: i64,
     pub is_ordered: bool,
     /// Whether a new group starts at the oldest message.
@@ -58,8 +59,8 @@ impl Poll {
     }
 
     /// Returns whether the poll reads this queue of its topic or of a retry topic. Every poll reads the retry topics.
-    /// That includes ordered pops, which never write to them, because retries may remain from a time when the group
-    /// consumed unordered.
+    /// Ordered pops never cause retries, but they read the retry topics too, because retries may remain from a time
+    /// when the group consumed without ordering.
     pub fn reads_queue(&self, queue: QueueId, is_retry: bool) -> bool {
         is_retry || self.queue.is_none_or(|requested| requested == queue)
     }
@@ -116,16 +117,19 @@ impl PollQueue {
     }
 }
 
+/// All waiting polls of a broker.
 #[derive(Debug, Default)]
 pub(super) struct Polls {
     poll_queues: BTreeMap<TopicGroup, PollQueue>,
     /// For each topic or retry topic, the keys of the poll queues that read it.
     keys_by_physical_topic: BTreeMap<Arc<str>, Vec<TopicGroup>>,
+    /// The key of the poll queue of each poll, by the poll's deadline. `wake_overdue` removes overdue polls from here.
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
     /// The key of the poll queue of each poll, by the poll's connection.
     by_connection: BTreeMap<(ConnectionId, RequestId), TopicGroup>,
     /// The poll queues to check for messages, in the order in which they were woken.
     woken: VecDeque<TopicGroup>,
+    /// The same keys as in `woken`, so that no poll queue is listed there twice.
     woken_set: BTreeSet<TopicGroup>,
     pub reads_in_progress: usize,
 }
@@ -231,7 +235,7 @@ impl Polls {
         }
     }
 
-    /// Removes the poll queues that have no polls.
+    /// Removes the poll queues that have neither polls nor a read in progress.
     pub fn remove_idle(&mut self) {
         self.poll_queues
             .retain(|_, poll_queue| !poll_queue.waiting.is_empty() || poll_queue.read_state != ReadState::Idle);
@@ -285,6 +289,7 @@ impl Polls {
         self.wake_for_physical_topic(physical_topic_group);
     }
 
+    /// Wakes each poll queue with a poll whose deadline has passed, and counts those polls in `overdue_count`.
     pub fn wake_overdue(&mut self, now: Moment) {
         while self.next_deadline().is_some_and(|deadline| deadline <= now)
             && let Some((_, topic_group)) = self.deadlines.pop_first()

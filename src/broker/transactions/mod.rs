@@ -113,6 +113,7 @@ pub struct TransactionWrite {
 enum WriteKind {
     Commit {
         topic: Arc<str>,
+        /// The message's born timestamp, from which the commit latency is measured.
         born: Millis,
         ended: EndedTransaction,
     },
@@ -127,6 +128,7 @@ enum WriteKind {
         fingerprint: Fingerprint,
         sends_check: bool,
     },
+    /// The move of a message to TRANS_CHECK_MAX_TIME_TOPIC after too many check-backs.
     GiveUp(EndedTransaction),
     /// Only op records, for transactions that have already ended.
     OpRecordOnly,
@@ -172,6 +174,7 @@ impl TransactionWrite {
 #[derive(Debug)]
 pub struct PreparedHalf {
     topic: Arc<str>,
+    /// How long check rounds skip the new half message.
     check_delay_millis: i64,
     cached: Option<Box<ParsedHalf>>,
 }
@@ -361,8 +364,8 @@ impl Transactions {
             .min()
     }
 
-    /// Returns the transaction counters by topic. The entry without a name sums up all topics that have no counters of
-    /// their own.
+    /// Returns the transaction counters by topic. The entry whose topic is `None` sums up all topics that have no
+    /// counters of their own.
     #[must_use]
     pub fn counts(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
         self.table.metrics.all()

@@ -187,6 +187,7 @@ impl Bridge {
         }
     }
 
+    /// Sends the message to one queue of a master. An error holds the kind of failure and its description.
     async fn send(&self, message: &EscapeMessage, to: &Candidate, queue: QueueId) -> Result<(), (SendOutcome, String)> {
         let response = self.context.client.call(&to.address, message.command(queue), REQUEST_TIMEOUT).await;
         let response = response.map_err(|error| (SendOutcome::Refused, error.to_string()))?;
@@ -204,9 +205,11 @@ impl Bridge {
         {
             return route.candidates.clone();
         }
-        let mut found = self.fetch_route(topic, true).await;
+        let is_message_topic = true;
+        let mut found = self.fetch_route(topic, is_message_topic).await;
         if found.as_ref().is_ok_and(Vec::is_empty) {
-            found = self.fetch_route(topic_name::AUTO_CREATE, false).await;
+            let is_message_topic = false;
+            found = self.fetch_route(topic_name::AUTO_CREATE, is_message_topic).await;
         }
         match found {
             Ok(candidates) => {

@@ -15,8 +15,8 @@ use crate::config::values::Values;
 pub struct BrokerAccess {
     /// `authenticationEnabled`: requests must be signed by an ACL 2.0 user.
     pub authenticates: bool,
-    /// `authorizationEnabled`: requests are checked against ACL 2.0 policies. Validation rejects it unless
-    /// `authenticates` is set too.
+    /// `authorizationEnabled`: requests are checked against ACL 2.0 policies. Validation rejects this setting
+    /// unless `authenticates` is set too.
     pub authorizes: bool,
     /// `aclEnable`, or `enableACL` on the Proxy: requests are checked against the ACL 1.0 files. It is never set
     /// together with `authenticates`.

@@ -43,7 +43,7 @@ pub struct Guard {
 struct AllowedRequest {
     caller: Caller,
     kind: RequestKind,
-    /// Whether ACL 2.0 policies allowed it.
+    /// Whether ACL 2.0 policies allowed the request.
     is_authorized_by_acl_v2: bool,
 }
 
@@ -103,7 +103,7 @@ impl Guard {
 
     /// Checks a request. If it is allowed, this may attach a filter that runs on its response, to write the audit
     /// record, count delivered messages against a quota or check the rights again. `Err` holds the response to a
-    /// request that must not reach the service.
+    /// request that must not reach the service: a refusal, or the guard's own response to EXPLAIN_ACCESS.
     fn check(&self, request: &mut Request) -> Result<(), Box<Command>> {
         let Request { command, reply, connection } = request;
         if let Some(broker) = self.broker_policy().filter(|broker| !broker.config().is_enabled()) {
@@ -158,6 +158,7 @@ impl Guard {
         Ok(())
     }
 
+    /// Applies the policy to a request, and records in the session whether its signature was valid or wrong.
     fn decide(
         &self,
         command: &Command,

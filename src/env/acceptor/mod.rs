@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  backlog --accept--> connection --> permit (limit.rs) --> AcceptedConnection, which holds the permit
-//!              |                        '--> none is free: close it, or delay accept until one is
+//!              |                        '--> no permit is free: close the connection, or delay accept
 //!              '-----> error --> backoff.rs: retry at once or after a delay; log a repeated error only once
 //! ```
 //!
@@ -30,8 +30,8 @@ use super::mailbox::Receiver;
 use super::{Clock, Stream, SystemClock};
 use backoff::AcceptBackoff;
 
-/// Binds a port; `0` takes a free one. The kernel keeps up to `backlog` connections until they are accepted. Must be
-/// called inside the runtime.
+/// Binds a port; port 0 selects a free one. The kernel keeps up to `backlog` connections until they are accepted. Must
+/// be called inside the runtime.
 ///
 /// # Errors
 /// The port is in use, the address is not local, or permission is denied.
@@ -80,6 +80,7 @@ pub struct Acceptor {
 #[derive(Debug)]
 enum ConnectionSource {
     Listener(TcpListener),
+    /// Connections that another task has accepted and passes on through this channel.
     Handoff(Receiver<Stream>),
 }
 
@@ -96,8 +97,8 @@ impl Acceptor {
         Acceptor::with_source(ConnectionSource::Handoff(connections), owner, limit)
     }
 
-    /// Lets a connection over the acceptor's own limit take a permit from `fallback_limit`, if one is
-    /// free, instead of being closed.
+    /// Sets a second connection limit. When the acceptor's own limit is reached, a new connection takes a permit from
+    /// `fallback_limit`, and is closed only if that limit is reached too.
     #[must_use]
     pub fn with_fallback_limit(self, fallback_limit: &Arc<ConnectionLimit>) -> Acceptor {
         Acceptor { fallback_limit: Some(Arc::clone(fallback_limit)), ..self }

@@ -61,7 +61,7 @@ impl DiskWatchdog {
         work()
     }
 
-    /// Records that a spare worker is about to start. Disk I/O uses `block_in_place` until its first check.
+    /// Records that a spare worker is about to start. Disk I/O uses `block_in_place` until the worker's first check.
     pub(super) fn enable(&self) {
         self.has_spare_worker.store(true, Ordering::Relaxed);
         self.needs_block_in_place.store(true, Ordering::Relaxed);
@@ -104,8 +104,8 @@ impl DiskWatchdog {
 }
 
 /// Moves the task in this thread's LIFO slot to the run queue. No other thread can steal from that slot, so a hung
-/// append would block that task too, and it may be one that all brokers need. A newly spawned empty task takes its
-/// place in the slot. The runtime then also wakes another worker, which can steal the displaced task.
+/// append would block that task too, and all brokers may depend on that task. To displace it, this function spawns an
+/// empty task, which takes the slot. The runtime then also wakes another worker, which can steal the displaced task.
 #[expect(clippy::disallowed_methods, reason = "the task is empty and has no owner")]
 pub(super) fn flush_lifo_slot() {
     drop(tokio::spawn(async {}));

@@ -15,7 +15,8 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::networks::NetworkAddresses;
 use crate::protocol::sys_flag::perm;
 
-/// The heartbeat timeout of a broker that sends none (`RouteInfoManager.DEFAULT_BROKER_CHANNEL_EXPIRED_TIME`).
+/// The heartbeat timeout of a broker whose registration states no timeout (Java:
+/// `RouteInfoManager.DEFAULT_BROKER_CHANNEL_EXPIRED_TIME`).
 pub(super) const DEFAULT_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The start of the error text when a registration is refused because the table is full. Brokers recognize this refusal
@@ -46,7 +47,7 @@ pub struct Registration {
     pub acting_master: Option<bool>,
     /// The version of the broker's topic table.
     pub version: DataVersion,
-    /// All topics, or those that changed.
+    /// All of the broker's topics or, in an incremental registration, only those that changed.
     pub topics: BTreeMap<String, TopicConfig>,
     /// The queue mappings of static topics, by topic.
     pub mappings: BTreeMap<String, TopicQueueMappingInfo>,
@@ -59,7 +60,7 @@ pub struct Registration {
 pub struct Registered {
     /// For slaves: the master's address and HA address.
     pub master: Option<(String, String)>,
-    /// A notification for the group, if its lowest id has changed.
+    /// The NOTIFY_MIN_BROKER_ID_CHANGE notification for the group, if its lowest broker id has changed.
     pub notification: Option<MinBrokerChanged>,
     /// Whether the broker was not registered before.
     pub is_new: bool,
@@ -199,6 +200,7 @@ impl Table {
         self.check_queue_limit(registration)
     }
 
+    /// Fails if the registration's new topics would exceed the limit on pairs of topic and broker name.
     fn check_queue_limit(&self, registration: &Registration) -> Result<(), RegistrationError> {
         let remaining = self.limits.queues.saturating_sub(self.queue_data_count);
         if registration.topics.len() <= remaining {

@@ -20,6 +20,15 @@ use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
 /// Bytes before the body.
 pub(crate) const HEADER_BYTES: usize = 48;
+
+// Byte offsets of the header fields that the parser reads.
+const MAGIC_AT: usize = 0;
+const SIZE_AT: usize = 4;
+const INDEX_AT: usize = 8;
+const TERM_AT: usize = 16;
+const POSITION_AT: usize = 24;
+const BODY_SIZE_AT: usize = 44;
+
 /// Size of the two fields of the blank, which is the filler that ends a file. At least this many bytes are always left
 /// at the end of a file.
 const BLANK_BYTES: usize = 8;
@@ -175,7 +184,7 @@ pub(crate) fn parse_without_record_check(
     if remaining < BLANK_BYTES {
         return ParsedEntry::Corrupt(EntryCorruption::NoBlank);
     }
-    let Some((magic, size)) = read_i32(bytes, 0).zip(read_i32(bytes, 4)) else {
+    let Some((magic, size)) = read_i32(bytes, MAGIC_AT).zip(read_i32(bytes, SIZE_AT)) else {
         return ParsedEntry::Incomplete { needed: BLANK_BYTES };
     };
     match magic {
@@ -205,11 +214,12 @@ fn check_header(
     last: Option<EntryId>,
 ) -> Result<Entry<'_>, EntryCorruption> {
     let header_field = |at| read_i64(bytes, at).unwrap_or(-1);
-    let (id, stated_position) = (EntryId { index: header_field(8), term: header_field(16) }, header_field(24));
+    let id = EntryId { index: header_field(INDEX_AT), term: header_field(TERM_AT) };
+    let stated_position = header_field(POSITION_AT);
     if stated_position != position.0 {
         return Err(EntryCorruption::Position(stated_position));
     }
-    let body_size = read_i32(bytes, 44).unwrap_or(-1);
+    let body_size = read_i32(bytes, BODY_SIZE_AT).unwrap_or(-1);
     if usize::try_from(body_size) != Ok(bytes.len() - HEADER_BYTES) {
         return Err(EntryCorruption::Body { size, body: body_size });
     }
@@ -236,12 +246,12 @@ fn check_record(body: &[u8], position: PhysicalOffset) -> Result<(), EntryCorrup
 /// Returns whether `bytes` start with a plausible header of an entry later than `last`. If so, invalid bytes before it
 /// are corruption and not a torn tail (a last write that a crash left incomplete).
 pub(crate) fn looks_like_later_entry(bytes: &[u8], position: PhysicalOffset, last: Option<EntryId>) -> bool {
-    matches!(read_i32(bytes, 0), Some(MAGIC_MESSAGE | MAGIC_NOOP | MAGIC_MEMBERSHIP_CHANGE))
-        && read_i64(bytes, 24) == Some(position.0)
-        && read_i32(bytes, 4)
-            .zip(read_i32(bytes, 44))
-            .is_some_and(|(size, body_size)| body_size >= 0 && size == body_size.saturating_add(48))
-        && read_i64(bytes, 8).is_some_and(|index| index > last.map_or(-1, |last| last.index))
+    matches!(read_i32(bytes, MAGIC_AT), Some(MAGIC_MESSAGE | MAGIC_NOOP | MAGIC_MEMBERSHIP_CHANGE))
+        && read_i64(bytes, POSITION_AT) == Some(position.0)
+        && read_i32(bytes, SIZE_AT)
+            .zip(read_i32(bytes, BODY_SIZE_AT))
+            .is_some_and(|(size, body_size)| body_size >= 0 && size == body_size.saturating_add(HEADER_BYTES as i32))
+        && read_i64(bytes, INDEX_AT).is_some_and(|index| index > last.map_or(-1, |last| last.index))
 }
 
 fn read_i32(bytes: &[u8], at: usize) -> Option<i32> {
@@ -260,6 +270,7 @@ mod tests {
     const POSITION: PhysicalOffset = PhysicalOffset(4096);
     const PREVIOUS_ENTRY: EntryId = EntryId { term: 3, index: 8 };
 
+    /// Returns a valid message entry for `POSITION` that follows `PREVIOUS_ENTRY`.
     fn sample() -> Vec<u8> {
         encode_entry(1, EntryId { term: 3, index: 9 }, POSITION.0, &record_at(POSITION.0 + 48, "TopicTest", b"body"))
     }

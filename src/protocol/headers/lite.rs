@@ -7,7 +7,7 @@ use crate::protocol::ids::{Millis, QueueId};
 header! {
     /// Pops messages from the lite topics that a client has subscribed to (200070 POP_LITE_MESSAGE).
     PopLiteRequest<'a> = "PopLiteMessageRequestHeader" {
-        /// The client whose subscriptions are popped.
+        /// The client whose subscribed lite topics are read.
         client_id: &'a str => "clientId",
         /// The client's consumer group.
         consumer_group: &'a str => "consumerGroup",

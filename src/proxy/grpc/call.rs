@@ -56,6 +56,7 @@ pub(in crate::proxy) struct Call {
 /// the client's language.
 pub(in crate::proxy) struct Caller {
     pub peer: Arc<Peer>,
+    /// The monotonic time at which the call began.
     pub(super) started_at: Duration,
     timeout: Option<Duration>,
     client_id: Box<str>,
@@ -188,7 +189,8 @@ impl Caller {
 impl Requests {
     /// Returns the next request of a streaming call, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, GrpcFailure> {
-        // The previous request has been handled, so release its charge.
+        // The previous request has been handled, so release its charge. Keep the charge if a cancelled call of this
+        // method has already begun to read the next request.
         if self.received_bytes == 0 && self.inflater.is_none() {
             self.charge.clear();
         }
@@ -226,6 +228,8 @@ impl Requests {
         timeout(STALL_TIMEOUT, read).await.unwrap_or(Err(GrpcFailure::Cancelled))
     }
 
+    /// Returns the next encoded request, decompressed if necessary, or `None` at the end of the stream. `limit` is the
+    /// maximum size of the request in bytes.
     async fn next_frame(&mut self, limit: usize) -> Result<Option<Bytes>, GrpcFailure> {
         loop {
             while let Some(inflater) = &mut self.inflater {
@@ -279,6 +283,7 @@ impl Responses {
         self.charge_and_write(encode_frame(message))
     }
 
+    /// Charges an encoded response to the memory budget, unless it is exempt, and writes it.
     pub(super) async fn charge_and_write(&mut self, frame: Vec<u8>) -> Result<(), GrpcFailure> {
         let frame = match (frame.len() <= SMALL_MESSAGE_BYTES, &self.stream) {
             (true, None) => frame.into(),
@@ -316,6 +321,7 @@ impl Responses {
         if std::mem::replace(&mut self.has_ended, true) {
             return;
         }
+        // The status code 0 means OK.
         let (status_code, _, reason) = failure.map_or(("0", "", ""), GrpcFailure::status);
         let mut trailers = HeaderMap::with_capacity(1);
         trailers.insert(const { HeaderName::from_static("grpc-status") }, HeaderValue::from_static(status_code));
@@ -332,6 +338,7 @@ impl Responses {
         match (&mut self.stream, failure) {
             (_, Some(GrpcFailure::Cancelled)) => self.responder.send_reset(h2::Reason::CANCEL),
             (Some(stream), _) => drop(stream.send_trailers(trailers)),
+            // No response was sent, so the status goes into the headers, which end the stream (gRPC: Trailers-Only).
             (None, _) => drop(self.responder.send_response(response_headers(trailers), true)),
         }
     }
@@ -393,6 +400,7 @@ impl From<Error> for GrpcFailure {
         let reason = format!("{} ({})", error.message(), error.code().as_str_name());
         match error.code() {
             Code::TooManyRequests => GrpcFailure::ResourceExhausted(reason),
+            // As with HTTP statuses, the codes of client errors are lower than those of server errors.
             code if code < Code::InternalError => GrpcFailure::InvalidArgument(reason),
             _ => GrpcFailure::Unavailable(reason),
         }

@@ -22,6 +22,7 @@ pub(super) struct QueueLayout {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct BrokerEntry {
+    /// The number of writable queues.
     queues: u16,
     /// When a Proxy first found this broker without a writable master, in wall-clock milliseconds. `None` while the
     /// broker is present.
@@ -77,7 +78,8 @@ impl QueueLayout {
             .nth(consistent_hash(string_hash(key).into(), total))
     }
 
-    /// Returns a layout with `brokers`. Its version is higher only if the brokers have changed.
+    /// Returns a layout with `brokers`. Its version is higher only if the brokers have changed. The new version is the
+    /// current time, or the old version plus 1 if that is higher.
     fn with_brokers(&self, brokers: BTreeMap<String, BrokerEntry>, now: Millis) -> QueueLayout {
         let version = if brokers == self.brokers { self.version } else { now.0.max(self.version.saturating_add(1)) };
         QueueLayout { version, brokers }

@@ -23,7 +23,7 @@ pub(super) enum Destination {
     /// Any broker of this topic.
     AnyBrokerOf(String),
     /// Each broker of this topic in turn. The client sends the same request once for each broker, and the Proxy
-    /// forwards each copy to the next one.
+    /// forwards each copy to the next broker.
     EachBrokerOf(String),
     /// Any broker that knows the consumers of this group.
     BrokerOfGroup(String),
@@ -41,6 +41,7 @@ pub(super) enum Destination {
 struct RoutingFields {
     broker_name: Option<String>,
     topic: Option<String>,
+    /// The message queues of a request to lock or unlock queues.
     mq_set: Vec<RoutingFields>,
     subscription_data: Option<Box<RoutingFields>>,
 }
@@ -106,7 +107,8 @@ pub(super) fn poll_time(command: &Command) -> Option<Duration> {
     Some(Duration::from_millis(command.ext.get(field)?.parse().ok()?).min(POLL_TIME_MAX))
 }
 
-/// Returns a copy of a pull or pop request to which the broker responds immediately, or `None` for other requests.
+/// Returns a copy of a pull or pop request with long polling switched off, so that the broker responds immediately.
+/// Returns `None` for other requests.
 pub(super) fn to_immediate_poll(command: &Command) -> Option<Command> {
     if command.code == request::POP_MESSAGE {
         let mut immediate = command.clone();
@@ -133,10 +135,10 @@ mod tests {
         let not_forwarded =
             [request::RESUME_CHECK_HALF_MESSAGE, request::POP_LITE_MESSAGE, request::LITE_SUBSCRIPTION_CTL];
         for code in 0..=300_000 {
-            let required_capability = Port::Broker.policy(code).map(|policy| policy.needs);
+            let broker_requirement = Port::Broker.policy(code).map(|policy| policy.needs);
             let refusal = || resolve(&Command { code, ..Command::default() }).err().map(|response| response.code);
             let is_forwarded = || refusal() != Some(response::REQUEST_CODE_NOT_SUPPORTED);
-            match required_capability {
+            match broker_requirement {
                 // Both client and admin requests can have this requirement, so it does not decide forwarding.
                 Some(Requirement::Nothing) => {}
                 // These are metadata changes, offset resets and metadata replication.

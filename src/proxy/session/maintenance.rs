@@ -37,7 +37,7 @@ const CONCURRENT_VISIBILITY_CHANGES_MAX: usize = 16;
 /// How long `drop_finished_leases` waits for the brokers' responses.
 const LEASE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The minimum time between two runs of `drop_finished_leases` for a session, unless the first one dropped a lease.
+/// The minimum time between two runs of `drop_finished_leases` for a session, unless the earlier run dropped a lease.
 const LEASE_CHECK_INTERVAL: Duration = LEASE_CHECK_TIMEOUT;
 
 /// Maintains all sessions periodically until the Proxy stops.
@@ -51,6 +51,7 @@ pub(in crate::proxy) async fn run_maintenance(shared: Arc<Shared>) {
     }
 }
 
+/// Ends the session if its client is gone. Otherwise renews its leases and sends heartbeats to brokers when due.
 fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration) {
     let (options, mut state) = (&shared.options, session.state());
     if state.open_streams > 0 {
@@ -89,8 +90,8 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
     session.heartbeat_if_due(shared, now);
 }
 
-/// Checks whether another Proxy has registered the consumer, by asking the brokers whose messages it holds. If no
-/// broker gives a definite response, the consumer counts as possibly alive.
+/// Checks whether another Proxy has registered the consumer, by asking the brokers whose messages the consumer
+/// holds. If no broker gives a definite response, the consumer counts as possibly alive.
 async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
     let results =
@@ -120,8 +121,8 @@ async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str)
 }
 
 /// Drops the leases of messages that the consumer has acknowledged or otherwise finished through another Proxy, so that
-/// they no longer count against this Proxy's limits. It finds them by renewing the leases early, which the broker
-/// rejects for finished messages.
+/// they no longer count against this Proxy's limits. To find those leases, this function renews the session's
+/// leases early. The broker rejects the renewal for a finished message.
 pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session: &Arc<Session>) {
     let (options, now, leases_before) = (&shared.options, shared.monotonic_now(), session.lease_count());
     let leases_by_broker = {
@@ -172,6 +173,7 @@ pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>
     }
     table.remove(&session.key);
     drop(table);
+    // Wake the client's telemetry streams, so that they notice the end of the session.
     state
         .telemetry_outboxes
         .drain(..)
@@ -212,7 +214,7 @@ async fn apply_visibility_changes(
 }
 
 /// Applies a visibility change to one lease. If the receipt handle is invalid or access is denied, the lease is
-/// dropped. After any other failure, it keeps its old expiry time, so later maintenance can retry a renewal until then.
+/// dropped. After any other failure, the lease keeps its old expiry time, and a renewal can be retried until then.
 async fn apply_visibility_change(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
     let is_held = || session.state().leases.contains(&lease);
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };

@@ -13,7 +13,7 @@ use crate::store::consume_queue::queue_files::LmqFileSearch;
 pub(super) struct DiskState {
     /// Whether the `abort` file exists, which means that the last shutdown was not graceful.
     pub(super) crashed: bool,
-    /// Whether the machine went down too, so that data that was not fsynced may be partly lost.
+    /// Whether the machine went down, not just the process, so that data that was not fsynced may be partly lost.
     pub(super) power_lost: bool,
     /// The log is known to have been durable below this position.
     pub(super) durable_end: PhysicalOffset,
@@ -117,8 +117,8 @@ fn segment_start_before(disk_state: &DiskState, position: PhysicalOffset) -> i64
     previous_byte - previous_byte.rem_euclid(disk_state.segment_bytes)
 }
 
-/// Returns the start of the newest file whose first message has a flushed queue entry. It goes by store time, because
-/// Java checkpoints before 5.5 hold no position.
+/// Returns the start of the newest file whose first message has a flushed queue entry. This is decided by store time,
+/// because Java checkpoints before 5.5 hold no position.
 fn segment_start_by_time(disk_state: &DiskState) -> i64 {
     let queues_flushed_time = disk_state.checkpoint.queues_flushed_time;
     let starts_before_flush = |(_, time): &&(i64, Option<Millis>)| time.is_some_and(|time| time <= queues_flushed_time);

@@ -116,8 +116,8 @@ pub(crate) struct Disks {
 pub(crate) struct RetentionDecision {
     /// Start offsets of the files to delete, oldest first.
     pub(crate) to_delete: Vec<i64>,
-    /// Description of the disk that is above `diskSpaceWarningLevelRatio`, if any. Writes are rejected until it has
-    /// more space.
+    /// Description of the disk that is above `diskSpaceWarningLevelRatio`, if any. Writes are rejected until that
+    /// disk has more space.
     pub(crate) full_disk: Option<&'static str>,
     /// Whether files are deleted because a disk is above `diskSpaceCleanForciblyRatio`.
     pub(super) is_forced: bool,
@@ -198,7 +198,7 @@ pub(crate) fn limit_to_checkpointed(
     to_delete
 }
 
-/// The hour of the local day.
+/// Returns the hour of the day in the local time zone.
 fn local_hour(now: Millis) -> Option<u8> {
     let hour = Local.timestamp_millis_opt(now.0).earliest()?.hour();
     u8::try_from(hour).ok()
@@ -228,7 +228,7 @@ mod tests {
     }
 
     /// Returns six files of 100 bytes, of which the oldest three are older than 72 hours and the newest is being
-    /// written. They start at the positions 0, 100 and so on.
+    /// written. They start at the positions 0, 100 and so on, so the tests pass 500 as `first_retained_base`.
     fn segments(now: i64) -> Vec<SegmentInfo> {
         let ages = [100, 90, 80, 70, 60, 0];
         let segment = |(index, age): (usize, &i64)| SegmentInfo {
@@ -323,7 +323,7 @@ mod tests {
 
     /// Asserts that files whose modification times lie `written` hours ago get the `expected` ages in hours. The files
     /// are listed oldest first, and the clock may have been wrong when they were written.
-    fn check_ages(jumps: &ClockJumps, written: &[i64], expected: &[i64]) {
+    fn assert_ages(jumps: &ClockJumps, written: &[i64], expected: &[i64]) {
         let now = jumps.last_observed.unwrap_or_default().wall;
         let segment = |hours: &i64| SegmentInfo { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };
         let segments: Vec<_> = written.iter().map(segment).collect();
@@ -334,11 +334,11 @@ mod tests {
     #[test]
     fn a_future_modification_time_does_not_block_deletion() {
         let jumps = ClockJumps::default();
-        check_ages(&jumps, &[100, 90, 80], &[100, 90, 80]);
-        check_ages(&jumps, &[100, -5_000, -4_000, 80, 0], &[100, 80, 80, 80, 0]);
-        check_ages(&jumps, &[-2, -1], &[0, 0]);
+        assert_ages(&jumps, &[100, 90, 80], &[100, 90, 80]);
+        assert_ages(&jumps, &[100, -5_000, -4_000, 80, 0], &[100, 80, 80, 80, 0]);
+        assert_ages(&jumps, &[-2, -1], &[0, 0]);
         // A clock that was behind affects only the age of the file written at that time.
-        check_ages(&jumps, &[3, 400_000, 1], &[3, 400_000, 1]);
+        assert_ages(&jumps, &[3, 400_000, 1], &[3, 400_000, 1]);
     }
 
     #[test]
@@ -351,13 +351,13 @@ mod tests {
         };
         advance(&mut jumps, 1_000, 0);
         advance(&mut jumps, 1, 500);
-        check_ages(&jumps, &[571, 501, 0], &[71, 1, 0]);
+        assert_ages(&jumps, &[571, 501, 0], &[71, 1, 0]);
         advance(&mut jumps, 10, 300);
-        check_ages(&jumps, &[811, 310, 5], &[11, 10, 5]);
+        assert_ages(&jumps, &[811, 310, 5], &[11, 10, 5]);
         advance(&mut jumps, 1, -150);
-        check_ages(&jumps, &[662, 5], &[12, 5]);
+        assert_ages(&jumps, &[662, 5], &[12, 5]);
         advance(&mut jumps, 1, -600);
-        check_ages(&jumps, &[63, 5], &[13, 5]);
+        assert_ages(&jumps, &[63, 5], &[13, 5]);
         // The backward jumps cancelled all but 50 hours of the first jump. That remainder is forgotten once it is older
         // than the retention period.
         advance(&mut jumps, 100, 0);

@@ -98,6 +98,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if is_interactive {
         out.note("Each line is sent as one message. Ctrl-D ends the input.");
     } else if !out.is_json() || out.is_file() {
+        // With `--json`, each receipt is printed at once, which would garble the bar unless the output goes to a file.
         out.set_progress(Progress::items("messages", body.is_some().then_some(count)));
     }
     let result = match body {

@@ -39,6 +39,7 @@ pub(crate) fn runtime_info(schedule: &ScheduledMessages, stats: &Stats, context:
     add_counter_keys(stats, context, &mut table);
     add_store_keys(context, &mut table);
     add_thread_pool_keys(context, &mut table);
+    // For each delay level that has delivered messages, report its next offset to deliver and its queue's max offset.
     for (level, next) in schedule.delays.progress().filter(|(_, next)| next.0 > 0) {
         let end = context.view.queue_range(topic_name::SCHEDULE, queue_of(level)).max;
         table.insert(&format!("scheduleMessageOffset_{level}"), format_args!("{next},{end}"));

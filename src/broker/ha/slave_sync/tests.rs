@@ -60,6 +60,7 @@ fn fetch_due(
     fetched
 }
 
+/// Returns the kind and the number of entries of each table. Delay offsets always count as 0 entries.
 fn table_sizes(fetched: &[FetchedTable]) -> Vec<(Table, usize)> {
     let table = |fetched: &FetchedTable| match fetched {
         FetchedTable::Topics(topics) => (Table::Topics, topics.topic_config_table.len()),
@@ -188,7 +189,7 @@ fn a_large_table_is_polled_less_often() {
     check(16 << 20, 60);
 }
 
-fn slave() -> TestBroker {
+fn new_slave() -> TestBroker {
     TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1")
 }
 
@@ -207,7 +208,7 @@ fn table_responses(broker: &mut TestBroker) -> Vec<(i32, String, String)> {
 
 #[test]
 fn a_slave_mirrors_creations_and_deletions_on_its_master() {
-    let (mut master, mut slave) = (Master::new(), slave());
+    let (mut master, mut slave) = (Master::new(), new_slave());
     master.create_topics(0..3);
     let create_group = |master: &mut Master, name: &str| {
         let body = format!(r#"{{"groupName":"{name}","retryMaxTimes":3}}"#);
@@ -246,7 +247,7 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
 
 #[test]
 fn a_slave_rejects_changes_to_its_tables() {
-    let mut slave = slave();
+    let mut slave = new_slave();
     let before = table_responses(&mut slave);
     let response_code =
         |slave: &mut TestBroker, code: i32, fields: &[(&str, &str)]| response_parts(&slave.call(code, fields, "")).0;
@@ -267,6 +268,7 @@ fn responses_have_the_format_that_a_java_slave_parses() {
     master.create_topics(0..1);
     let fields = [("consumerGroup", "g"), ("topic", "T0000"), ("queueId", "1"), ("commitOffset", "5")];
     assert_eq!(master.request(request::UPDATE_CONSUMER_OFFSET, &fields, "").code, 0);
+    // Requests a table, and checks the total count in the header and that the body contains each `expected` part.
     let mut check = |code: i32, fields: &[(&str, &str)], total: Option<&str>, expected: &[String]| {
         let response = master.request(code, fields, "");
         let total_field = if code == 21 { "totalTopicNum" } else { "totalGroupNum" };

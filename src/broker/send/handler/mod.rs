@@ -48,6 +48,9 @@ use crate::store::{Append, Appended, NewMessage};
 /// Maximum topic length for a batch. Batches support only the record format with a one-byte topic length.
 const BATCH_TOPIC_BYTES_MAX: usize = 127;
 
+/// The character that ends each encoded message property.
+const PROPERTY_SEPARATOR: char = '\u{2}';
+
 /// A send that waits for the store to append its messages.
 #[derive(Debug)]
 pub struct PendingSend {
@@ -65,7 +68,7 @@ pub struct PendingSend {
     /// The durability that must be reached before the response is sent.
     durability: Durability,
     /// The response also waits until the topic table is durable up to this revision (change count), so that a crash
-    /// cannot lose a newly created topic. `None` means that it waits for all changes so far.
+    /// cannot lose a newly created topic. With `None`, the response waits for all changes made so far.
     topic_revision: Option<u64>,
 }
 
@@ -127,6 +130,7 @@ impl Core {
             command,
             &mut properties,
         )?;
+        // A dead letter is never delayed.
         let (delay_level, is_timer) =
             if dead_letter_queue.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
         let (mut topic, mut queue) = dead_letter_queue.unwrap_or((topic, reported_queue));
@@ -384,7 +388,8 @@ fn find_or_create_topic(
 /// every message. Spare capacity would cost an extra allocation when the string is converted to `Bytes`.
 fn copy_with_room_for_broker_properties(context: &BrokerContext, client_properties: &str) -> String {
     let added_bytes = context.added_properties().len();
-    let separator_bytes = usize::from(!client_properties.is_empty() && !client_properties.ends_with('\u{2}'));
+    let separator_bytes =
+        usize::from(!client_properties.is_empty() && !client_properties.ends_with(PROPERTY_SEPARATOR));
     let mut properties = String::with_capacity(client_properties.len() + separator_bytes + added_bytes);
     properties.push_str(client_properties);
     properties
@@ -402,8 +407,8 @@ fn complete_properties(
     if directives.has_broker_properties {
         Directives::BROKER_PROPERTIES.iter().for_each(|name| properties::remove(properties, name));
     }
-    if !properties.is_empty() && !properties.ends_with('\u{2}') {
-        properties.push('\u{2}');
+    if !properties.is_empty() && !properties.ends_with(PROPERTY_SEPARATOR) {
+        properties.push(PROPERTY_SEPARATOR);
     }
     properties.push_str(context.added_properties());
     match directives.unique_key {
@@ -491,6 +496,7 @@ fn queue_for_priority(
     (topic == config.topic_name).then(|| QueueId(priority.min(config.write_queue_nums - 1).max(0)))
 }
 
+/// Returns the message type under which the metrics count a message that does not begin a transaction.
 pub(super) fn message_kind(directives: &Directives<'_>, delay_level: i32) -> MessageKind {
     if directives.ordered {
         MessageKind::Fifo

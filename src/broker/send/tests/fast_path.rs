@@ -70,20 +70,21 @@ fn send_request() -> impl Strategy<Value = Command> {
 fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<ConsumeQueueEntry>>, Vec<Vec<Bytes>>) {
     let view = broker.machine.store.view();
     let log = view.read_log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
-    let (mut units, mut lookup_results) = (Vec::new(), Vec::new());
+    let (mut queue_entries, mut lookup_results) = (Vec::new(), Vec::new());
     for (topic, queues) in view.topics_with_queues() {
         for queue in queues {
-            let unit = |offset| view.queue_entry(&topic, queue, QueueOffset(offset), ReadMode::Blocking).unwrap();
-            units.extend((0..view.queue_range(&topic, queue).max.0).map(unit));
+            let entry_at = |offset| view.queue_entry(&topic, queue, QueueOffset(offset), ReadMode::Blocking).unwrap();
+            queue_entries.extend((0..view.queue_range(&topic, queue).max.0).map(entry_at));
         }
     }
     for record in record::records(&log, BodyCrc::Check).map(Result::unwrap) {
+        // Look up the unique key, the message key `d` and the tag `a`, which occur in `COMMON_PROPERTIES`.
         for (key, is_tag) in [(record.property(key::UNIQ_KEY).unwrap_or("a"), false), ("d", false), ("a", true)] {
             let query = KeyQuery { topic: record.topic, key, is_tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
             lookup_results.push(view.query_key(&query).unwrap().records);
         }
     }
-    (log, units, lookup_results)
+    (log, queue_entries, lookup_results)
 }
 
 #[test]

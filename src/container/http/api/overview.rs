@@ -25,6 +25,7 @@ pub(super) struct Overview {
     uptime_ms: u128,
     age_ms: u128,
     health: Health,
+    /// The number of all problems, including those that `problems` omits.
     problem_count: usize,
     problems: Vec<Problem>,
     #[serde(flatten)]
@@ -32,6 +33,7 @@ pub(super) struct Overview {
     in_history: Vec<f64>,
     out_history: Vec<f64>,
     name_servers: Vec<NameServer>,
+    /// A description of the Controller's state, if this container runs one.
     controller: Option<String>,
 }
 
@@ -44,7 +46,9 @@ struct Totals {
     out_per_second: f64,
     lag_messages: i64,
     log_bytes: i64,
+    /// The highest disk usage of any broker.
     disk_used_ratio: Option<f64>,
+    /// The worst disk health of any broker.
     disk_health: Option<Health>,
 }
 

@@ -50,7 +50,7 @@ struct Finding {
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     findings: Vec<Finding>,
-    /// The checks that could not be made for some server or client. Their `problem` is the reason.
+    /// The checks that could not be made for some server or client. In these entries, `problem` says why not.
     not_checked: Vec<Finding>,
 }
 
@@ -62,7 +62,6 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
     let is_incomplete = out.is_incomplete() || facts.brokers.iter().any(|broker| broker.error.is_some());
     if !report.findings.is_empty() {
-        // This makes the command exit with a non-zero code.
         out.set_failure_exit_code();
     }
     out.show(&report, |out| {
