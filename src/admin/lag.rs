@@ -179,7 +179,8 @@ impl AdminClient {
         Ok(Partial { value: group, errors })
     }
 
-    /// Queries one consumer for its own subscriptions. A broker keeps only one set for the whole group.
+    /// Queries one consumer, through `broker`, for its own subscriptions. The broker itself keeps only one set of
+    /// subscriptions for the whole group.
     ///
     /// # Errors
     /// The consumer is not connected to this broker, or does not respond.
@@ -329,9 +330,9 @@ impl AdminClient {
                 let age = |stored_at| self.now().since(Millis(stored_at)).max(0);
                 lag.lag_millis = match spans.get(queue) {
                     // `delay_time` is the age of the message at the consumer offset. A Java broker reports a
-                    // meaningless value if that offset is missing or has expired. It is therefore used only if the
-                    // consumer offset is above the min offset. Otherwise, the next message to consume is the oldest
-                    // stored one.
+                    // meaningless value if that offset is missing or has expired. `delay_time` is therefore used only
+                    // if the consumer offset is above the min offset. Otherwise, the next message to consume is the
+                    // oldest stored one.
                     Some(span) if lag.consumer_offset > min_offset => Some(span.delay_time.max(0)),
                     Some(span) => (span.min_time_stamp > 0).then(|| age(span.min_time_stamp)),
                     None => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),

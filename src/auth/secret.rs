@@ -33,6 +33,7 @@ impl Secret {
         &self.0.text
     }
 
+    /// Returns a new HMAC that is keyed with this secret and has processed no data yet.
     pub(super) fn mac(&self) -> Hmac<Sha1> {
         self.0.mac.clone()
     }

@@ -4,14 +4,14 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-/// Reads a whole small file.
+/// A function that reads a whole small file.
 pub type ReadFile = Box<dyn Fn(&Path) -> io::Result<Vec<u8>> + Send + Sync>;
-/// Looks up an environment variable.
+/// A function that returns the value of an environment variable, or `None` if the variable is not set.
 pub type Variable = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// The host's files, environment variables, address and processor count, which configuration loading needs.
 pub struct HostEnv {
-    /// Reads a file. All file access of this module goes through it.
+    /// Reads a file. The `config` module accesses files only through this function.
     pub read: ReadFile,
     /// Looks up environment variables such as NAMESRV_ADDR, ROCKETMQ_HOME and HOME.
     pub var: Variable,

@@ -9,7 +9,8 @@
 //!
 //! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
 //! other master is elected. "Leader" means the Raft leader of the Controllers. A native replica is a mqcontainer
-//! broker, as opposed to a Java broker. An incarnation is one run of a native replica.
+//! broker, as opposed to a Java broker. An incarnation is one run of a native replica. In a handover, the Controller
+//! stops renewing a live master's lease and asks that master to stop writing.
 //!
 //! A native replica adds a report on its state to each heartbeat, so a heartbeat without one is from a Java broker.
 //!
@@ -32,9 +33,9 @@ const FIRST_ELECTION_WAIT_MILLIS: i64 = 3_000;
 /// How long an election waits for the slaves of a killed master to report their current log ends.
 const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 
-/// How many epochs an election adds to the highest reported epoch if that is above the Controller's own. A replica may
-/// have used such an epoch before it joined this Controller, for example. The margin skips any even higher epochs that
-/// offline replicas may have used.
+/// How many epochs an election skips if a replica reports an epoch above the group's current one, for example an epoch
+/// that the replica used before it joined this Controller. The margin is added to the highest reported epoch, because
+/// offline replicas may have used even higher ones.
 const EPOCH_SAFETY_MARGIN: i32 = 1_000;
 
 /// Inputs of the leader's election decisions other than the group's own state.
@@ -203,8 +204,8 @@ impl Election<'_> {
         }
     }
 
-    /// Elects the replica that an operator has chosen, and returns true. While the current master may still write, only
-    /// requests a handover and returns false.
+    /// Elects the replica that an operator has chosen, and returns `true`. If the current master may still write, this
+    /// method only requests a handover and returns `false`.
     pub(super) fn elect_designated(&mut self, id: i64) -> Result<bool, Error> {
         let is_allowed =
             self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.allows_unclean_election;
@@ -271,11 +272,13 @@ impl Election<'_> {
             .then_some("the master's process ended")
     }
 
+    /// Returns when every lease that the master may hold has expired, including one from an earlier leader.
     fn lease_end(&self, master: Master) -> Moment {
         let inherited_lease_end = self.context.inherited_lease_start.plus(master.lease_millis);
         self.liveness.master_state.leased_until.map_or(inherited_lease_end, |until| until.max(inherited_lease_end))
     }
 
+    /// Returns when the master times out unless it sends another heartbeat.
     fn heartbeat_deadline(&self, master: Master) -> Moment {
         let fallback = self.liveness.master_state.leased_until.unwrap_or(self.context.first_heartbeat_deadline);
         self.liveness.heartbeats.get(&master.id).map_or(fallback, Heartbeat::expires_at)
@@ -359,6 +362,7 @@ impl Election<'_> {
     /// Returns an epoch above every epoch that a replica has used, including before it joined this Controller.
     fn next_epoch(&self) -> i32 {
         let heartbeats = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
+        // A Java replica sends no report, so the epoch of the end of its log (`log_end.0`) is used.
         let highest_used = heartbeats
             .map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.0, |report| report.spent_epoch))
             .max();

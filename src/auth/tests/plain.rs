@@ -97,7 +97,7 @@ fn address_patterns_have_their_java_meaning() {
 }
 
 #[test]
-fn errors_locate_the_mistake_and_quote_no_secret() {
+fn errors_locate_the_mistake_and_do_not_reveal_secrets() {
     for (text, expected) in [
         ("accounts:\n- accessKey: shipping\n  admin: hunter22", "line 3"),
         ("accounts:\n- secretKey: 'hunter22\n", "YAML"),
@@ -178,7 +178,10 @@ proptest! {
     }
 
     #[test]
-    fn a_corrupt_file_is_rejected_or_migrates(at in 0..FILE.len(), insert in "[-*:{}&,=\\[ \n.0é]{1,3}") {
+    fn a_corrupt_file_is_rejected_or_migrates_to_a_valid_table(
+        at in 0..FILE.len(),
+        insert in "[-*:{}&,=\\[ \n.0é]{1,3}",
+    ) {
         if let Ok(acl) = parse(&[&FILE[..at], &insert, &FILE[at..]].concat()) {
             let (table, _) = acl.migrate();
             prop_assert_eq!(AccessTable::from_json(&table.to_json()), Ok(table));

@@ -1,8 +1,8 @@
 //! Effects: the side effects that the state of one feature (such as POP or transactions) requests.
 //!
-//! That state does not depend on the broker-wide `Action` type. It pushes values of its own effect type instead, and
-//! the feature's handler defines their conversion into actions. Effects are converted as they are pushed, so they keep
-//! their order and need no buffer.
+//! A feature's state does not depend on the broker-wide `Action` type. The state pushes values of its own effect type
+//! instead, and the feature's handler defines their conversion into actions. Effects are converted as they are pushed,
+//! so they keep their order and need no buffer.
 
 /// A destination for effects of type `E`.
 pub trait Effects<E> {

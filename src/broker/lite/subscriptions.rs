@@ -1,5 +1,5 @@
-//! Registry of lite topic subscriptions and of each client's ready queues, which are those that may have messages for
-//! it (Java: `LiteSubscriptionRegistry`, `LiteEventDispatcher`).
+//! Registry of lite topic subscriptions and of each client's ready queues, which are the queues that may have messages
+//! for that client (Java: `LiteSubscriptionRegistry`, `LiteEventDispatcher`).
 //!
 //! Each lite topic belongs to a parent topic and is stored as one queue (an LMQ). A wildcard subscription covers all
 //! lite topics of a parent, and is stored as the name prefix that their queues share. The wildcard clients of a group
@@ -42,7 +42,8 @@ pub(super) struct Subscriber {
 pub(super) struct PollAttempt {
     pub(super) attempt_id: String,
     pub(super) pop_request_id: RequestId,
-    /// The queue names, each with the client's group.
+    /// The queues that the messages came from. In each pair, `topic` is the queue's name and `group` is the client's
+    /// group.
     pub(super) topic_groups: Vec<TopicGroup>,
 }
 
@@ -129,6 +130,8 @@ impl Subscriptions {
         }
     }
 
+    /// Subscribes a client to a queue or wildcard. `contact` is the connection and time of the request, which are
+    /// recorded only if this is the client's first subscription.
     pub(super) fn add(
         &mut self,
         consumer: &LiteConsumer,
@@ -231,8 +234,8 @@ impl Subscriptions {
         }
     }
 
-    /// Removes inactive clients, and wildcards that have no clients. Also marks deferred queues, which are those that
-    /// could not be served earlier, as ready again.
+    /// Removes inactive clients, and wildcards that have no clients. Also makes the deferred queues ready again. A
+    /// queue is deferred if it could not be served earlier.
     pub(super) fn housekeeping(&mut self, is_expired: impl Fn(&Subscriber) -> bool) {
         let expired = self.subscribers.iter().filter(|(_, subscriber)| is_expired(subscriber));
         for consumer in expired.map(|(consumer, _)| consumer.clone()).collect::<Vec<_>>() {

@@ -34,6 +34,7 @@ struct OffsetsFile<Q> {
     /// extension: Java and older releases ignore it and drop it when they rewrite the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     log_position: Option<i64>,
+    /// The offsets up to which each group has pulled, which may be ahead of its committed offsets.
     #[serde(default = "BTreeMap::new", skip_serializing_if = "BTreeMap::is_empty")]
     pull_offset_table: BTreeMap<String, Q>,
     /// An mqcontainer extension, which members of DLedger groups do not write: for each `topic@group`, the time at

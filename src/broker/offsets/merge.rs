@@ -112,8 +112,8 @@ impl ConsumerOffsets {
     }
 
     /// Applies another broker's deletions, except those that this table already knows of, and returns the number of
-    /// pairs removed. `committed` and `rewinds` are that broker's offsets and rewind records. It has deleted a pair if
-    /// it has a rewind record but no offsets for the pair.
+    /// pairs removed. `committed` and `rewinds` are that broker's offsets and rewind records. That broker has deleted a
+    /// pair if it has a rewind record but no offsets for the pair.
     fn apply_deletions(&mut self, committed: &OffsetsByTopicGroup, rewinds: &Rewinds) -> usize {
         let newly_deleted = rewinds.missing_from(&self.rewinds).filter(|key| !committed.contains_key(key));
         newly_deleted.filter(|key| self.committed.remove(key)).count()
@@ -134,9 +134,9 @@ impl ConsumerOffsets {
     ) -> usize {
         // If the slave has missed lite topic deletions, ignore its lite topic offsets, because they may belong to lite
         // topics that no longer exist.
-        let lacks_deletions = slave.applied_lite_deletion_count() < self.applied_lite_deletion_count();
+        let slave_missed_deletions = slave.applied_lite_deletion_count() < self.applied_lite_deletion_count();
         let should_merge = |topic: &str| {
-            topic_exists(lite::parent_or_self(topic)) && !(lacks_deletions && lite::split(topic).is_some())
+            topic_exists(lite::parent_or_self(topic)) && !(slave_missed_deletions && lite::split(topic).is_some())
         };
         let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);

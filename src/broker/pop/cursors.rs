@@ -22,6 +22,7 @@ use crate::store::{QueueRange, ReadError, ReadMode, View};
 impl PopService {
     /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset. A
     /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
+    /// `from_oldest` makes a new group start at the queue's min offset.
     pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: QueueRange, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.broker.time.wall);
         // After an offset reset, commits to the queue are blocked until a consumer has picked up the new offset. This
@@ -103,6 +104,8 @@ impl PopService {
         self.leases.remove_cursor(queue);
     }
 
+    /// Releases the given leases, discards the queue's pending offset commit and any read in progress, and schedules an
+    /// offset reset record for the revive topic.
     fn reset_queue_state(&mut self, queue: &GroupQueue, offsets_to_release: Vec<QueueOffset>) {
         offsets_to_release.into_iter().for_each(|offset| self.end_lease(queue, offset));
         self.offset_commits.discard_pending_offset(queue);
@@ -113,7 +116,7 @@ impl PopService {
     pub fn apply_admin_change(&mut self, change: &AdminChange, cx: &Context<'_>) {
         match change {
             AdminChange::Reset { queue, keep_before } if self.leases.cursor(queue).is_some() => {
-                self.end_deliveries(queue, *keep_before, cx);
+                self.end_leases_from(queue, *keep_before, cx);
                 self.reset_to_committed_keeping_leases_before(queue, *keep_before, cx);
             }
             AdminChange::Reset { .. } => {}
@@ -139,7 +142,7 @@ impl PopService {
 
     fn drop_cursors_where(&mut self, is_deleted: &dyn Fn(&TopicGroup) -> bool, cx: &Context<'_>) {
         for queue in self.queues_where(&|queue, _| is_deleted(&queue.topic_group)) {
-            self.end_deliveries(&queue, QueueOffset(0), cx);
+            self.end_leases_from(&queue, QueueOffset(0), cx);
             self.drop_cursor(&queue);
         }
     }
@@ -147,7 +150,7 @@ impl PopService {
     /// Releases the leases at offset `from` and above, so that those messages are not retried. A receipt handle
     /// identifies a delivery by its pop time, so this also raises `earliest_pop_time` to keep old handles from matching
     /// a new delivery.
-    fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
+    fn end_leases_from(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
         let mut latest_pop_time = cx.broker.time.wall;
         for offset in
             self.leases.cursor_mut(queue).leased_offsets().filter(|offset| *offset >= from).collect::<Vec<_>>()

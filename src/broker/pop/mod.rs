@@ -3,7 +3,7 @@
 //!
 //! 1. A pop waits in `long_poll.rs`. `read_plan.rs` chooses its queues, and `reader.rs` reads them.
 //! 2. `delivery.rs` records each delivered message as a *lease* in `inflight/`. `ack.rs` ends or extends leases.
-//! 3. `revive_log_writer.rs` writes these changes to the revive topic, and the responses follow.
+//! 3. `revive_log_writer.rs` writes these changes to the revive topic. The responses are sent after that write.
 //! 4. `revive.rs` copies a message whose invisible time has ended to the retry topic.
 //! 5. At startup, `revive_log_reader.rs` rebuilds the leases from the revive topic.
 //!
@@ -65,7 +65,7 @@ use inflight::{CheckpointId, GroupQueue, Lease, LeaseTable, order_info};
 pub use super::metrics::snapshot::PopMetrics;
 use service::PopService;
 
-/// POP at one broker.
+/// The POP state of one broker.
 #[derive(Debug, Default)]
 pub struct PopState {
     /// The running POP service, or `None` while another broker serves the consumers.
@@ -118,7 +118,7 @@ impl PopState {
         self.queue_admin_change(AdminChange::TopicDeleted { topic: Arc::clone(topic), record_offset });
     }
 
-    /// Notes that a group was deleted, with or without its offsets.
+    /// Notes that a group was deleted. `keeps_offsets` is whether its consumer offsets were left in place.
     pub fn on_group_deleted(&mut self, group: &Arc<str>, keeps_offsets: bool) {
         self.queue_admin_change(AdminChange::GroupDeleted { group: Arc::clone(group), keeps_offsets });
     }
@@ -200,10 +200,13 @@ impl PopScanResult {
 
 #[derive(Debug)]
 enum ScanOutput {
+    /// Records read from the revive topic.
     ReviveRecords(revive_log_reader::ReviveBatch),
+    /// Messages read for waiting polls.
     Messages(reader::ReadResult),
-    /// Nothing was read for this group, because these connections have no buffer space.
+    /// Nothing was read for this topic and group, because these connections have no buffer space for responses.
     Congested(TopicGroup, Vec<ConnectionId>),
+    /// In-flight messages that were read in order to append copies of them, or the reason why the read failed.
     MessagesToCopy(Result<Vec<revive::MessageToCopy>, String>),
 }
 

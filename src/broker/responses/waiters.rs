@@ -10,7 +10,7 @@
 //! Appends arrive in log order, so each list is sorted by end offset. A waiter is released exactly once: when its
 //! requirement is met, or with a timeout at its deadline (the message then stays stored and visible, as in Java). The
 //! lists are independent: unlike in Java's `GroupTransferService`, a waiter whose requirement is met is not delayed by
-//! an earlier one that still waits.
+//! an earlier waiter in another list.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -86,8 +86,8 @@ impl<T> Default for DurabilityWaiters<T> {
 }
 
 impl<T> DurabilityWaiters<T> {
-    /// Holds a response until the log is durable up to `end`. `replicated` is the offset that the required number of
-    /// followers have now.
+    /// Holds a response until the log is durable up to `end`. `replicated` is the offset up to which the required
+    /// number of followers have the log now.
     pub fn push(
         &mut self,
         durability: Durability,
@@ -115,14 +115,14 @@ impl<T> DurabilityWaiters<T> {
         self.take_satisfied()
     }
 
-    /// Whether the group has committed everything below `end`.
+    /// Whether the DLedger group has committed everything below `end`.
     #[must_use]
     pub fn is_committed(&self, end: PhysicalOffset) -> bool {
         end <= self.committed
     }
 
     /// Updates the replicated offsets, which may also decrease, and returns the responses that this releases.
-    /// `replicated_offset(n)` is the offset that `n` followers have.
+    /// `replicated_offset(n)` is the offset up to which `n` followers have the log.
     pub fn on_replicated(&mut self, replicated_offset: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
         for (durability, list) in &mut self.wait_lists {
             list.replicated = replicated_offset(durability.replicas);

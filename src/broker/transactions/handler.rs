@@ -32,7 +32,7 @@ use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::requests::Outcome;
 
 /// Returns whether a send begins a transaction. A committed message keeps its transaction property when it is resent as
-/// a retry, and must not begin another one.
+/// a retry, and must not begin another transaction.
 pub(crate) fn begins_transaction(header: &SendRequest<'_>, directives: &Directives<'_>) -> Result<bool, Error> {
     if !directives.prepares_transaction || topic_name::is_retry(header.topic) || topic_name::is_dlq(header.topic) {
         return Ok(false);
@@ -40,6 +40,7 @@ pub(crate) fn begins_transaction(header: &SendRequest<'_>, directives: &Directiv
     let (has_delay_level, is_timer_message) = (directives.delay_level > 0, directives.timed);
     match (has_delay_level, is_timer_message) {
         (false, false) => Ok(true),
+        // A retry of a committed message, whose delay level is the retry delay.
         (true, _) if header.reconsume_times > Some(0) => Ok(false),
         _ => Err(Error::MessageIllegal { reason: "a message of a transaction cannot be delayed".to_owned() }),
     }
@@ -168,7 +169,7 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
         (true, true) => TransactionRole::ActingMaster,
     };
     // Without a leader lease (a period in which no other DLedger leader can be elected), another leader may already
-    // have ended the transactions that this one would check.
+    // have ended the transactions that this broker would check.
     let may_check = role == TransactionRole::Master && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
     let Core { transactions, clients, consumer_state, context, .. } = core;
     while may_check && let Some((group, index, command)) = transactions.next_check(context) {

@@ -292,7 +292,7 @@ pub struct Addresses {
 pub struct Topics {
     /// `autoCreateTopicEnable`: a send to an unknown topic creates it from the template topic TBW102.
     pub auto_create: bool,
-    /// `autoCreateSubscriptionGroup`.
+    /// `autoCreateSubscriptionGroup`: an unknown consumer group is created when a client first uses it.
     pub auto_create_group: bool,
     /// `defaultTopicQueueNums`: maximum number of queues of an automatically created topic.
     pub default_queues: u32,
@@ -335,7 +335,7 @@ pub struct Requests {
     pub page_cache_busy: Duration,
     /// `maxMsgsNumBatch`: maximum number of messages that one query by key returns.
     pub query_messages: u32,
-    /// `rejectTransactionMessage`.
+    /// `rejectTransactionMessage`: whether sends of transactional messages are refused.
     pub reject_transaction: bool,
     /// `longPollingEnable`.
     pub long_polling: bool,
@@ -388,7 +388,7 @@ impl Requests {
 pub struct DelayLevels(pub Vec<Duration>);
 
 impl DelayLevels {
-    /// The highest level.
+    /// Returns the number of the highest level, which is also the number of levels.
     #[must_use]
     pub fn max(&self) -> usize {
         self.0.len()
@@ -406,15 +406,15 @@ impl DelayLevels {
 /// Options for a broker's registration with the NameServers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// `registerNameServerPeriod`.
+    /// `registerNameServerPeriod`: the interval between periodic registrations.
     pub period: Duration,
     /// `registerBrokerTimeoutMills`: timeout of one registration.
     pub timeout: Duration,
     /// `forceRegister`: register each period even when nothing changed.
     pub force: bool,
-    /// `brokerHeartbeatInterval`.
+    /// `brokerHeartbeatInterval`: the interval between the broker's heartbeats.
     pub heartbeat_interval: Duration,
-    /// `sendHeartbeatTimeoutMillis`.
+    /// `sendHeartbeatTimeoutMillis`: timeout for sending one heartbeat.
     pub heartbeat_timeout: Duration,
 }
 

@@ -46,7 +46,7 @@ impl ContainerRoutes {
 
     /// Responds to a caller without valid credentials. `/livez` and `/readyz` need no credentials, but `/readyz`
     /// withholds its details.
-    fn respond_unauthenticated(&self, request: HttpRequest<'_>, caller: AuthOutcome) -> HttpResponse {
+    fn respond_unauthenticated(&self, request: HttpRequest<'_>, auth_outcome: AuthOutcome) -> HttpResponse {
         let (status, body) = match reference::handler_for(request.path) {
             Some(Handler::Livez) => (200, "alive\n"),
             Some(Handler::Readyz) => {
@@ -59,15 +59,15 @@ impl ContainerRoutes {
             handler => {
                 // An unknown path is left out of the audit record. The audit log merges only identical records, so a
                 // client could otherwise flood it by varying the path.
-                self.audit_refusal(request.source, handler.map(|_| request.path), caller);
+                self.audit_refusal(request.source, handler.map(|_| request.path), auth_outcome);
                 (401, "authenticate as http.user or access_key of [security]\n")
             }
         };
         HttpResponse { status, content_type: HttpResponse::TEXT, body: body.to_owned().into() }
     }
 
-    fn audit_refusal(&self, source: IpAddr, path: Option<&str>, caller: AuthOutcome) {
-        let (user, reason) = match caller {
+    fn audit_refusal(&self, source: IpAddr, path: Option<&str>, auth_outcome: AuthOutcome) {
+        let (user, reason) = match auth_outcome {
             AuthOutcome::Invalid { user } => (user, "unknown user or wrong password"),
             _ => (None, "no credentials"),
         };
@@ -107,6 +107,7 @@ impl ContainerRoutes {
         }
         if let Some(controller) = &self.scraper.controller {
             let (is_ready, line) = controller.readiness();
+            // A request about specific brokers does not depend on the Controller's readiness.
             all_ready &= is_ready || broker_filter.is_some();
             write_line(&mut body, &line);
         }
@@ -121,6 +122,7 @@ impl ContainerRoutes {
         HttpResponse { status: if all_ready { 200 } else { 503 }, content_type: HttpResponse::TEXT, body: body.into() }
     }
 
+    /// Handles `/brokers`, which describes each broker and the Controller in JSON.
     fn brokers(&self) -> HttpResponse {
         let now = self.env.clock.monotonic();
         let servers = self.registrar.status();
@@ -148,9 +150,9 @@ impl ContainerRoutes {
 impl http::Routes for ContainerRoutes {
     fn handle<'a>(&'a self, request: HttpRequest<'a>) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let caller = access::authenticate(&self.security, request.source, request.authorization);
-            if caller != AuthOutcome::Admitted {
-                return Some(self.respond_unauthenticated(request, caller));
+            let auth_outcome = access::authenticate(&self.security, request.source, request.authorization);
+            if auth_outcome != AuthOutcome::Admitted {
+                return Some(self.respond_unauthenticated(request, auth_outcome));
             }
             let text = |body: &str| HttpResponse {
                 status: 200,
@@ -176,7 +178,8 @@ impl http::Routes for ContainerRoutes {
     }
 }
 
-/// Chooses OpenMetrics if the `Accept` header ranks it at least as high as plain text.
+/// Returns the metrics format and its content type. OpenMetrics is chosen if the `Accept` header ranks it at least as
+/// high as plain text.
 fn negotiate_format(accept: &str) -> (Format, &'static str) {
     let quality = http::accept_quality(accept, "application/openmetrics-text");
     if quality > 0.0 && quality >= http::accept_quality(accept, "text/plain") {

@@ -25,6 +25,7 @@ const WARN_AFTER: Duration = Duration::from_secs(7);
 pub(crate) struct ShutdownDeadline {
     started_at: Duration,
     last_progress_at: Duration,
+    /// The last value of the caller's counter of completed work.
     progress: u64,
     has_warned: bool,
 }

@@ -142,10 +142,12 @@ async fn check_state_is_released_on_close(is_in_process: bool) {
 
 #[tokio::test]
 async fn socket_client_state_is_released_on_close() {
-    check_state_is_released_on_close(false).await;
+    let is_in_process = false;
+    check_state_is_released_on_close(is_in_process).await;
 }
 
 #[tokio::test]
 async fn in_process_client_state_is_released_on_close() {
-    check_state_is_released_on_close(true).await;
+    let is_in_process = true;
+    check_state_is_released_on_close(is_in_process).await;
 }

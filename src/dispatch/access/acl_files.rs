@@ -68,6 +68,7 @@ impl AclFiles {
 pub(super) struct Watcher {
     owner: Arc<str>,
     config: Arc<BrokerAccess>,
+    /// The instance through which the rest of the process reads the loaded content.
     published: Arc<AclFiles>,
     disk: Arc<dyn Disk>,
     pool: PoolShare,
@@ -97,8 +98,8 @@ impl Watcher {
         Ok(watcher)
     }
 
-    /// Applies each change once the files have stayed the same for one interval. A file that is being rewritten can
-    /// otherwise look valid while accounts are missing, which would disconnect their clients.
+    /// Applies each change once the files have stayed the same for one interval. Without that wait, a half-written
+    /// file could parse as valid but lack some accounts, and the clients of those accounts would be disconnected.
     pub(super) async fn run(mut self) {
         let mut previous = self.last_handled.clone();
         loop {

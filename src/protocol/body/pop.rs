@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::pop::Source;
 
-/// Java: `BatchAckMessageRequestBody`.
+/// The body of BATCH_ACK_MESSAGE. Java: `BatchAckMessageRequestBody`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]

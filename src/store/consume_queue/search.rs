@@ -38,11 +38,11 @@ impl Search {
             // follows a blank.
             let mut last_blank = None;
             let probe = |offset: i64| match read(offset)? {
-                Some(unit) if unit.is_blank() => {
+                Some(entry) if entry.is_blank() => {
                     last_blank = Some(offset);
                     Ok(true)
                 }
-                Some(unit) => is_before(unit),
+                Some(entry) => is_before(entry),
                 None => Ok(true),
             };
             let end = match self {
@@ -62,16 +62,16 @@ impl Search {
     }
 }
 
-/// Returns the end of `offsets` without its trailing blanks, and the entry before these blanks if there is one. Every
-/// blank must be read, because a single message may lie between two runs of them.
+/// Returns the offset at which the trailing blanks of `offsets` begin, and the entry before these blanks if there is
+/// one. Every blank must be read, because a single message may lie between two runs of blanks.
 fn skip_trailing_blanks<E>(
     offsets: Range<i64>,
     mut read: impl FnMut(i64) -> Result<Option<ConsumeQueueEntry>, E>,
 ) -> Result<(i64, Option<ConsumeQueueEntry>), E> {
     for offset in offsets.clone().rev() {
-        let unit = read(offset)?;
-        if unit != Some(ConsumeQueueEntry::BLANK) {
-            return Ok((offset + 1, unit));
+        let entry = read(offset)?;
+        if entry != Some(ConsumeQueueEntry::BLANK) {
+            return Ok((offset + 1, entry));
         }
     }
     Ok((offsets.start, None))
@@ -93,8 +93,9 @@ impl<'a> EntryReader<'a> {
 
     /// Returns the entry at `offset`, or `None` if the queue has none there.
     pub(crate) fn read(&mut self, offset: i64, read_mode: ReadMode) -> Result<Option<ConsumeQueueEntry>, ReadError> {
-        if self.unit_in_batch(offset).is_none() {
+        if self.entry_in_batch(offset).is_none() {
             let mut from = offset;
+            // The caller is scanning backwards through blanks, so read a whole batch that ends at `offset`.
             if offset + 1 == self.batch_start && self.batch.first().is_some_and(ConsumeQueueEntry::is_blank) {
                 let oldest = self.queue.first_file_start().unwrap_or_else(|| self.queue.written_end());
                 // Stay within one file, because retention may delete the previous one.
@@ -105,16 +106,16 @@ impl<'a> EntryReader<'a> {
             self.batch = self.queues.read(self.queue, from, count, read_mode)?;
             self.batch_start = from;
         }
-        Ok(self.unit_in_batch(offset))
+        Ok(self.entry_in_batch(offset))
     }
 
-    fn unit_in_batch(&self, offset: i64) -> Option<ConsumeQueueEntry> {
+    fn entry_in_batch(&self, offset: i64) -> Option<ConsumeQueueEntry> {
         self.batch.get(usize::try_from(offset - self.batch_start).ok()?).copied()
     }
 
     fn read_blocking(&mut self, offset: i64) -> Result<Option<ConsumeQueueEntry>, Error> {
         match self.read(offset, ReadMode::Blocking) {
-            Ok(unit) => Ok(unit),
+            Ok(entry) => Ok(entry),
             Err(ReadError::Failed(error)) => Err(error),
             Err(ReadError::WouldBlock) => Ok(None),
         }
@@ -128,13 +129,13 @@ impl<'a> EntryReader<'a> {
         offsets: Range<i64>,
         is_before: impl Fn(ConsumeQueueEntry) -> bool,
     ) -> Result<(i64, Option<ConsumeQueueEntry>), Error> {
-        let found = search.boundary(offsets.clone(), |at| self.read_blocking(at), |unit| Ok(is_before(unit)))?.end;
+        let found = search.boundary(offsets.clone(), |at| self.read_blocking(at), |entry| Ok(is_before(entry)))?.end;
         Ok((found, if found < offsets.end { self.read_blocking(found)? } else { None }))
     }
 
     /// Returns the entry of the last message in `offsets`.
     pub(super) fn last_message(&mut self, offsets: Range<i64>) -> Result<Option<ConsumeQueueEntry>, Error> {
-        skip_trailing_blanks(offsets, |at| self.read_blocking(at)).map(|(_, unit)| unit)
+        skip_trailing_blanks(offsets, |at| self.read_blocking(at)).map(|(_, entry)| entry)
     }
 }
 
@@ -233,7 +234,7 @@ mod tests {
                 let start = (0..position).rfind(is_message).map_or(0, |offset| offset + 1);
                 let end = (position..10).find(is_message).unwrap_or(10);
                 for search in [Search::Binary, Search::Exponential] {
-                    let found = search.boundary(0..10, read, |unit| Ok(unit.physical_offset.0 < position));
+                    let found = search.boundary(0..10, read, |entry| Ok(entry.physical_offset.0 < position));
                     assert_eq!(found, Ok(start..end), "{search:?} for {position} in {blank_mask:b}");
                 }
             }

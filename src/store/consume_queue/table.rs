@@ -1,7 +1,7 @@
 //! All consume queues of a store and their files: `consumequeue/TOPIC/QUEUE/00000000000000000000`.
 //!
-//! A *unit* is one 20-byte queue entry. A file is identified by the queue offset of its first entry (`file_start`). A
-//! queue's *serial* is a number that is unique within the store, so a recreated queue gets a new one.
+//! A queue entry (a "unit" in Java) has 20 bytes. A file is identified by the queue offset of its first entry
+//! (`file_start`). A queue's *serial* is a number that is unique within the store, so a recreated queue gets a new one.
 //!
 //! A queue's *tail* is its newest entries, which are in memory and not yet in a file. Two *write lists* hold the queues
 //! whose tails must be written: `dirty_queues` has every queue with a tail, and `long_tail_queues` has those whose tail
@@ -199,7 +199,7 @@ impl QueueTable {
     ///
     /// Normally the next message recreates a queue at offset 0. But a master keeps accepting sends while the deletion
     /// record waits to be committed and dispatched, so later messages may already have queue offsets. In that case the
-    /// new queue continues after those offsets, so that none is assigned twice.
+    /// new queue continues after those offsets, so that no offset is assigned twice.
     pub(crate) fn remove_during_dispatch(&self, topic: &str, offset_source: OffsetSource) -> usize {
         let mut entry_count = 0;
         for old in self.remove(topic) {
@@ -336,7 +336,7 @@ impl QueueTable {
         ranges.map(|range| range.max - range.min).sum()
     }
 
-    /// Forgets all queues.
+    /// Removes all queues from memory. Their files are not deleted.
     pub(crate) fn clear(&self) {
         self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.long_tail_queues.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -369,8 +369,8 @@ impl QueueTable {
         self.units_per_file.unsigned_abs() * UNIT_BYTES as u64
     }
 
-    /// Reads up to `count` entries starting at `from`. Returns fewer at the end of the queue, and none if `from` is
-    /// before its first file.
+    /// Reads up to `count` entries starting at `from`. Returns fewer at the end of the queue. Returns none if `from` is
+    /// before the queue's first file, or if the queue is truncated during the read of its files.
     pub(crate) fn read(
         &self,
         queue: &Queue,
@@ -379,14 +379,14 @@ impl QueueTable {
         read_mode: ReadMode,
     ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
         let locations = queue.locate_units(from, count);
-        let mut units = Vec::with_capacity(locations.in_files + locations.tail.len());
-        while units.len() < locations.in_files {
-            let queue_offset = from + i64::try_from(units.len()).unwrap_or(0);
+        let mut entries = Vec::with_capacity(locations.in_files + locations.tail.len());
+        while entries.len() < locations.in_files {
+            let queue_offset = from + i64::try_from(entries.len()).unwrap_or(0);
             let file_start = self.file_start(queue_offset);
-            let units_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
-            let wanted = (locations.in_files - units.len()).min(units_left_in_file);
+            let entries_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
+            let wanted = (locations.in_files - entries.len()).min(entries_left_in_file);
             match self.read_file(queue, file_start, queue_offset - file_start, wanted, read_mode) {
-                Ok(more) => units.extend(more),
+                Ok(more) => entries.extend(more),
                 // Retention deleted the file after `locate_units`.
                 Err(ReadError::Failed(_)) if queue.first_file_start().is_some_and(|first| first > file_start) => {
                     return Ok(vec![]);
@@ -399,8 +399,8 @@ impl QueueTable {
             // The queue was truncated, so the files may now hold different entries.
             return Ok(vec![]);
         }
-        units.extend(locations.tail);
-        Ok(units)
+        entries.extend(locations.tail);
+        Ok(entries)
     }
 
     pub(super) fn read_file(
@@ -443,8 +443,8 @@ impl QueueTable {
         }
         while !rest.is_empty() {
             let file_start = self.file_start(queue_offset);
-            let units_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
-            let (bytes_for_file, remaining) = rest.split_at(rest.len().min(units_left_in_file * UNIT_BYTES));
+            let entries_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
+            let (bytes_for_file, remaining) = rest.split_at(rest.len().min(entries_left_in_file * UNIT_BYTES));
             let path = self.path_of(&write.queue, file_start);
             let mode = OpenMode::Create { len: self.file_bytes() };
             let handle = self.files.get_or_open(FileId::Queue(write.queue.serial, file_start), &path, mode)?;
@@ -477,7 +477,7 @@ impl QueueTable {
         let mut newest = None;
         for queue in self.all() {
             let last = EntryReader::new(self, &queue).last_message(0..queue.range().max.0)?;
-            newest = newest.max(last.map(|unit| unit.physical_offset));
+            newest = newest.max(last.map(|entry| entry.physical_offset));
         }
         Ok(newest)
     }
@@ -486,10 +486,10 @@ impl QueueTable {
     pub(crate) fn advance_min(&self, queue: &Queue, log_start: PhysicalOffset) -> Result<(), Error> {
         let truncations = queue.truncations();
         let range = queue.range();
-        let is_expired = |unit: ConsumeQueueEntry| unit.physical_offset < log_start;
-        let (new_min, min_unit) =
+        let is_expired = |entry: ConsumeQueueEntry| entry.physical_offset < log_start;
+        let (new_min, min_entry) =
             EntryReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_expired)?;
-        queue.set_min(new_min, min_unit.map_or(i64::MAX, |unit| unit.physical_offset.0), truncations);
+        queue.set_min(new_min, min_entry.map_or(i64::MAX, |entry| entry.physical_offset.0), truncations);
         Ok(())
     }
 
@@ -497,7 +497,7 @@ impl QueueTable {
     pub(crate) fn last_position(&self, queue: &Queue) -> Result<Option<PhysicalOffset>, Error> {
         let range = queue.range();
         let last = EntryReader::new(self, queue).last_message(range.min.0..range.max.0)?;
-        Ok(last.map(|unit| unit.physical_offset))
+        Ok(last.map(|entry| entry.physical_offset))
     }
 
     /// Returns the queue offset of the first entry that points at or after `end`, if there is one.
@@ -506,7 +506,7 @@ impl QueueTable {
         if self.last_position(queue)?.is_none_or(|last| last < end) {
             return Ok(None);
         }
-        let is_before = |unit: ConsumeQueueEntry| unit.physical_offset < end;
+        let is_before = |entry: ConsumeQueueEntry| entry.physical_offset < end;
         let (offset, _) =
             EntryReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_before)?;
         Ok(Some(offset))

@@ -1,4 +1,5 @@
-//! The result of a run, rendered as a text table or as JSON. The names of serialized fields are the JSON keys.
+//! The result of a benchmark run, rendered as a text table or as JSON. The names of serialized fields are the JSON
+//! keys.
 //!
 //! Requests that are still in flight at the end of a run are shown in the table only if one of them has waited longer
 //! than any completed request (`InFlightAtEnd::suggests_stall`), which suggests a stalled server.
@@ -141,7 +142,7 @@ impl Totals {
 }
 
 impl InFlightAtEnd {
-    /// Combines the values of two brokers.
+    /// Combines the in-flight requests of two brokers.
     pub(super) fn plus(self, other: InFlightAtEnd) -> InFlightAtEnd {
         InFlightAtEnd {
             requests: self.requests + other.requests,

@@ -1,5 +1,5 @@
-//! Sequential reading of DLedger data files, and distinguishing the real end of the log from corruption. A torn entry
-//! (a torn tail) is an incomplete last entry left by a crash. A blank is the marker that ends a file.
+//! Sequential scan of DLedger data files, which distinguishes the real end of the log from corruption. A torn entry (a
+//! torn tail) is an incomplete last entry left by a crash. A blank is the marker that ends a file.
 
 use super::error::ImportError;
 use super::log_files::LogFiles;

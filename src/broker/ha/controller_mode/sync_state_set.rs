@@ -4,14 +4,14 @@
 //! has accepted. The set has its own epoch, which is separate from the master epoch. A link is a slave's replication
 //! connection.
 //!
-//! - Adding a slave: once the slave keeps up, send responses start to wait for it. It is proposed when it has
-//!   everything up to the confirm offset.
+//! - Adding a slave: once the slave keeps up, send responses start to wait for it. The master proposes the slave when
+//!   the slave has everything up to the confirm offset.
 //! - Removing a slave whose link is closed or too slow: the master first flushes its log up to the confirm offset, and
 //!   then proposes the smaller set. Sends stop waiting for the slave once the Controller has agreed.
 //!
 //! The Controller may have accepted a proposal whose response was lost. It could then elect any slave in that proposal,
-//! so sends wait for every proposed slave. This lasts until the set has a new epoch, because the Controller rejects
-//! proposals that carry an older one.
+//! so sends wait for every proposed slave. They do so until the set has a new epoch, because the Controller then
+//! rejects proposals that carry an older epoch.
 
 use std::collections::BTreeMap;
 
@@ -64,6 +64,7 @@ pub(super) struct SyncStateTracker {
     own_id: BrokerId,
     /// The value of `haMaxTimeSlaveNotCatchup`.
     max_lag_millis: i64,
+    /// The minimum size of the set, including the master, at which new writes are confirmed.
     min_in_sync: usize,
     agreed: ReplicaIds,
     sync_state_set_epoch: i32,
@@ -148,8 +149,8 @@ impl SyncStateTracker {
         self.slaves.get(&id).and_then(|slave| slave.link).map(|link| link.acked_offset).unwrap_or_default()
     }
 
-    /// Returns whether a member is about to be removed. The confirm offset then covers only flushed data, because after
-    /// a power failure of the master the removed member might be the only one with the unflushed data.
+    /// Returns whether a member is about to be removed. The confirm offset then covers only flushed data. Otherwise,
+    /// after a power failure of the master, the removed member might be the only replica that has the unflushed data.
     pub fn is_shrinking(&self) -> bool {
         matches!(self.unresolved_proposals, Some((_, true))) || self.agreed.iter().any(|id| !self.desired.contains(id))
     }
@@ -233,6 +234,7 @@ impl SyncStateTracker {
         self.next_proposal_at = now.plus(CHECK_INTERVAL_MILLIS);
     }
 
+    /// Returns whether the agreed set is the desired one and no earlier proposal can still be accepted.
     fn is_settled(&self) -> bool {
         self.desired == self.agreed && self.unresolved_proposals.is_none()
     }

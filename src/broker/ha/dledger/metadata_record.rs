@@ -1,5 +1,5 @@
-//! The record for a change of one topic or consumer group in the log of a DLedger group: a message of
-//! [`topic_name::DLEDGER_TABLES`].
+//! Metadata records of a DLedger group. Each is a message of the topic [`topic_name::DLEDGER_TABLES`] that describes a
+//! change to one topic or consumer group.
 //!
 //! The body is JSON, such as `{"name":"orders","table":"TOPIC","topicConfig":{...}}` with Java's `TopicConfig`. A body
 //! without a configuration deletes the topic or group. A topic deletion also has the property `MQC_GONE_TOPIC=orders`,
@@ -25,8 +25,8 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name;
 use crate::store::NewMessage;
 
-/// The largest record body. A larger change is rejected. A topic takes a few hundred bytes unless it has many
-/// attributes.
+/// The maximum size of a record body. A larger change is rejected. A topic takes a few hundred bytes unless it has
+/// many attributes.
 pub const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// The new value of a topic or group. `None` means that it was deleted.

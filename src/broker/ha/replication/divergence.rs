@@ -4,12 +4,12 @@
 //! There are two cases:
 //! - A slave refuses to replicate because its log is different or longer. The master sees only that the slave repeats
 //!   its handshake. The slave counts as diverged until it does replicate.
-//! - The master started with an empty log, and the NameServers report other brokers of its name. The master is not
-//!   ready until each of them has connected or is no longer reported.
+//! - The master started with an empty log, and the NameServers report other brokers with its `brokerName`. The master
+//!   is not ready until each of them has connected or is no longer reported.
 //!
 //! A master that starts empty is ready at once if the NameServers report no other broker with its `brokerName`. If the
-//! only NameServer runs in the same container and has just started, it cannot know of any slave yet, so the master does
-//! not wait for its member list.
+//! only NameServer runs in the same container and has just started, that NameServer cannot know of any slave yet, so
+//! the master does not wait for its member list.
 
 use std::collections::BTreeMap;
 
@@ -74,6 +74,8 @@ impl DivergenceDetector {
         self.stop_awaiting(|slave, address| replica_matches_member(replica, slave, address));
     }
 
+    /// Removes the awaited members for whose id and address `is_match` returns true. Does nothing before the
+    /// NameServers' first report.
     fn stop_awaiting(&mut self, is_match: impl Fn(BrokerId, &str) -> bool) {
         if let Some(awaited_members) =
             self.awaited_members.as_mut().filter(|awaited_members| !awaited_members.is_empty())
@@ -85,7 +87,7 @@ impl DivergenceDetector {
         }
     }
 
-    /// Returns whether this master started empty and still waits for the other brokers of its name.
+    /// Returns whether this master started empty and still waits for the other members of its group.
     pub(super) fn is_awaiting_members(&self) -> bool {
         self.awaited_members.is_some()
     }

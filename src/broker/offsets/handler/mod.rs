@@ -95,7 +95,8 @@ pub(crate) fn min_offset(context: &BrokerContext, command: &Command) -> Result<C
     Ok(offset_response(context.view.queue_range(header.topic, header.queue_id).min))
 }
 
-/// Handles QUEUE_ENDS: returns the max offsets of all queues, or one page of them if the request sets a page size.
+/// Handles QUEUE_ENDS, an mqcontainer request: returns the max offsets of all queues, or one page of them if the
+/// request sets a page size.
 pub(crate) fn queue_ends(
     metadata: &Metadata,
     consumer_state: &ConsumerState,
@@ -104,8 +105,8 @@ pub(crate) fn queue_ends(
 ) -> Computation<Command> {
     let page_bytes = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok());
     let (view, after_topic) = (context.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
-    // The first argument estimates the amount of work. Light message queues are not in the topic table, so their number
-    // is approximated by the number of topic-group pairs that have consumer offsets.
+    // The first argument of `Computation::new` estimates the amount of work. Light message queues are not in the topic
+    // table, so their number is approximated by the number of topic-group pairs that have consumer offsets.
     Computation::new(metadata.topics.len() + consumer_state.offsets.topic_group_count(), move || {
         let Some(page_bytes) = page_bytes else { return ok_json(&view.queue_ends()) };
         let (page, next_after_topic) = view.queue_ends_page(&after_topic, page_bytes.min(PAGE_BYTES_MAX));
@@ -131,7 +132,7 @@ mod tests {
     use crate::protocol::ids::Millis;
 
     #[test]
-    fn an_ignored_commit_names_the_limit_unless_a_reset_is_pending() {
+    fn an_ignored_commit_reports_a_full_table_unless_a_reset_is_pending() {
         let mut offsets = ConsumerOffsets::default();
         offsets.reset(Millis(1), "t", "reset", QueueId(0), QueueOffset(3));
         let respond = |group: &str| ignored_commit_response(&offsets, "t", group, QueueId(0));

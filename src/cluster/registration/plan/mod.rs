@@ -55,7 +55,7 @@ pub(super) struct RegistrationPayload {
     pub registration: Registration,
     /// The topics to send instead of those in `registration.body`.
     pub topics: Option<RegisteredTopics>,
-    /// The encoded body, or the explanation of the size limit that it exceeds.
+    /// The encoded body, or an error message if the body exceeds a size limit.
     pub body: OnceCell<Result<EncodedBody, String>>,
 }
 
@@ -234,7 +234,7 @@ impl RegistrationPlan {
         }
     }
 
-    /// Sets whether a slave has lost its master. While it has, every NameServer is polled for the master's address.
+    /// Sets whether a slave has lost its master. While the master is lost, every NameServer is polled for its address.
     pub fn set_master_lost(&mut self, identity: &BrokerIdentity, is_master_lost: bool, now: Timestamps) {
         let Some(broker) = self.brokers.get_mut(identity) else { return };
         broker.is_master_lost = is_master_lost;
@@ -294,7 +294,8 @@ impl RegistrationPlan {
         self.servers.values().filter_map(earliest_due).min()
     }
 
-    /// Records the outcome of a call. Calls to NameServers that were removed meanwhile are ignored.
+    /// Records the outcome of a call, and returns the event to log, if any. Calls to NameServers that were removed
+    /// meanwhile are ignored.
     pub fn complete(
         &mut self,
         server: &str,
@@ -388,7 +389,7 @@ impl RegistrationPlan {
         })
     }
 
-    /// Whether nothing is left to be sent for a broker that was removed.
+    /// Returns whether a removed broker has no pending unregistration at any NameServer.
     pub fn is_unregistered(&self, identity: &BrokerIdentity) -> bool {
         !self
             .servers

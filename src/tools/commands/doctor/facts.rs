@@ -18,7 +18,7 @@ use crate::tools::progress::Progress;
 /// Maximum number of servers or consumers that are queried at a time.
 const CONCURRENT_QUERIES_MAX: usize = 32;
 
-/// The filter expression for each topic.
+/// One consumer's subscriptions: the normalized filter expression for each topic.
 pub(super) type Subscriptions = BTreeMap<String, String>;
 
 pub(in crate::tools::commands) struct Facts {
@@ -59,7 +59,7 @@ pub(in crate::tools::commands) async fn collect(
 ) -> Result<Facts, Error> {
     let health = admin.health().await?;
     let checks_authentication = !skipped.contains(&Check::Authentication);
-    // A client without credentials shows which servers accept unauthenticated requests.
+    // Queries from a client without credentials reveal which servers accept unauthenticated requests.
     let anonymous = checks_authentication.then(|| admin.clone().with_credentials(None));
     out.set_progress(Progress::items("brokers", Some(health.brokers.len() as u64)));
     let queries = stream::iter(&health.brokers).map(|broker| broker_facts(admin, anonymous.as_ref(), broker));
@@ -138,7 +138,7 @@ async fn fetch_subscriptions(
                             .collect(),
                     );
                 }
-                // The consumer is connected to another broker.
+                // An error response suggests that the consumer is connected to another broker, so try the next one.
                 Err(error) if error.response_code().is_some() => {}
                 Err(_) => break,
             }

@@ -3,8 +3,8 @@
 //! - A DLedger leader waits until everything that it wrote, including the last consumer offsets, is committed and has
 //!   reached every responsive follower.
 //! - A DLedger follower waits until its leader is gone or a short timeout expires. The leader may be stopping at the
-//!   same time, and need this follower's acknowledgement to commit its last writes.
-//! - A master waits until its slaves have its log, because one of them may be the next master.
+//!   same time, and may need this follower's acknowledgement to commit its last writes.
+//! - A master outside DLedger mode waits until its slaves have its log, because one of them may be the next master.
 
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
@@ -52,6 +52,8 @@ impl Core {
 }
 
 impl HaState {
+    /// Returns whether every slave has the whole log or is too far behind to count as in sync, or the wait has timed
+    /// out.
     fn is_done_waiting_for_slaves(&self, context: &BrokerContext) -> bool {
         let (end, gap_max) = (context.view.log_range().1, context.config.replication.max_gap_not_in_sync);
         let is_catching_up = |acked: PhysicalOffset| acked < end && end - acked < gap_max;

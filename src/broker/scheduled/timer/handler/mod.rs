@@ -20,7 +20,7 @@ const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, ti
 /// A Java master that has restarted queries every member and stays offline until all respond with success, including
 /// members without a timer wheel. A member without a wheel responds with a placeholder checkpoint at the current time.
 /// Adopting that checkpoint would make the master skip its undelivered timers. The version `UNVERSIONED` prevents this,
-/// because the master never adopts an older version than its own.
+/// because the master never adopts a checkpoint whose version is older than its own.
 pub(crate) fn checkpoint(context: &BrokerContext) -> Command {
     let placeholder_checkpoint = || {
         TimerCheckpoint { last_read: context.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode()
