@@ -50,7 +50,7 @@ fn parse_range(text: &str) -> Result<IpNet, AddressError> {
     let range = text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
     let range = range.ok_or_else(|| AddressError(text.chars().take(64).collect()))?;
     // Convert an IPv4-mapped range, such as `::ffff:10.0.0.0/104`, to its IPv4 form. `contains` converts client
-    // addresses in the same way, so the mapped form would never match.
+    // addresses in the same way, so the mapped form would never match. The IPv4 part starts after 96 bits.
     if let (IpNet::V6(_), IpAddr::V4(address)) = (range, range.addr().to_canonical())
         && let Some(Ok(mapped)) = range.prefix_len().checked_sub(96).map(|length| Ipv4Net::new(address, length))
     {

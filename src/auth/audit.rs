@@ -129,6 +129,7 @@ fn format_time(now_millis: i64) -> String {
 #[derive(Debug, Default)]
 pub struct AuditDeduplicator {
     allowed: BTreeMap<AuditRecord, u64>,
+    /// The table of refusals, which also holds disconnections.
     refused: BTreeMap<AuditRecord, u64>,
     /// Number of refusals that were only counted, because their table was full.
     unlisted_refusals: u64,
@@ -186,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    fn record(user: &str, verdict: AuditVerdict) -> AuditRecord {
+    fn user_record(user: &str, verdict: AuditVerdict) -> AuditRecord {
         AuditRecord { user: Some(user.to_owned()), ..AuditRecord::new("a", [10, 0, 0, 1].into(), verdict) }
     }
 
@@ -198,13 +199,14 @@ mod tests {
     #[test]
     fn repeats_become_one_line_per_summary() {
         let mut log = AuditDeduplicator::default();
-        let lines: Vec<_> = (0..5).filter_map(|_| log.record(1_500, record("ann", AuditVerdict::Refused))).collect();
+        let lines: Vec<_> =
+            (0..5).filter_map(|_| log.record(1_500, user_record("ann", AuditVerdict::Refused))).collect();
         let first = json!({"time": "1970-01-01T00:00:01.500Z", "server": "a", "user": "ann", "authenticated": false,
             "source": "10.0.0.1", "verdict": "refused"});
         assert_eq!(lines.iter().map(|line| parse(line)).collect::<Vec<_>>(), [first]);
         assert_eq!(log.take_summaries(0).iter().map(|line| parse(line)["repeats"].clone()).collect::<Vec<_>>(), [4]);
         assert_eq!(log.take_summaries(0), [""; 0]);
-        assert!(log.record(0, record("ann", AuditVerdict::Refused)).is_some(), "logged anew after an idle period");
+        assert!(log.record(0, user_record("ann", AuditVerdict::Refused)).is_some(), "logged anew after an idle period");
     }
 
     #[test]
@@ -212,7 +214,7 @@ mod tests {
         let mut log = AuditDeduplicator::default();
         let mut count_written_lines = |verdict| {
             (0..3 * DISTINCT_RECORDS_MAX)
-                .filter_map(|number| log.record(0, record(&number.to_string(), verdict)))
+                .filter_map(|number| log.record(0, user_record(&number.to_string(), verdict)))
                 .count()
         };
         assert_eq!(count_written_lines(AuditVerdict::Refused), DISTINCT_RECORDS_MAX);
@@ -226,7 +228,7 @@ mod tests {
     #[test]
     fn caller_supplied_text_is_json_escaped_and_truncated() {
         let name = format!("\"}}\n{{\"verdict\":\"allowed\"{}", "é".repeat(10_000));
-        let long = AuditRecord { resources: vec![name.clone(); 100], ..record(&name, AuditVerdict::Refused) };
+        let long = AuditRecord { resources: vec![name.clone(); 100], ..user_record(&name, AuditVerdict::Refused) };
         let line = parse(&AuditDeduplicator::default().record(0, long).unwrap());
         let user = line["user"].as_str().unwrap();
         assert!(user.len() <= TEXT_BYTES_MAX && name.starts_with(user.trim_end_matches('.')));

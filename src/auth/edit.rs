@@ -283,6 +283,7 @@ impl AccessTable {
 
 /// Returns the number of bytes that the user takes up in the table's JSON. The type and the status always count as
 /// their longest values, `Normal` and `disable`, so that demoting or disabling a user cannot exceed the size limit.
+/// One byte is added for the comma between users.
 fn json_bytes(user: &User) -> usize {
     let mut record = UserRecord::new(user);
     (record.user.user_status, record.user.user_type) = (Some("disable".to_owned()), Some("Normal".to_owned()));

@@ -84,14 +84,14 @@ fn select_implemented_entries<'a>(
             if let Some(reason) = key.idle.filter(|_| !is_default) {
                 diagnostics.warnings.push(&entry.location, name, reason);
             }
-        } else if let Some(refused) = section.fixed_value_keys().iter().find(|key| key.name == name) {
-            // A "refused" key configures an unsupported feature, so any value other than Java's default is an error.
-            if !equals_keyword(&entry.value, refused.allowed) {
+        } else if let Some(fixed_key) = section.fixed_value_keys().iter().find(|key| key.name == name) {
+            // Such a key configures an unsupported feature, so any value other than Java's default is an error.
+            if !equals_keyword(&entry.value, fixed_key.allowed) {
                 diagnostics.errors.push(Error::Unsupported {
                     place: entry.location.clone(),
-                    key: refused.name,
+                    key: fixed_key.name,
                     value: entry.value.to_string(),
-                    why: refused.why,
+                    why: fixed_key.why,
                 });
             }
         } else if let Some((_, remark)) = section.obsolete_keys().iter().find(|(key, _)| *key == name) {
@@ -254,7 +254,7 @@ pub fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> {
     }
 }
 
-/// The computed default of a key of `[namesrv]`.
+/// Returns the computed default of a `[namesrv]` key.
 pub fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
         "bindAddress" => Some(Value::Ip(container.ip("bindAddress"))),

@@ -1,9 +1,9 @@
 //! Replay of the log left by a Java Controller, so that brokers keep their ids and master epochs keep increasing.
 //!
-//! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. The constants
-//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too. That is safe because each
-//! Controller keeps the last term and index of its Java log. The first Raft election compares those values, so it keeps
-//! or discards uncommitted entries just as an election among the Java Controllers would have.
+//! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. Uncommitted
+//! entries are replayed too. That is safe because each Controller keeps the last term and index of its Java log. The
+//! first Raft election compares those values, so it keeps or discards uncommitted entries just as an election among the
+//! Java Controllers would have.
 
 use std::io;
 use std::path::Path;
@@ -18,6 +18,7 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json::from_java;
 use crate::protocol::raft::{LogEnd, Term};
 
+// The values of an entry's `kind` (Java: `EventType`).
 const ALTER_SYNC_STATE_SET: u16 = 1;
 const APPLY_BROKER_ID: u16 = 2;
 const ELECT_MASTER: u16 = 3;
@@ -76,7 +77,7 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
         }
     }
     let term = Term(i32::try_from(last_entry_id.term).map_err(io::Error::other)?);
-    // A Controller's log position counts entries, not bytes.
+    // In a Controller's log, a `PhysicalOffset` counts entries, not bytes.
     Ok(Snapshot::new(LogEnd { epoch: term, end: PhysicalOffset(last_entry_id.index + 1) }, &groups))
 }
 

@@ -50,7 +50,7 @@ impl BootLines {
         BootLines { pending, is_proxy_pending: config.proxy.is_some() }
     }
 
-    /// Removes and returns the lines that are due, given the brokers that are running.
+    /// Removes the lines that can be printed now, given the brokers that are running, and returns them as one text.
     pub(super) fn take_due(&mut self, running: &[&BrokerIdentity], now_millis: i64) -> String {
         let due =
             self.pending.extract_if(.., |(broker, _)| broker.as_ref().is_none_or(|broker| running.contains(&broker)));

@@ -58,8 +58,8 @@ pub fn accepts_messages_of(name: &str, topic: &str) -> bool {
     }
 }
 
-/// Returns a message's dispatch list, the value of `INNER_MULTI_DISPATCH`. The result may also be `None` if the list
-/// names no LMQ.
+/// Returns a message's dispatch list, the value of `INNER_MULTI_DISPATCH`. Returns `None` if the message has no list,
+/// and may also do so if the list names no LMQ.
 #[must_use]
 pub fn dispatch_list(properties: &[u8]) -> Option<&str> {
     // Fast path: every LMQ name starts with `%LMQ%`, and the properties of most messages contain no `%`.
@@ -105,7 +105,7 @@ mod tests {
 
     use super::*;
 
-    fn parse(list: &str, offsets: &str) -> Vec<(String, i64)> {
+    fn parse_offsets(list: &str, offsets: &str) -> Vec<(String, i64)> {
         let text = properties::from_pairs([(key::INNER_MULTI_QUEUE_OFFSET, offsets)]);
         stored_offsets(list, text.as_bytes()).map(|(name, offset)| (name.to_owned(), offset.0)).collect()
     }
@@ -135,9 +135,9 @@ mod tests {
 
     #[test]
     fn malformed_offsets_are_skipped() {
-        assert_eq!(parse("a,b,", "3,4"), [("a".to_owned(), 3), ("b".to_owned(), 4)]);
-        assert_eq!(parse("a,b,c,d", ",-1,281474976710656,4"), [("d".to_owned(), 4)]);
-        assert_eq!(parse("a,b", "3,"), []);
+        assert_eq!(parse_offsets("a,b,", "3,4"), [("a".to_owned(), 3), ("b".to_owned(), 4)]);
+        assert_eq!(parse_offsets("a,b,c,d", ",-1,281474976710656,4"), [("d".to_owned(), 4)]);
+        assert_eq!(parse_offsets("a,b", "3,"), []);
     }
 
     proptest! {
@@ -147,7 +147,8 @@ mod tests {
             let value = offsets.iter().map(i64::to_string).collect::<Vec<_>>().join(",");
             let stored = properties::from_pairs([(key::INNER_MULTI_QUEUE_OFFSET, value.as_str())]);
             prop_assert!(stored.len() <= offsets_bytes_max(&list));
-            prop_assert_eq!(parse(&list, &value).into_iter().map(|(_, offset)| offset).collect::<Vec<_>>(), offsets);
+            let parsed = parse_offsets(&list, &value);
+            prop_assert_eq!(parsed.into_iter().map(|(_, offset)| offset).collect::<Vec<_>>(), offsets);
         }
     }
 }

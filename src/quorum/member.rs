@@ -145,7 +145,7 @@ pub struct Member {
     /// The durable offset that was last reported to Raft.
     reported_durable: PhysicalOffset,
     elections_won: u64,
-    /// Whether the disk has space and the log has no missing messages, as last reported to Raft by `report_disk_space`.
+    /// Whether the disk has space and the log has no missing messages, as last reported to Raft.
     is_fit_to_lead: bool,
     /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
@@ -165,14 +165,13 @@ impl Member {
     #[must_use]
     pub fn new(raft: Raft, me: MemberId, group: &str, now: Moment) -> Member {
         let stage = Stage::Following { term: raft.term(), leader: None };
-        let durable = PhysicalOffset(0);
         Member {
             raft,
             me,
             group: group.into(),
             now,
             stage,
-            reported_durable: durable,
+            reported_durable: PhysicalOffset(0),
             elections_won: 0,
             is_fit_to_lead: true,
             has_missing_messages: false,
@@ -231,6 +230,8 @@ impl Member {
         self.apply_actions(actions, effects);
     }
 
+    /// Runs Raft's timers, continues a promotion, and reports the durable offset and the disk space to Raft.
+    /// `epochs_saved` is whether the list of epochs is on disk, including the epoch that `on_promoted` returned.
     pub(super) fn tick(&mut self, log_end: LogEnd, extent: LogExtent, epochs_saved: bool, effects: &mut Vec<Effect>) {
         let mut actions = Vec::new();
         self.raft.tick(self.now, log_end, &mut actions);
@@ -251,7 +252,7 @@ impl Member {
             effects.push(Effect::AppendMarker { term, text });
         }
         self.report_durable(log_end, extent.durable, effects);
-        self.report_disk_space(log_end, extent.has_disk_space, effects);
+        self.report_fitness_to_lead(log_end, extent.has_disk_space, effects);
     }
 
     fn apply_actions(&mut self, actions: Vec<raft::Action>, effects: &mut Vec<Effect>) {
@@ -293,6 +294,8 @@ impl Member {
         Some(Epoch { number: term.0, start: end })
     }
 
+    /// Completes the promotion, or fails the replica if the marker could not be stored. On success, `result` is the end
+    /// offset of the marker. A result for another term than the current one is ignored.
     pub(super) fn on_marker_appended(
         &mut self,
         log_end: LogEnd,
@@ -320,6 +323,7 @@ impl Member {
         }
     }
 
+    /// Reports a change of the durable offset to Raft, if this member is the leader or suspects that it lost log data.
     fn report_durable(&mut self, log_end: LogEnd, durable: PhysicalOffset, effects: &mut Vec<Effect>) {
         if (self.is_leader() || self.raft.suspected_log_loss().is_some()) && self.reported_durable != durable {
             self.reported_durable = durable;
@@ -330,7 +334,7 @@ impl Member {
     /// Reports a change in disk space to Raft. A leader that has just run out of space looks for a successor at once. A
     /// log with missing messages is reported as out of space too, so that this member gives up leadership and is not
     /// chosen as a successor.
-    fn report_disk_space(&mut self, log_end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
+    fn report_fitness_to_lead(&mut self, log_end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
         let is_fit_to_lead = has_disk_space && !self.has_missing_messages;
         if self.is_fit_to_lead != is_fit_to_lead {
             self.is_fit_to_lead = is_fit_to_lead;

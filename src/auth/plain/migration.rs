@@ -77,7 +77,8 @@ impl PlainAcl {
                 user_type: account.is_unrestricted().then(|| "Super".to_owned()),
                 username: name.clone(),
             };
-            let policies = if account.is_unrestricted() { Vec::new() } else { policies(name, account, &mut notes) };
+            let policies =
+                if account.is_unrestricted() { Vec::new() } else { convert_permissions(name, account, &mut notes) };
             if let Err(error) = table.import(&user, &policies) {
                 notes.push(MigrationNote::Skipped(name.clone(), error));
             }
@@ -90,7 +91,7 @@ impl PlainAcl {
 }
 
 /// Converts the permissions of the account `name` into policies, and adds to `notes` what they cannot express.
-fn policies(name: &str, account: &Account, notes: &mut Vec<MigrationNote>) -> Vec<PolicyInfo> {
+fn convert_permissions(name: &str, account: &Account, notes: &mut Vec<MigrationNote>) -> Vec<PolicyInfo> {
     if account.is_admin {
         notes.push(MigrationNote::RestrictedAdmin(name.to_owned()));
     }

@@ -162,7 +162,7 @@ pub enum Action {
     Persist {
         /// The file to write.
         file: MetadataFile,
-        /// The computation of its whole content.
+        /// The computation that produces the file's whole content.
         content: Computation<Vec<u8>>,
     },
     /// Builds a response from a snapshot of a large table, outside the broker's actor, and sends it.
@@ -245,7 +245,8 @@ pub enum Action {
     },
     /// Deletes expired store files immediately.
     DeleteExpiredFiles(CleanupTarget),
-    /// Registers the changed topics with the NameServers.
+    /// Publishes the broker's current topics, role and identity (`RegistrationInfo`) for registration with the
+    /// NameServers.
     PublishRegistration,
     /// Publishes whether the broker is online or still waiting in the pre-online phase.
     SetOnlineStatus(OnlineStatus),

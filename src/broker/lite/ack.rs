@@ -8,8 +8,8 @@
 //! was issued before the last restart or failover, so that no lease exists for it. A `pair` is a lite topic's queue
 //! name with a consumer group, and a `Scan` is a store read that runs outside the broker's actor.
 //!
-//! `leases` holds the leases by pair. The `journal` is an internal topic that records deletions and evictions, and must
-//! be replayed after a restart or failover.
+//! The journal is an internal topic that records deletions and evictions, and must be replayed after a restart or
+//! failover.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -174,6 +174,7 @@ impl Lite {
         context.effects.push(LiteEffect::Reply { to: request_id, response });
     }
 
+    /// Handles CHANGE_MESSAGE_INVISIBLETIME. Unlike an ack, it fails if the handle is outdated or inherited.
     pub(super) fn change_invisible_time(
         &mut self,
         context: &mut LiteContext<'_>,

@@ -51,7 +51,9 @@ enum ReplayState {
     Waiting,
     /// The next read starts at this time.
     Due(Moment),
+    /// A read is in progress.
     Reading,
+    /// All dispatched records have been applied.
     Done,
 }
 
@@ -97,7 +99,8 @@ pub(super) fn has_undispatched_records(view: &View, queue: QueueId) -> bool {
     view.next_queue_offset(LITE_JOURNAL, queue) > view.queue_range(LITE_JOURNAL, queue).max
 }
 
-/// Appends lines to a journal queue. Does nothing on a slave, which cannot write even as acting master.
+/// Appends `lines`, each of which describes one deletion or eviction, to a journal queue. Consecutive lines share a
+/// record. Does nothing on a slave, which cannot write even as acting master.
 pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl IntoIterator<Item = String>) {
     let broker = context.broker;
     if broker.is_slave() {
@@ -118,11 +121,14 @@ pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl I
     }
 }
 
+/// One read of the journal, which runs on the I/O pool.
 #[derive(Debug)]
 struct JournalScan {
     /// Changes whenever the broker starts or stops serving, so that the results of earlier reads can be ignored.
     generation: u64,
+    /// The offset of the first deletion record to read.
     from: QueueOffset,
+    /// Whether to read the eviction records too. Only the first read after the broker begins to serve does.
     with_evictions: bool,
 }
 
@@ -132,6 +138,7 @@ pub(super) struct ReplayBatch {
     /// The offset of the next deletion record to read.
     next: QueueOffset,
     deleted_queues: QueueNames,
+    /// The deleted parent topics, all of whose lite topics are deleted with them.
     deleted_parents: BTreeSet<String>,
     evictions: Option<Evictions>,
 }

@@ -149,6 +149,7 @@ pub(crate) struct SnapshotBuilder<'a> {
     all_pairs_fit: bool,
     /// Lag of lite topics, summed by parent topic and group, because there are too many to give each its own series.
     lite_sums: BTreeMap<TopicGroup, GroupLag>,
+    /// The pairs whose message ages are not in memory and must be read from disk.
     cold_pairs: Vec<GroupProgress>,
 }
 

@@ -26,7 +26,7 @@ fn lags(broker: &mut TestBroker) -> Vec<Lag> {
 }
 
 /// Returns the expected lag of group `g`. `messages` and `ages` are the arrays of `Lag`.
-fn lag(topic: &str, messages: [i64; 3], ages: [i64; 2]) -> Lag {
+fn expected_lag(topic: &str, messages: [i64; 3], ages: [i64; 2]) -> Lag {
     ("g".to_owned(), topic.to_owned(), topic.starts_with("%RETRY%"), messages, ages.map(Some))
 }
 
@@ -59,21 +59,21 @@ fn heartbeat(
     assert_eq!(broker.take_response(id).unwrap().code, 0);
 }
 
-const PUSH: (ConsumeType, MessageModel) = (ConsumeType::ConsumePassively, MessageModel::Clustering);
+const CLUSTERING_PUSH: (ConsumeType, MessageModel) = (ConsumeType::ConsumePassively, MessageModel::Clustering);
 
 #[test]
 fn lag_counts_unconsumed_messages_after_consumers_disconnect() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
-    heartbeat(&mut broker, 1, "g", &["t", "%RETRY%g"], PUSH);
+    heartbeat(&mut broker, 1, "g", &["t", "%RETRY%g"], CLUSTERING_PUSH);
     broker.produce("t", 0, "one", "");
     broker.produce("t", 0, "two", "");
-    let retry = lag("%RETRY%g", [0; 3], [0; 2]);
-    let before_commit = lag("t", [2, 0, 2], [0; 2]);
+    let retry = expected_lag("%RETRY%g", [0; 3], [0; 2]);
+    let before_commit = expected_lag("t", [2, 0, 2], [0; 2]);
     assert_eq!(lags(&mut broker), [retry.clone(), before_commit], "nothing is committed yet, so nothing is consumed");
     broker.commit_offset("t", "g", 1);
     broker.advance_millis(3_000);
-    let after_commit = lag("t", [1, 0, 1], [3_000; 2]);
+    let after_commit = expected_lag("t", [1, 0, 1], [3_000; 2]);
     let sorted = |mut lags: Vec<Lag>| {
         lags.sort();
         lags
@@ -82,17 +82,17 @@ fn lag_counts_unconsumed_messages_after_consumers_disconnect() {
     broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
     broker.produce("t", 0, "three", "");
     broker.advance_millis(1_000);
-    assert_eq!(sorted(lags(&mut broker)), [retry, lag("t", [2, 0, 2], [4_000; 2])]);
+    assert_eq!(sorted(lags(&mut broker)), [retry, expected_lag("t", [2, 0, 2], [4_000; 2])]);
 }
 
 #[test]
 fn offline_group_without_commits_has_lag() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
-    heartbeat(&mut broker, 1, "g", &["t"], PUSH);
+    heartbeat(&mut broker, 1, "g", &["t"], CLUSTERING_PUSH);
     broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
     broker.produce("t", 1, "x", "");
-    assert_eq!(lags(&mut broker), [lag("t", [1, 0, 1], [0; 2])]);
+    assert_eq!(lags(&mut broker), [expected_lag("t", [1, 0, 1], [0; 2])]);
     assert_eq!(broker.call(DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g"), ("cleanOffset", "true")], "").code, 0);
     assert_eq!(lags(&mut broker), []);
 }
@@ -104,12 +104,12 @@ fn group_has_no_lag_in_unsubscribed_topics() {
         broker.create_topic(topic);
         broker.produce(topic, 0, "x", "");
     }
-    heartbeat(&mut broker, 1, "g", &["old"], PUSH);
+    heartbeat(&mut broker, 1, "g", &["old"], CLUSTERING_PUSH);
     broker.commit_offset("old", "g", 0);
-    assert_eq!(lags(&mut broker), [lag("old", [1, 0, 1], [0; 2])]);
+    assert_eq!(lags(&mut broker), [expected_lag("old", [1, 0, 1], [0; 2])]);
     broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
-    heartbeat(&mut broker, 2, "g", &["new"], PUSH);
-    assert_eq!(lags(&mut broker), [lag("new", [1, 0, 1], [0; 2])]);
+    heartbeat(&mut broker, 2, "g", &["new"], CLUSTERING_PUSH);
+    assert_eq!(lags(&mut broker), [expected_lag("new", [1, 0, 1], [0; 2])]);
 }
 
 #[test]
@@ -118,18 +118,22 @@ fn consumers_that_store_their_own_offsets_have_no_lag() {
     broker.create_topic("t");
     broker.produce("t", 0, "x", "");
     heartbeat(&mut broker, 1, "g", &["t"], (ConsumeType::ConsumeActively, MessageModel::Clustering));
-    assert_eq!(lags(&mut broker), [lag("t", [0; 3], [0; 2])]);
+    assert_eq!(lags(&mut broker), [expected_lag("t", [0; 3], [0; 2])]);
     heartbeat(&mut broker, 1, "g", &["t"], (ConsumeType::ConsumePassively, MessageModel::Broadcasting));
-    assert_eq!(lags(&mut broker), [lag("t", [0; 3], [0; 2])]);
+    assert_eq!(lags(&mut broker), [expected_lag("t", [0; 3], [0; 2])]);
     broker.commit_offset("t", "g", 0);
-    assert_eq!(lags(&mut broker), [lag("t", [0; 3], [0; 2])], "a broadcasting group's stored offset is ignored");
+    assert_eq!(
+        lags(&mut broker),
+        [expected_lag("t", [0; 3], [0; 2])],
+        "a broadcasting group's stored offset is ignored"
+    );
 }
 
 #[test]
 fn retry_messages_count_as_lag() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
-    heartbeat(&mut broker, 1, "g", &["t", "%RETRY%g"], PUSH);
+    heartbeat(&mut broker, 1, "g", &["t", "%RETRY%g"], CLUSTERING_PUSH);
     broker.produce("t", 0, "x", "");
     broker.commit_offset("t", "g", 1);
     let send_back =
@@ -138,7 +142,7 @@ fn retry_messages_count_as_lag() {
     broker.advance_millis(1_000);
     broker.advance_millis(500);
     let lags = lags(&mut broker);
-    assert!(lags.contains(&lag("%RETRY%g", [1, 0, 1], [500; 2])), "{lags:?}");
+    assert!(lags.contains(&expected_lag("%RETRY%g", [1, 0, 1], [500; 2])), "{lags:?}");
 }
 
 /// Checks the counters of a topic and group before their first use and after one message.
@@ -146,7 +150,7 @@ fn retry_messages_count_as_lag() {
 fn counters_are_exported_as_zero_before_their_first_use() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
-    heartbeat(&mut broker, 1, "g", &["t"], PUSH);
+    heartbeat(&mut broker, 1, "g", &["t"], CLUSTERING_PUSH);
     let counts = |broker: &mut TestBroker| {
         let snapshot = broker.metrics_snapshot();
         let stored = snapshot.incoming.iter().filter(|counts| &*counts.topic == "t");
@@ -180,7 +184,7 @@ fn active_topics_and_groups_have_series_right_after_a_restart() {
         broker.machine.core.consumer_state.offsets.commit(broker.now.wall, &name, "g", QueueId(0), QueueOffset(0));
     }
     broker.create_topic("used");
-    heartbeat(&mut broker, 1, "g", &[], PUSH);
+    heartbeat(&mut broker, 1, "g", &[], CLUSTERING_PUSH);
     broker.produce("used", 0, "x", "");
     broker.commit_offset("used", "g", 1);
     broker.machine.core.stats = Stats::default();

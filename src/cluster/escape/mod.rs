@@ -5,7 +5,7 @@
 //! broker --EscapeRequest--> mailbox --> one task per message --send (310)--> each candidate in order:
 //!                                         1. masters of this process with the same cluster and another name
 //!                                         2. with enableRemoteEscape, the masters in the topic's route
-//!                                       stored by one: Ok      all failed: Err with the cause or remedy
+//!                                       Ok once a candidate stores it; Err with the cause or remedy if all fail
 //! ```
 //!
 //! Local and remote masters both get an ordinary producer send over a socket. A master therefore stores the message

@@ -13,7 +13,7 @@ pub struct Lite {
     /// Maximum number of lite topics and light message queues together: `maxLmqConsumeQueueNum` if `enableLmqQuota` is
     /// set, and never more than one million.
     pub topics_max: usize,
-    /// `maxLiteSubscriptionCount`.
+    /// `maxLiteSubscriptionCount`: maximum number of lite topic subscriptions on the broker.
     pub subscriptions_max: usize,
     /// `liteSubscriptionCheckTimeoutMills`: time of inactivity after which a client loses its lite topic subscriptions.
     pub silence_millis: i64,

@@ -20,7 +20,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct AuditLog(Arc<Shared>);
 
 struct Shared {
-    summaries: Mutex<AuditDeduplicator>,
+    deduplicator: Mutex<AuditDeduplicator>,
     /// The queue of the thread that writes the audit file, if one is configured.
     file: Option<Output>,
     clock: Arc<dyn Clock>,
@@ -38,7 +38,7 @@ impl AuditLog {
             Output::start_file("audit", file, |lines| format!("{{\"dropped_lines\":{lines}}}\n"))
         };
         let file = file.map(start_writer).transpose()?;
-        let log = AuditLog(Arc::new(Shared { summaries: Mutex::default(), file, clock: Arc::clone(&env.clock) }));
+        let log = AuditLog(Arc::new(Shared { deduplicator: Mutex::default(), file, clock: Arc::clone(&env.clock) }));
         let (task_log, tasks) = (log.clone(), env.tasks.clone());
         drop(env.tasks.spawn(TaskKind::Access, &"audit".into(), async move {
             while tokio::time::timeout(SUMMARY_INTERVAL, tasks.cancelled()).await.is_err() {
@@ -50,7 +50,7 @@ impl AuditLog {
 
     /// Writes a record, or counts it if it repeats a recent one.
     pub fn record(&self, record: AuditRecord) {
-        let line = self.summaries().record(self.0.clock.now_millis(), record);
+        let line = self.lock_deduplicator().record(self.0.clock.now_millis(), record);
         if let Some(line) = line {
             self.write(&line);
         }
@@ -70,7 +70,7 @@ impl AuditLog {
     }
 
     fn write_summaries(&self) {
-        let lines = self.summaries().take_summaries(self.0.clock.now_millis());
+        let lines = self.lock_deduplicator().take_summaries(self.0.clock.now_millis());
         lines.iter().for_each(|line| self.write(line));
     }
 
@@ -81,7 +81,7 @@ impl AuditLog {
         }
     }
 
-    fn summaries(&self) -> MutexGuard<'_, AuditDeduplicator> {
-        self.0.summaries.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_deduplicator(&self) -> MutexGuard<'_, AuditDeduplicator> {
+        self.0.deduplicator.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Java: `KVTable` (28 GET_BROKER_RUNTIME_INFO, 103 REGISTER_BROKER, 219 GET_KVLIST_BY_NAMESPACE).
+/// A key-value table. Java: `KVTable` (28 GET_BROKER_RUNTIME_INFO, 103 REGISTER_BROKER, 219 GET_KVLIST_BY_NAMESPACE).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KvTable {
@@ -12,7 +12,7 @@ pub struct KvTable {
     pub table: BTreeMap<String, String>,
 }
 
-/// Java: `BrokerStatsData` (315 VIEW_BROKER_STATS_DATA).
+/// One counter's statistics over three periods. Java: `BrokerStatsData` (315 VIEW_BROKER_STATS_DATA).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerStatsData {
@@ -24,7 +24,7 @@ pub struct BrokerStatsData {
     pub stats_minute: BrokerStatsItem,
 }
 
-/// Java: `BrokerStatsItem`.
+/// One counter's statistics over one period. Java: `BrokerStatsItem`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BrokerStatsItem {
@@ -36,7 +36,7 @@ pub struct BrokerStatsItem {
     pub tps: f64,
 }
 
-/// Java: `HARuntimeInfo` (907 GET_BROKER_HA_STATUS).
+/// A broker's replication status. Java: `HARuntimeInfo` (907 GET_BROKER_HA_STATUS).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HaRuntimeInfo {
@@ -52,7 +52,7 @@ pub struct HaRuntimeInfo {
     pub master_commit_log_max_offset: i64,
 }
 
-/// Java: `HARuntimeInfo.HAConnectionRuntimeInfo`.
+/// A master's view of its link to one slave. Java: `HARuntimeInfo.HAConnectionRuntimeInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HaConnectionRuntimeInfo {
@@ -66,11 +66,11 @@ pub struct HaConnectionRuntimeInfo {
     pub slave_ack_offset: i64,
     /// The commit log offset of the next transfer.
     pub transfer_from_where: i64,
-    /// Bytes per second.
+    /// The transfer rate in bytes per second.
     pub transferred_byte_in_second: i64,
 }
 
-/// Java: `HARuntimeInfo.HAClientRuntimeInfo`.
+/// A slave's view of its link to the master. Java: `HARuntimeInfo.HAClientRuntimeInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HaClientRuntimeInfo {
@@ -87,6 +87,6 @@ pub struct HaClientRuntimeInfo {
     pub master_flush_offset: i64,
     /// The max offset of the slave's commit log.
     pub max_offset: i64,
-    /// Bytes per second.
+    /// The transfer rate in bytes per second.
     pub transferred_byte_in_second: i64,
 }

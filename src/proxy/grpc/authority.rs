@@ -44,6 +44,7 @@ enum HpackState {
     Ignored,
 }
 
+/// The kind of string literal, a header name or a header value, that the parser is reading.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LiteralKind {
     /// A header name that matches [`AUTHORITY_NAME`] so far.
@@ -148,6 +149,7 @@ impl HpackState {
                 0x01 | 0x11 | 0x41 => HpackState::Length(LiteralKind::AuthorityValue),
                 0x0f | 0x1f | 0x7f => HpackState::RestOfIndex { has_value: true },
                 0x3f | 0xff => HpackState::RestOfIndex { has_value: false },
+                // A table size update or a fully indexed field consists of this byte alone.
                 0x20..0x3f | 0x80..0xff => HpackState::FieldStart,
                 _ => HpackState::Length(LiteralKind::OtherValue),
             },
@@ -202,6 +204,7 @@ impl LiteralKind {
             kind if remaining > 0 => HpackState::Bytes { kind, remaining },
             LiteralKind::AuthorityName => HpackState::Length(LiteralKind::AuthorityValue),
             LiteralKind::OtherName => HpackState::Length(LiteralKind::OtherValue),
+            // A header block has only one `:authority`, so the rest of the frame need not be parsed.
             LiteralKind::AuthorityValue => HpackState::Ignored,
             LiteralKind::OtherValue => HpackState::FieldStart,
         }

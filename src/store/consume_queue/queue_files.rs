@@ -1,9 +1,9 @@
 //! Loading of consume queue files at startup, and removal of stale entries from them.
 //!
 //! A unit is one 20-byte consume queue entry. A file is identified by the queue offset of its first entry
-//! (`file_start`). A stale entry is one that a file holds after the end of its queue. At startup, these are the entries
-//! that point beyond the part of the commit log that is loaded. A blank is a filler entry for a queue offset that has
-//! no message.
+//! (`file_start`). A stale entry is an entry that remains in a file after the end of its queue. At startup, these are
+//! the entries that point beyond the commit log range that recovery accepts. A blank is a filler entry for a queue
+//! offset that has no message.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -149,7 +149,7 @@ impl<'a> UnitPageReader<'a> {
         };
         let path = || self.queues.path_of(self.queue, file_start);
         let handle = match &self.file {
-            Some((base, handle)) if *base == file_start => Arc::clone(handle),
+            Some((open_file_start, handle)) if *open_file_start == file_start => Arc::clone(handle),
             _ => self.disk.open_for_random_reads(&path()).map_err(|error| Error::io("open", &path())(error))?,
         };
         let mut bytes = vec![0; usize::try_from(count).unwrap_or(0) * UNIT_BYTES];

@@ -199,6 +199,7 @@ impl DispatchHashes {
         is_plain.then(|| DispatchHashes { tags_code, key_hashes: key_hashes(topic, &props).collect() })
     }
 
+    /// Adds the index hash of a `UNIQ_KEY` that was not among the properties passed to `new`.
     pub(crate) fn add_unique_key(&mut self, topic: &str, unique_key: &str) {
         self.key_hashes.insert(0, java_hash::index_key_hash(topic, unique_key));
     }
@@ -212,8 +213,8 @@ pub(super) fn dispatch_prehashed(
     offset_source: OffsetSource,
 ) -> Result<Dispatched, QueueGap> {
     let &PrehashedRecord { position: physical_offset, size, store_time, ref dispatch_hashes } = record;
-    let unit = ConsumeQueueEntry { physical_offset, size, tags_code: dispatch_hashes.tags_code };
-    let enqueued = push_entry(shared, (&assignment.queue, assignment.offset), (unit, store_time), offset_source)?;
+    let entry = ConsumeQueueEntry { physical_offset, size, tags_code: dispatch_hashes.tags_code };
+    let enqueued = push_entry(shared, (&assignment.queue, assignment.offset), (entry, store_time), offset_source)?;
     if shared.index.is_enabled() {
         shared.index.push(dispatch_hashes.key_hashes.iter().map(|&hash| Key { hash, physical_offset, store_time }));
     }
@@ -259,17 +260,17 @@ fn enqueue(
     // The size always fits, because a record is no larger than a commit log file.
     let size = i32::try_from(record.bytes.len()).unwrap_or(i32::MAX);
     let tags_code = tags_code(record, props, &shared.options.delay_levels);
-    let unit = ConsumeQueueEntry { physical_offset: record.physical_offset, size, tags_code };
-    push_entry(shared, (queue, offset), (unit, record.store_timestamp), offset_source)
+    let entry = ConsumeQueueEntry { physical_offset: record.physical_offset, size, tags_code };
+    push_entry(shared, (queue, offset), (entry, record.store_timestamp), offset_source)
 }
 
 fn push_entry(
     shared: &Shared,
     (queue, offset): (&Arc<Queue>, QueueOffset),
-    (unit, store_time): (ConsumeQueueEntry, Millis),
+    (entry, store_time): (ConsumeQueueEntry, Millis),
     offset_source: OffsetSource,
 ) -> Result<Enqueued, QueueGap> {
-    let ConsumeQueueEntry { physical_offset, size, tags_code } = unit;
+    let ConsumeQueueEntry { physical_offset, size, tags_code } = entry;
     let arrival = Arrival {
         topic: Arc::clone(&queue.topic),
         queue: queue.id,
@@ -279,7 +280,7 @@ fn push_entry(
         size,
         physical_offset,
     };
-    let pushed = queue.push(offset, unit, offset_source, &shared.queues.slabs);
+    let pushed = queue.push(offset, entry, offset_source, &shared.queues.slabs);
     shared.queues.add_to_write_lists(queue, pushed.write_lists);
     let reset_queue = match pushed.outcome {
         PushOutcome::Appended => None,

@@ -88,7 +88,7 @@ impl WheelMetrics {
             .collect()
     }
 
-    /// Restores the waiting counts from a snapshot.
+    /// Restores the waiting counts from a snapshot, given as pairs of topic hash and count.
     pub(super) fn restore(&mut self, waiting: &[(i32, i64)]) {
         for (topic_hash, count) in waiting {
             self.totals.waiting += count;
@@ -151,6 +151,7 @@ fn waiting_count_delta(unit: &TimerUnit) -> i64 {
 #[derive(Default)]
 pub(in crate::store) struct PublishedTimerState {
     metrics: Mutex<Option<Arc<WheelMetrics>>>,
+    /// The value of `View::timers_delivered_until`, in milliseconds since the Unix epoch.
     delivered_until: AtomicI64,
 }
 

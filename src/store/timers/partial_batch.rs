@@ -27,9 +27,9 @@ use crate::store::error::{Error, ReadError};
 /// Value of the message `flag` field that marks a progress record as the start of a batch.
 pub const BATCH_START_FLAG: i32 = 1;
 
-/// Converts a timer's log position to the backlink stored in its delivered message: the bitwise
-/// complement equals `-1 - position`. A backlink is negative, so it cannot be mistaken for the position of a half
-/// message, which transactions store in the same field.
+/// Converts a timer's log position to the backlink stored in its delivered message: `-1 - position`, computed as the
+/// bitwise complement. A backlink is negative, so it cannot be mistaken for the position of a half message, which
+/// transactions store in the same field.
 #[must_use]
 pub fn encode_backlink(position: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!position.0)
@@ -63,7 +63,7 @@ impl Wheel {
             // Check that the backlink points to a timer. Messages with a delay level, which are not timers, also get a
             // backlink to their original record.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
-            // A tick is one time slot of the wheel. The timers of a tick are delivered in the order of their queue
+            // A tick is one half of a slot's interval. The timers of a tick are delivered in the order of their queue
             // offsets, so those before this timer are done too.
             if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
             {

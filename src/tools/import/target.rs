@@ -34,7 +34,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Validates the target path without writing anything.
+    /// Validates the target path `to` without writing anything. `sources` are the directories that are imported.
     pub(super) fn new(disk: &Arc<dyn Disk>, to: &Path, sources: &[&Path]) -> Result<Target, ImportError> {
         let mut name = to.as_os_str().to_owned();
         name.push(".importing");
@@ -125,8 +125,10 @@ impl Target {
         let (disk, job_progress) = (Arc::clone(&self.disk), Arc::clone(progress));
         let job = move || drop(sender.send(Store::open(options, disk, now, &job_progress)));
         // One thread runs this single job. If the pool rejects the job, it runs on the calling thread instead.
-        let pool = IoPool::start(1, 1).map_err(ImportError::io("start a thread for", &self.staging_dir))?;
-        if let Err(refused) = pool.create_share(1, 1).submit(Box::new(job)) {
+        let (threads, jobs_max, weight) = (1, 1, 1);
+        let pool =
+            IoPool::start(threads, jobs_max).map_err(ImportError::io("start a thread for", &self.staging_dir))?;
+        if let Err(refused) = pool.create_share(weight, jobs_max).submit(Box::new(job)) {
             (refused.job)();
         }
         let bar = ProgressBar::bytes("consume queues and index", 0);
@@ -198,7 +200,7 @@ impl CommitLogWriter {
         CommitLogWriter { disk, dir, segment_bytes, file: None, buffer: BytesMut::new(), buffer_start: start }
     }
 
-    fn path(&self) -> PathBuf {
+    fn current_file_path(&self) -> PathBuf {
         self.dir.join(layout::file_name_for_offset(self.buffer_start.0 - self.position_in_file()))
     }
 
@@ -210,13 +212,13 @@ impl CommitLogWriter {
     /// the end of the current file.
     pub(super) fn buffer(&mut self) -> Result<&mut BytesMut, Error> {
         if self.buffer.len() >= WRITE_BUFFER_BYTES {
-            self.write()?;
+            self.write_buffer()?;
         }
         Ok(&mut self.buffer)
     }
 
-    fn write(&mut self) -> Result<(), Error> {
-        let path = self.path();
+    fn write_buffer(&mut self) -> Result<(), Error> {
+        let path = self.current_file_path();
         let file = match &self.file {
             Some(file) => Arc::clone(file),
             None => {
@@ -234,11 +236,11 @@ impl CommitLogWriter {
     /// Ends the current file with a blank marker (RocketMQ's end-of-file record) and fsyncs it. Later records go to the
     /// next file.
     pub(super) fn end_file(&mut self) -> Result<(), Error> {
-        self.write()?;
-        let (path, remaining) = (self.path(), self.segment_bytes - self.position_in_file());
+        self.write_buffer()?;
+        let (path, remaining) = (self.current_file_path(), self.segment_bytes - self.position_in_file());
         let end = self.buffer_start + remaining;
         self.buffer.extend_from_slice(&record::blank(i32::try_from(remaining).unwrap_or(i32::MAX)));
-        self.write()?;
+        self.write_buffer()?;
         if let Some(file) = self.file.take() {
             file.sync().map_err(Error::io("sync", &path))?;
         }
@@ -249,9 +251,9 @@ impl CommitLogWriter {
     /// Writes the remaining data and fsyncs the last file and the directory.
     pub(super) fn finish(mut self) -> Result<(), Error> {
         if !self.buffer.is_empty() {
-            self.write()?;
+            self.write_buffer()?;
         }
-        let path = self.path();
+        let path = self.current_file_path();
         if let Some(file) = self.file.take() {
             file.sync().map_err(Error::io("sync", &path))?;
         }

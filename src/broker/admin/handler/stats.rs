@@ -83,8 +83,8 @@ impl StatsQuery {
                 }
                 Ok(ok_json(&body))
             }
-            StatsQuery::Group(source, group) => Ok(ok_json(&source.read_group(view, group, read_mode)?)),
-            StatsQuery::AllGroups(source, groups) => Ok(ok_json(&source.read_all_groups(view, groups, read_mode)?)),
+            StatsQuery::Group(reader, group) => Ok(ok_json(&reader.read_group(view, group, read_mode)?)),
+            StatsQuery::AllGroups(reader, groups) => Ok(ok_json(&reader.read_all_groups(view, groups, read_mode)?)),
             StatsQuery::TimeSpan { now, queues } => {
                 let span = |(queue, range, committed): &(MessageQueue, TopicOffset, QueueOffset)| {
                     time_span(view, *now, queue, *range, *committed, read_mode)
@@ -103,6 +103,7 @@ impl StatsQuery {
     }
 }
 
+/// Returns the store time in milliseconds of the message at `offset`, or `None` if there is no such message.
 pub(super) fn store_time_at(
     view: &View,
     queue: &MessageQueue,
@@ -116,6 +117,8 @@ pub(super) fn store_time_at(
     Ok(time.map(|time| time.0))
 }
 
+/// Builds one queue's entry of QUERY_CONSUME_TIME_SPAN: the store times of its first, last and last consumed messages
+/// (-1 if there is no such message), and the age of its oldest unconsumed message. `committed` is the consumer offset.
 fn time_span(
     view: &View,
     now: Millis,

@@ -113,6 +113,7 @@ impl SlaveSyncTask {
         loop {
             tokio::time::sleep(REQUEST_MODES_PERIOD).await;
             let request = Command { code: request::GET_ALL_MESSAGE_REQUEST_MODE, ..Command::default() };
+            // This poll does not track failed requests, so any contact with the master is enough.
             let is_following = is_log_replicating(&self.log.borrow(), 0);
             if is_following
                 && let Ok(response) = self.client.call(master, request, RESPONSE_TIMEOUT).await
@@ -141,8 +142,8 @@ impl SlaveSyncTask {
     }
 
     /// Waits until the slave has the master's users. This must precede the next watch, because a watch confirms that
-    /// the slave has the metadata, which lets it join the SyncStateSet and thus be elected. As master, it would reject
-    /// requests from users that it does not know.
+    /// the slave has the metadata, which lets it join the SyncStateSet and thus be elected. A slave that was elected
+    /// without the users would reject their requests.
     ///
     /// Fetching users requires super user credentials. The wait has a timeout, so that a slave without them still syncs
     /// topics.
@@ -180,11 +181,12 @@ impl SlaveSyncTask {
         self.actor_mailbox.send(TaskResult::Event(event)).await.ok()
     }
 
-    /// Fetches the tables of one master until the actor ends.
+    /// Fetches the tables of one master until the actor ends. If `master` is `None`, it waits forever.
     async fn sync_tables(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
         let id = self.log.borrow().controller_mode.map_or(self.id, |state| state.id);
         let mut plan = SyncPlan::new(id, self.clock.monotonic());
+        // `watch` is the long poll in flight, if any. `contacts_at_failure` is explained at `is_log_replicating`.
         let (mut watch, mut log, mut contacts_at_failure) = (None, self.log.clone(), 0);
         let (mut is_acting, mut has_unsaved_tables, mut has_awaited_users) = (self.is_acting.clone(), false, false);
         is_acting.mark_unchanged();

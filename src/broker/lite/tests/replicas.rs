@@ -2,7 +2,8 @@
 //! topic that the slave replicates.
 //!
 //! Each letter is a lite topic: `send(_, "aab")` sends two messages to `a` and one to `b`, and `a1` is the message at
-//! offset 1 of `a`. `one` is a client ID.
+//! offset 1 of `a`. `"one"` is a client id. `subscribe(_, client, action, "ab", _)` applies a subscription action, such
+//! as `PARTIAL_ADD`, to the lite topics `a` and `b`.
 //!
 //! `consume` polls once and acknowledges the messages. With `PROMPT_EXPIRY_CONFIG`, a lite topic expires a minute after
 //! its last message. `%LMQ%$t$a` is the queue of lite topic `a`.

@@ -1,8 +1,7 @@
 //! Tests of ordered POP consumption.
 //!
 //! Expected results list message bodies, with one apostrophe per earlier delivery: `b' c` is the second delivery of `b`
-//! and the first of `c`.
-//! Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
+//! and the first of `c`. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 
 use super::*;
 
@@ -68,7 +67,7 @@ const ORDERED_MAX_ONE: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "1"
 
 /// Returns a broker that has delivered `a b c` but not `d`, with `b` and `c` acknowledged. Their acks are *deferred*:
 /// they take effect only once `a`, the *head* of the queue, is acknowledged. In `consumerOrderInfo.json` they appear as
-/// the bit mask `"cm":6`.
+/// `"cm":6`, a mask with one bit per message of the batch (binary 110).
 fn broker_with_unacked_head() -> (TestBroker, Vec<ReceivedMessage>) {
     let mut test_broker = broker("", &["a", "b", "c"]);
     let popped = pop(&mut test_broker, ORDERED_ALL);

@@ -19,7 +19,7 @@ fn pop_with_long_invisible_time(broker: &mut TestBroker) -> Vec<ReceivedMessage>
     pop(broker, &[("invisibleTime", &LONG_INVISIBLE_MILLIS.to_string())])
 }
 
-/// Sends `count` timer messages to another topic that are due in `millis` milliseconds.
+/// Sends `count` timer messages, all due in `millis` milliseconds, to a topic that the test does not pop.
 fn send_timers(broker: &mut TestBroker, count: usize, millis: i64) {
     broker.create_topic("other");
     let properties = format!("TIMER_DELIVER_MS\u{1}{}", broker.now.wall.plus(millis));

@@ -1,6 +1,6 @@
 //! Requests from the broker to clients: forwarded admin requests, and pushed reply messages (request-reply messaging).
 //!
-//! A slot is the handle through which the response to one request is sent.
+//! A reply slot is the handle through which the broker responds to one request that it has received.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +62,8 @@ impl ActorHost {
         drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 
-    /// Sends a request to several clients concurrently and responds with their merged responses.
+    /// Sends `command` to several clients concurrently, and responds to `original_request` with their merged responses.
+    /// `clients` holds each client's id and connection. A client that does not respond in time is left out.
     pub(super) fn query_consumer_status(
         &mut self,
         clients: Vec<(Arc<str>, ConnectionId)>,

@@ -12,8 +12,8 @@ use crate::store::NewMessage;
 /// same applies to a message that has already waited as a timer and that a consumer is resending.
 ///
 /// A congested slot, one that exceeds its limit of timers, takes no more messages. A recall, which is a message
-/// that cancels another timer, is converted like any timer message. However, it is accepted even in a congested slot,
-/// and fails if its time has passed.
+/// that cancels another timer, is converted like any timer message. However, a recall is accepted even in a congested
+/// slot, and is rejected if its time has passed.
 ///
 /// # Errors
 /// Fails if timers are disabled, the time is not a number or is too far ahead, or the slot is congested.

@@ -66,7 +66,8 @@ mod tests {
     fn a_failed_recall_does_not_cause_the_early_eviction_of_its_retry() {
         let mut recalls = RecentRecalls::default();
         recalls.on_append_started("retried");
-        recalls.on_append_finished("retried", false);
+        let is_stored = false;
+        recalls.on_append_finished("retried", is_stored);
         (2..RECALLS_MAX).for_each(|number| recalls.on_append_started(&number.to_string()));
         recalls.on_append_started("retried");
         recalls.on_append_started("next");

@@ -90,7 +90,10 @@ impl Core {
                 Effect::Save { hard_state } => actions.push(Action::SaveRaftState { hard_state }),
                 Effect::Send { to, message } => actions.push(Action::SendRaftMessage { to, message }),
                 Effect::Commit { end } => self.on_committed(end, actions),
-                Effect::StepDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), false, actions),
+                Effect::StepDown { term, has_led } => {
+                    let is_handover = false;
+                    self.step_down_as_leader(now, (term, has_led), is_handover, actions);
+                }
                 Effect::Elected { term } => {
                     tracing::info!(broker = %self.context.identity, %term, "elected as leader");
                     actions.push(Action::FollowMember { term, leader: None, request_address: None });
@@ -206,9 +209,9 @@ impl Core {
     pub(in crate::broker) fn on_follower_ack(&mut self, now: Millis, session: SessionId, actions: &mut Vec<Action>) {
         // Only the follower's newest link counts. Reports that still arrive on an older link may be outdated.
         let newest = self.ha.log.progress.newest_session_of_replica(session).filter(|(newest, _)| *newest == session);
-        let Some((_, session)) = newest else { return };
-        let (Some(member), Some(term)) = (dledger_member_id(session.replica), session.term) else { return };
-        let event = Event::Matched { member, term, end: session.acknowledged };
+        let Some((_, link)) = newest else { return };
+        let (Some(member), Some(term)) = (dledger_member_id(link.replica), link.term) else { return };
+        let event = Event::Matched { member, term, end: link.acknowledged };
         self.handle_raft_event(now, event, actions);
     }
 
