@@ -139,7 +139,9 @@ impl AdminClient {
         let Partial { value: masters, mut errors } = self.masters(&Scope::default()).await?;
         let delete = |broker| async move {
             let Some(_) = self.group_config(broker, group).await? else { return Ok(None) };
-            self.delete_group_on_broker(broker, group, true).await.map(|()| Some(Applied::new(broker, Change::Deleted)))
+            let clean_offset = true;
+            let deletion = self.delete_group_on_broker(broker, group, clean_offset).await;
+            deletion.map(|()| Some(Applied::new(broker, Change::Deleted)))
         };
         let results = concurrently(masters.iter().map(delete).collect()).await;
         let applied: Vec<Applied> = split_off_errors(results, &mut errors).into_iter().flatten().collect();

@@ -37,7 +37,8 @@ impl StatusFile {
     pub fn create(roles: &[&str]) -> io::Result<StatusFile> {
         let name = format!("{NAME_PREFIX}{}", roles.join(","));
         let file = StatusFile(memfd_create(name, MemfdFlags::CLOEXEC)?.into());
-        file.publish(false, "starting")?;
+        let is_ready = false;
+        file.publish(is_ready, "starting")?;
         Ok(file)
     }
 
@@ -137,6 +138,7 @@ impl ServerProcess {
     }
 }
 
+/// Parses the text that `StatusFile::publish` writes: `<uptime in milliseconds> <is_ready> <summary>`.
 fn parse_record(record: &str, now: Duration) -> Option<PublishedStatus> {
     let (published_at, rest) = record.split_once(' ')?;
     let (is_ready, summary) = rest.split_once(' ')?;

@@ -19,6 +19,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::ha::{BODY_BYTES_MAX, EPOCH_BYTES, EPOCHS_MAX, Epoch, FrameError};
 use super::ids::{BrokerId, PhysicalOffset};
 
+// The values of the sender's state, with which every frame starts.
 const HANDSHAKE: i32 = 1;
 const TRANSFER: i32 = 2;
 
@@ -154,6 +155,7 @@ impl MasterFrame {
         buffer.advance(8);
         let offset = PhysicalOffset(buffer.get_i64());
         if state == HANDSHAKE {
+            // Skip the number of the newest epoch, which the list repeats.
             buffer.advance(4);
             let epochs = (0..length / EPOCH_BYTES).map(|_| get_epoch(buffer)).collect();
             return Ok(Some(MasterFrame::Welcome { end: offset, epochs }));

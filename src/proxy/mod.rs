@@ -62,8 +62,8 @@ pub use error::Error;
 pub use metrics::ProxyMetrics;
 pub use receipts::{Receipt, TransactionId};
 
-/// Returns the addresses of the container's NameServers, which the Proxy uses if it has none configured. It is called
-/// for each query, because the list can change at run time.
+/// Returns the addresses of the container's NameServers, which the Proxy uses if it has none configured. The Proxy
+/// calls this function for each NameServer query, because the list can change at run time.
 pub type NameServerAddresses = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// How long a shutdown waits for calls in progress.
@@ -74,6 +74,7 @@ pub struct Proxy {
     shared: Arc<Shared>,
     /// The tasks of the connections to brokers and NameServers. They are stopped after the client connections.
     outgoing_tasks: Tasks,
+    /// The port for remoting clients, unless it is disabled.
     remoting: Option<OpenPort>,
 }
 

@@ -98,6 +98,7 @@ impl Raft {
         self.rng.between(self.options.heartbeat_millis, 3 * self.options.heartbeat_millis)
     }
 
+    /// Raises the extra time that a candidate waits for votes to `millis`, within `VOTE_EXTENSION_FACTOR_MAX`.
     fn extend_vote_timeout(&mut self, millis: i64) {
         self.extra_vote_wait_millis =
             self.extra_vote_wait_millis.max(millis).min(VOTE_EXTENSION_FACTOR_MAX * self.options.election_max_millis);
@@ -120,7 +121,8 @@ impl Raft {
     fn start_pre_vote(&mut self, now: Moment, log: LogEnd) {
         self.leader = None;
         self.election_at = now.plus(self.draw_vote_timeout_millis());
-        let mut tally = self.new_tally(now, false);
+        let is_transfer = false;
+        let mut tally = self.new_tally(now, is_transfer);
         tally.record_vote(self.me, self.is_vote_trusted(now));
         self.state = State::PreCandidate(tally);
         if !self.start_election_if_pre_vote_won(now, log) {
@@ -128,14 +130,15 @@ impl Raft {
         }
     }
 
-    /// Returns whether an election was started.
+    /// Starts an election if this member has won its pre-vote. Returns whether it did.
     fn start_election_if_pre_vote_won(&mut self, now: Moment, log: LogEnd) -> bool {
         // Votes are counted against the saved membership, so no election starts while a newer one is being saved. A
         // later pre-vote starts it instead.
         let is_membership_saved = self.hard_state.membership == self.saved_hard_state.membership;
         let has_won = matches!(&self.state, State::PreCandidate(tally) if self.has_won_pre_vote(now, tally, log));
         if has_won && is_membership_saved {
-            self.start_election(now, false, log);
+            let is_transfer = false;
+            self.start_election(now, is_transfer, log);
         }
         has_won && is_membership_saved
     }
@@ -323,7 +326,10 @@ impl Raft {
             return self.adopt_term(now, term);
         }
         match &mut self.state {
-            State::Candidate(_) if term == self.hard_state.term && granted => self.count_vote(now, from, true),
+            State::Candidate(_) if term == self.hard_state.term && granted => {
+                let is_trusted = true;
+                self.count_vote(now, from, is_trusted);
+            }
             State::Candidate(tally) if term == self.hard_state.term => tally.has_rejection = true,
             _ => {}
         }

@@ -26,13 +26,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial and maximum delay after a failed connection attempt; the delay doubles with each failure.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// Maximum number of remembered addresses. They come from configuration and routes, so normal use never reaches it.
+/// Maximum number of remembered addresses. Addresses come from the configuration and from routes, so normal use never
+/// reaches this limit.
 const PEERS_MAX: usize = 4096;
 
-/// Whom a connection serves. This decides how it counts against the process's connection limit.
+/// The purpose of a connection, which decides how it counts against the process's connection limit.
 #[derive(Clone, Copy)]
 enum Purpose {
-    /// All callers share it, so there is one for each address. It is opened even above the limit, so that a flood of
+    /// The one connection to an address that all callers share. It is opened even above the limit, so that a flood of
     /// incoming connections cannot keep this process from reaching NameServers or other brokers.
     Shared,
     /// A dedicated connection, over which the Proxy forwards the requests of the client at this address.
@@ -226,7 +227,7 @@ impl Client {
 
     /// Returns the connection that all callers share for `address`, and opens it unless a backoff is in effect.
     async fn connect_shared(&self, address: &str) -> Result<Connection, CallError> {
-        let peer = self.peer(address)?;
+        let peer = self.get_or_create_peer(address)?;
         let mut backoff = peer.backoff.lock().await;
         if let Some(connection) = peer.live_connection() {
             return Ok(connection);
@@ -261,7 +262,7 @@ impl Client {
         }
     }
 
-    fn peer(&self, address: &str) -> Result<Arc<Peer>, CallError> {
+    fn get_or_create_peer(&self, address: &str) -> Result<Arc<Peer>, CallError> {
         let mut peers = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if !peers.contains_key(address) && peers.len() >= PEERS_MAX {
             peers.retain(|_, peer| peer.live_connection().is_some());
@@ -384,18 +385,18 @@ impl ConnectBackoff {
 
 /// Periodically closes the connections that have timed out. Once `tasks` is cancelled, it lets the connections finish
 /// their responses and closes them.
-async fn run_timeout_sweeps(open: Arc<OpenConnections>, transport: Arc<Transport>, tasks: Tasks) {
+async fn run_timeout_sweeps(connections: Arc<OpenConnections>, transport: Arc<Transport>, tasks: Tasks) {
     let mut interval = OpenConnections::sweep_timer(transport.limits());
     let cancelled = tasks.cancelled();
     tokio::pin!(cancelled);
     loop {
         tokio::select! {
             () = &mut cancelled => break,
-            _ = interval.tick() => open.sweep(&transport),
+            _ = interval.tick() => connections.sweep(&transport),
         }
     }
     let drain_timeout = transport.limits().drain;
-    open.drain(drain_timeout).await;
+    connections.drain(drain_timeout).await;
 }
 
 fn connect_error(address: &str, reason: String) -> CallError {

@@ -138,7 +138,7 @@ impl Progress {
     }
 
     /// Returns the offset that at least `replicas` followers have reached, not counting the leader. Returns `None` if
-    /// there are fewer followers.
+    /// there are fewer followers, and `i64::MAX` if `replicas` is 0.
     #[must_use]
     pub fn offset_held_by(&self, replicas: usize) -> Option<PhysicalOffset> {
         match replicas.checked_sub(1) {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     /// Asserts that `offsets` lists the acknowledged offset of each replica, highest first.
-    fn check(progress: &Progress, offsets: &[i64]) {
+    fn assert_replica_offsets(progress: &Progress, offsets: &[i64]) {
         let actual: Vec<i64> = progress.replica_offsets().into_iter().map(|offset| offset.0).collect();
         assert_eq!(actual, offsets);
         for (index, offset) in offsets.iter().enumerate() {
@@ -203,14 +203,14 @@ mod tests {
         let broker_1 = FollowerIdentity::Broker(BrokerId(1));
         let mut progress =
             progress(&[(7, broker_1, 900), (9, broker_1, 950), (8, FollowerIdentity::Broker(BrokerId(2)), 400)]);
-        check(&progress, &[950, 400]);
+        assert_replica_offsets(&progress, &[950, 400]);
         progress.on_report(SessionId(8), PhysicalOffset(960));
         progress.on_report(SessionId(9), PhysicalOffset(940));
         progress.on_report(SessionId(77), PhysicalOffset(999));
-        check(&progress, &[960, 950]);
+        assert_replica_offsets(&progress, &[960, 950]);
         assert_eq!(progress.in_sync_count(PhysicalOffset(970), 20), 1);
         progress.on_closed(SessionId(8));
-        check(&progress, &[950]);
+        assert_replica_offsets(&progress, &[950]);
     }
 
     #[test]
@@ -232,8 +232,8 @@ mod tests {
             (3, FollowerIdentity::Host(other), 500),
         ];
         let mut progress = progress(&links);
-        check(&progress, &[500, 300]);
+        assert_replica_offsets(&progress, &[500, 300]);
         progress.on_opened(SessionId(4), session(FollowerIdentity::Host(host), 0));
-        check(&progress, &[500, 0]);
+        assert_replica_offsets(&progress, &[500, 0]);
     }
 }

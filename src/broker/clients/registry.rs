@@ -337,8 +337,9 @@ impl Consumers {
     }
 }
 
-/// Replaces a group's subscriptions with those that a heartbeat lists, except where the group has the same or a newer
-/// version. Returns whether a topic was added or removed (Java: `ConsumerGroupInfo.updateSubscription`).
+/// Replaces a group's subscriptions with those that a heartbeat lists. An existing subscription to a listed topic is
+/// kept if its version is the same or newer. Returns whether a topic was added or removed (Java:
+/// `ConsumerGroupInfo.updateSubscription`).
 ///
 /// Both maps are sorted by topic, so one pass over each is enough.
 fn update_subscriptions(subscriptions: &mut Subscriptions, listed: Subscriptions) -> bool {
@@ -361,14 +362,14 @@ fn update_subscriptions(subscriptions: &mut Subscriptions, listed: Subscriptions
 mod tests {
     use super::*;
 
-    fn member(last_heartbeat: i64) -> Member {
+    fn member(last_heartbeat_millis: i64) -> Member {
         Member {
             client_id: "c".into(),
             user: None,
             language: 0,
             version: 0,
             remote: SocketAddr::from(([127, 0, 0, 1], 1)),
-            last_heartbeat: Now::default().plus(last_heartbeat),
+            last_heartbeat: Now::default().plus(last_heartbeat_millis),
         }
     }
 

@@ -40,6 +40,7 @@ pub(super) const QUEUES_EXAMINED_PER_TURN_MAX: usize = 2_000;
 /// replaying the journal, listing the queues of a wildcard subscription, or serving woken consumers.
 const POLL_GRACE_MILLIS: i64 = 1_000;
 
+/// A validated POP_LITE_MESSAGE request. `topic` is the parent topic.
 #[derive(Clone, Debug)]
 pub(super) struct LitePoll {
     pub(super) request_id: RequestId,
@@ -48,6 +49,7 @@ pub(super) struct LitePoll {
     pub(super) messages_max: usize,
     pub(super) invisible_millis: i64,
     pub(super) deadline: Moment,
+    /// The client's `attemptId`. A client repeats it when it retries a poll whose response it did not receive.
     pub(super) attempt_id: Option<String>,
 }
 
@@ -156,6 +158,7 @@ struct LeasedRead {
 pub(super) struct PopResult(Box<LeasedRead>, Result<Vec<QueueScan>, String>);
 
 impl PopResult {
+    /// Returns the total size of the records that were read.
     pub(super) fn bytes(&self) -> usize {
         let entries = self.1.iter().flatten().flat_map(|queue_scan| &queue_scan.entries);
         entries.flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum()
@@ -194,7 +197,7 @@ impl Lite {
             if let Some(lost_attempt) =
                 subscriber.last_attempt.take_if(|last| Some(&last.attempt_id) == poll.attempt_id.as_ref())
             {
-                // Suspending a lease makes its messages visible again without counting the delivery as an attempt.
+                // Make the messages visible again. The lost delivery does not count as an attempt.
                 for pair in &lost_attempt.topic_groups {
                     self.change_lease(context, pair, Some(lost_attempt.pop_request_id), |lease| {
                         lease.redeliver_without_counting(now.steady)
@@ -235,7 +238,8 @@ impl Lite {
         self.polls.expire_until(context, now.plus(-self.poll_grace_millis()));
     }
 
-    /// Serves a consumer's polls until one finds no messages.
+    /// Serves a consumer's polls until one finds no messages. `examined_limit` is the value of `queue_check_count`, the
+    /// running count of examined queues, at which this turn must stop.
     fn serve_consumer(&mut self, context: &mut LiteContext<'_>, consumer: &LiteConsumer, examined_limit: usize) {
         while let Some(poll) = self.polls.take_newest(consumer) {
             let leased_read = self.lease_messages(context, consumer.clone(), poll, examined_limit);

@@ -36,14 +36,15 @@ impl TransactionCounts {
 #[derive(Default)]
 pub(crate) struct TransactionMetrics {
     topics: BTreeMap<Arc<str>, TransactionCounts>,
-    others: Option<TransactionCounts>,
+    /// The counters that all topics beyond `TOPICS_MAX` share, or `None` until one of them is counted.
+    other_topics: Option<TransactionCounts>,
 }
 
 impl TransactionMetrics {
     pub(crate) fn counts_mut(&mut self, topic: &Arc<str>) -> &mut TransactionCounts {
         match self.topics.len() < TOPICS_MAX || self.topics.contains_key(topic) {
             true => self.topics.entry(Arc::clone(topic)).or_default(),
-            false => self.others.get_or_insert_default(),
+            false => self.other_topics.get_or_insert_default(),
         }
     }
 
@@ -56,12 +57,12 @@ impl TransactionMetrics {
     }
 
     pub(crate) fn clear_open_counts(&mut self) {
-        self.topics.values_mut().chain(&mut self.others).for_each(|counts| counts.open = 0);
+        self.topics.values_mut().chain(&mut self.other_topics).for_each(|counts| counts.open = 0);
     }
 
     /// Returns the counters of each topic. The topic `None` stands for all topics without their own counters.
     pub(crate) fn all(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
         let named = self.topics.iter().map(|(topic, counts)| (Some(Arc::clone(topic)), *counts));
-        named.chain(self.others.map(|counts| (None, counts))).collect()
+        named.chain(self.other_topics.map(|counts| (None, counts))).collect()
     }
 }

@@ -85,7 +85,10 @@ impl PopService {
         batch.queue_batches.retain(|queue_batch| !queue_batch.messages.is_empty());
         if !batch.queue_batches.is_empty() {
             let response = match kind {
-                PollKind::Notification => notification_response(true, false),
+                PollKind::Notification => {
+                    let (has_messages, is_polling_full) = (true, false);
+                    notification_response(has_messages, is_polling_full)
+                }
                 PollKind::Pop | PollKind::Peek => messages_response(topic_group, &batch, pop_time, cx.broker),
             };
             self.write_buffer.responses.push((request_id, response));
@@ -133,6 +136,8 @@ impl PopService {
         }
     }
 
+    /// Advances the group's cursors past the scanned offsets, and leases the batch's messages with one checkpoint per
+    /// queue.
     fn put_batch_in_flight(&mut self, batch: &mut PollBatch, pop_time: Millis, cx: &mut Context<'_>) {
         let (poll, now) = (&batch.poll, cx.broker.time.steady);
         for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {

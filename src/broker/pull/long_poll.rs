@@ -219,6 +219,7 @@ impl PendingPulls {
         self.held.is_empty()
     }
 
+    /// Removes a pull from all indexes and returns it with `hold_until` cleared, so that it is not held again.
     fn release(&mut self, id: RequestId) -> Option<Pull> {
         if !self.postponed_wakeups.remove(&id) {
             self.remove_from_queue_index(id);
@@ -276,6 +277,7 @@ mod tests {
         })
     }
 
+    /// Returns the request ids of released pulls, and asserts that none of them can be held again.
     fn ids(pulls: Vec<Pull>) -> Vec<u64> {
         assert!(pulls.iter().all(|pull| pull.hold_until.is_none()), "a woken pull is not held again");
         pulls.iter().map(|pull| pull.request_id.0).collect()
@@ -319,11 +321,11 @@ mod tests {
 
     #[test]
     fn a_pull_is_woken_once_by_any_of_its_tags() {
-        for tags in [2, 100] {
+        for tag_count in [2, 100] {
             let mut pending = PendingPulls::default();
-            pending.hold(pull(1, "t", 0, TagFilter::codes(0..tags), 10)).unwrap();
+            pending.hold(pull(1, "t", 0, TagFilter::codes(0..tag_count), 10)).unwrap();
             let mut woken_by = |code| ids(pending.release_matching(&"t".into(), QueueId(0), QueueOffset(0), code));
-            assert_eq!([tags, tags - 1, 0].map(&mut woken_by), [vec![], vec![1], vec![]]);
+            assert_eq!([tag_count, tag_count - 1, 0].map(&mut woken_by), [vec![], vec![1], vec![]]);
             assert!(pending.by_queue.is_empty());
         }
     }

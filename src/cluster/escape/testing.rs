@@ -6,7 +6,7 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::{properties, sys_flag};
 use crate::store::NewMessage;
 
-/// Returns a sample message for queue 2 of `topic`, with the given properties and three reconsume attempts.
+/// Returns a sample message for queue 2 of `topic`, with the given properties and a `reconsume_times` of 3.
 pub(crate) fn message(topic: &str, properties: &[(&str, &str)]) -> NewMessage {
     NewMessage {
         topic: topic.into(),

@@ -1,8 +1,8 @@
 //! Broker names shown to operators, and lookup of the broker that an operator's request refers to.
 //!
 //! A member of a DLedger group has three identifiers: its member name, such as `n1`; its member number (1 for `n1`),
-//! which is the id in its `BrokerIdentity`; and the broker id that clients see. The last is 0 for the leader, and
-//! otherwise the member number plus one (2 for `n1`).
+//! which is the id in its `BrokerIdentity`; and the broker id that clients see. That broker id is 0 for the leader,
+//! and otherwise the member number plus one (2 for `n1`).
 
 use crate::config;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};

@@ -56,9 +56,9 @@ pub enum RegisterError {
     Length {
         /// The name of the part.
         part: &'static str,
-        /// The length as read.
+        /// The length that the body states for the part.
         length: i32,
-        /// Bytes left.
+        /// The number of bytes that remain in the body.
         left: usize,
     },
     /// A topic's line is malformed.
@@ -133,6 +133,7 @@ fn length_prefixed(name: &'static str, bytes: &[u8]) -> Result<Vec<u8>, Register
     Ok([&encode_length(name, bytes.len())?, bytes].concat())
 }
 
+/// Parses the decompressed form of a registration.
 fn read_parts(inflated: &[u8], sender_version: i32) -> Result<RegisterBrokerBody, RegisterError> {
     let mut parts = PartReader { rest: inflated };
     let mut body = RegisterBrokerBody::default();

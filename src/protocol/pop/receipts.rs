@@ -44,6 +44,7 @@ impl OffsetInfos {
     }
 }
 
+/// Appends the start of an entry to `text`: the separator if needed, the flag, `key_prefix` and the queue id.
 fn begin_entry(text: &mut String, source: Source, key_prefix: &str, queue: QueueId) {
     if !text.is_empty() {
         text.push(';');
@@ -92,8 +93,8 @@ impl<'a> Receipts<'a> {
         })
     }
 
-    /// Returns the handle of the record at `queue` and `offset` of `stored_topic`, or `None` if the response
-    /// does not list its queue.
+    /// Returns the handle of the record at `queue` and `offset`, or `None` if the response does not list its queue.
+    /// `stored_topic` is the topic in the record, which may be a retry topic.
     #[must_use]
     pub fn handle(&self, stored_topic: &str, queue: QueueId, offset: QueueOffset) -> Option<Handle<'a>> {
         let source = Source::from_topic(stored_topic);

@@ -65,7 +65,7 @@ pub fn get_stored<'p>(properties: &'p [u8], name: &str) -> Option<&'p str> {
     std::str::from_utf8(value).ok()
 }
 
-/// The value of `name`.
+/// Like `get_stored`, for properties that are given as a string.
 #[must_use]
 pub fn get<'p>(properties: &'p str, name: &str) -> Option<&'p str> {
     get_stored(properties.as_bytes(), name)
@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    fn check(properties: &str, expected: &[(&str, &str)]) {
+    fn assert_pairs(properties: &str, expected: &[(&str, &str)]) {
         assert_eq!(iter(properties).collect::<Vec<_>>(), expected);
         let stored: Vec<_> = pairs(properties.as_bytes()).collect();
         let expected: Vec<_> = expected.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())).collect();
@@ -132,10 +132,10 @@ mod tests {
 
     #[test]
     fn pairs_are_read_as_in_java() {
-        check("", &[]);
-        check("a\u{1}b\u{2}", &[("a", "b")]);
-        check("a\u{1}b", &[("a", "b")]);
-        check("a\u{1}\u{2}\u{1}b\u{2}ab\u{2}\u{2}k\u{1}v\u{1}w\u{2}", &[("k", "v\u{1}w")]);
+        assert_pairs("", &[]);
+        assert_pairs("a\u{1}b\u{2}", &[("a", "b")]);
+        assert_pairs("a\u{1}b", &[("a", "b")]);
+        assert_pairs("a\u{1}\u{2}\u{1}b\u{2}ab\u{2}\u{2}k\u{1}v\u{1}w\u{2}", &[("k", "v\u{1}w")]);
     }
 
     #[test]

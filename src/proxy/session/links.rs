@@ -149,7 +149,7 @@ impl Session {
         let mut state = self.state();
         // The session has an outbox (a queue of commands for the client) only while the client has a telemetry stream.
         // A producer without that stream is not registered: it cannot receive transaction check-backs, and brokers
-        // would pick it instead of one that can.
+        // would send them to it instead of to a producer that can.
         let should_register = state.outbox().is_some() || state.profile.group.is_some() && !state.is_unregistered;
         // `liveness_check` is set while the Proxy checks whether a silent client has moved to another Proxy.
         if !should_register
@@ -191,8 +191,7 @@ impl Session {
     /// Registers the client with `master`, but only for the topics that its user may access at that broker. Returns
     /// whether that succeeded.
     async fn send_heartbeat(self: &Arc<Self>, shared: &Shared, master: &Master, mut profile: ClientProfile) -> bool {
-        // Fetch the user's account from the broker if it is not cached, because the `allows`
-        // checks below do no I/O.
+        // Fetch the user's account from the broker if it is not cached, because the `allows` checks below do no I/O.
         shared.access.fetch_account_if_needed(&self.user, master).await;
         let is_consumer = profile.group.is_some();
         profile.topics.retain(|SubscriptionData { topic, .. }| {
@@ -236,6 +235,7 @@ impl Session {
     }
 }
 
+/// Drops the closed links, and returns the connection of the remaining link to `master`, if there is one.
 fn find_open_link(links: &mut Vec<Link>, master: &Master) -> Option<Connection> {
     links.retain(|link| !link.connection.is_closed());
     links.iter().find(|link| link.address == master.address).map(|link| link.connection.clone())
@@ -266,6 +266,7 @@ fn heartbeat_data(client: &str, ClientProfile { group, is_lite, topics }: Client
             subscription_data_set: topics,
             ..ConsumerData::default()
         }),
+        // As in Java's Proxy, the name of a gRPC producer's group is that of its topic.
         None => data
             .producer_data_set
             .extend(topics.into_iter().map(|subscription| ProducerData { group_name: subscription.topic })),

@@ -2,9 +2,11 @@
 //! A call is a request to the peer; `calls.rs` has the code that sends them.
 //!
 //! Each connection has one task that reads and writes its socket. The task is "parked" while it has nothing to do, and
-//! "draining" while it finishes its responses before a shutdown. A push is a one-way request to the peer. A store
-//! read for a response is throttled to the speed of the peer. A local
-//! connection is an in-process one, without a socket. A budget is a process-wide memory limit.
+//! "draining" while it finishes its responses before a shutdown. A push is a one-way request to the peer. A local
+//! connection is an in-process connection, without a socket. A budget is a process-wide memory limit.
+//!
+//! A response that carries messages is "throttled": the store read that produces it begins only when the peer has read
+//! enough of the earlier responses (`ReadThrottle`).
 
 mod calls;
 mod exemptions;
@@ -274,6 +276,7 @@ impl Connection {
         self.in_flight() < limit + self.long_polls_in_flight()
     }
 
+    /// Counts a request as in flight, and charges its size, `bytes`, to the request budget.
     pub(super) fn begin_request(&self, bytes: usize) {
         self.shared.inflight.fetch_add(1, Ordering::SeqCst);
         self.shared.transport.request_budget.acquire(bytes);
@@ -379,6 +382,7 @@ impl Connection {
         waiting.is_some_and(|sender| sender.send(Ok(response)).is_ok())
     }
 
+    /// Tells the connection's task to close the connection. If it is already closing, the first reason is kept.
     pub(super) fn close_with_reason(&self, reason: CloseReason) {
         let mut outbox = self.outbox();
         outbox.closing.get_or_insert(reason);
@@ -442,8 +446,8 @@ impl Connection {
         true
     }
 
-    /// Whether a waiting read may begin. If too little of the shared budget is free, registers `waker` for when bytes
-    /// are released.
+    /// Returns whether a waiting store read may begin. If too little of the shared budget is free, registers `waker`
+    /// for when bytes are released.
     fn can_grant_read(&self, outbox: &Outbox, waker: &Waker) -> bool {
         let permission = || outbox.throttle.permission(outbox.bytes, self.read_limits());
         outbox.throttle.has_waiters()

@@ -1,4 +1,4 @@
-//! The `durable` file, which stores a lower bound of the fsynced part of the commit log.
+//! The `durable` file, which stores an offset up to which the commit log is known to be fsynced.
 //!
 //! After a power loss, recovery treats a record with an all-zero sector as a torn (incomplete) write, unless the record
 //! lies below the offset in this file. A valid message can also contain a sector of zeros, and recovery must not

@@ -158,9 +158,11 @@ fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
     };
     let device_and_inode = |path: &Path| (disk.device(path).ok(), disk.inode(path).ok());
     let root = &store.root;
-    let mut store_dirs = vec![store_dir(ROOT, root, root.clone(), true)];
+    let (write_marker, check_only) = (true, false);
+    let mut store_dirs = vec![store_dir(ROOT, root, root.clone(), write_marker)];
     for (key, dir) in [("storePathCommitLog", &store.commit_log), (ROOT, &store.consume_queue())] {
         let parent = dir.join("..");
+        // Skip a directory that does not exist, or that is directly under the root and on the same device.
         if !disk.exists(dir)
             || device_and_inode(&parent) == device_and_inode(root)
                 && device_and_inode(dir).0 == device_and_inode(root).0
@@ -168,9 +170,9 @@ fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
             continue;
         }
         if *dir == store.commit_log {
-            store_dirs.push(store_dir(key, dir, dir.clone(), true));
+            store_dirs.push(store_dir(key, dir, dir.clone(), write_marker));
         }
-        store_dirs.push(store_dir(key, dir, parent, false));
+        store_dirs.push(store_dir(key, dir, parent, check_only));
     }
     store_dirs
 }

@@ -229,12 +229,12 @@ impl View {
         if offset < range.min || offset >= range.max {
             return Ok(None);
         }
-        let units = self.shared.queues.read(&queue, offset.0, 1, read_mode)?;
-        Ok(units.first().copied().filter(|unit| !unit.is_blank()))
+        let entries = self.shared.queues.read(&queue, offset.0, 1, read_mode)?;
+        Ok(entries.first().copied().filter(|entry| !entry.is_blank()))
     }
 
-    /// Whether a message lies so close to the end of the log that it counts as in memory (Java:
-    /// `checkInMemByConsumeOffset`). `None` if the queue has no such message.
+    /// Returns whether a message lies so close to the end of the log that it counts as in memory (Java:
+    /// `checkInMemByConsumeOffset`), or `None` if the queue has no such message.
     ///
     /// # Errors
     /// As [`View::record_at`].
@@ -245,11 +245,11 @@ impl View {
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<bool>, ReadError> {
-        let unit = self.queue_entry(topic, queue, offset, read_mode)?;
-        Ok(unit.map(|unit| self.shared.dispatched() - unit.physical_offset <= self.shared.options.hot_bytes()))
+        let entry = self.queue_entry(topic, queue, offset, read_mode)?;
+        Ok(entry.map(|entry| self.shared.dispatched() - entry.physical_offset <= self.shared.options.hot_bytes()))
     }
 
-    /// When a message was stored (Java: `getMessageStoreTimeStamp`).
+    /// Returns when a message was stored (Java: `getMessageStoreTimeStamp`), or `None` if there is no such message.
     ///
     /// # Errors
     /// As [`View::record_at`].
@@ -261,7 +261,7 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<Option<Millis>, ReadError> {
         match self.queue_entry(topic, queue, offset, read_mode)? {
-            Some(unit) => self.unit_store_time(&unit, read_mode),
+            Some(entry) => self.unit_store_time(&entry, read_mode),
             None => Ok(None),
         }
     }
@@ -269,11 +269,11 @@ impl View {
     /// Returns the store time of the record that a queue entry points to.
     pub(super) fn unit_store_time(
         &self,
-        unit: &ConsumeQueueEntry,
+        entry: &ConsumeQueueEntry,
         read_mode: ReadMode,
     ) -> Result<Option<Millis>, ReadError> {
-        let len = usize::try_from(unit.size).unwrap_or(0).min(BYTES_THROUGH_STORE_TIME);
-        let Some(bytes) = self.shared.log.read(unit.physical_offset, len, read_mode)? else { return Ok(None) };
+        let len = usize::try_from(entry.size).unwrap_or(0).min(BYTES_THROUGH_STORE_TIME);
+        let Some(bytes) = self.shared.log.read(entry.physical_offset, len, read_mode)? else { return Ok(None) };
         Ok(store_time_of(&bytes))
     }
 
@@ -314,7 +314,7 @@ impl View {
         })
     }
 
-    /// Topics with the ids of their queues, sorted.
+    /// Returns the topics with the ids of their queues, sorted.
     #[must_use]
     pub fn topics_with_queues(&self) -> Vec<(Arc<str>, Vec<QueueId>)> {
         let mut topics: Vec<(Arc<str>, Vec<QueueId>)> = Vec::new();
@@ -400,6 +400,7 @@ impl View {
 /// Extracts STORETIMESTAMP from the first 76 bytes of a record.
 pub(crate) fn store_time_of(bytes: &[u8]) -> Option<Millis> {
     // The IPv6 bit of SYSFLAG says whether the born host, which precedes the store time, has 8 or 20 bytes.
+    // Byte 39 is the lowest byte of SYSFLAG, and the born host starts at byte 48.
     let is_born_host_ipv6 = bytes.get(39)? & 0x10 != 0;
     let at = if is_born_host_ipv6 { 68 } else { 56 };
     let time = i64::from_be_bytes(*bytes.get(at..)?.first_chunk()?);

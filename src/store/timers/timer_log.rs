@@ -110,7 +110,8 @@ impl TimerLog {
         let position = self.end();
         unit.encode(&mut self.unsaved);
         let padding_len = self.next_position(position).0 - self.end().0;
-        // The next unit does not fit into this file, so end the file with the blank marker and zeros.
+        // The next unit does not fit into this file, so end the file with the blank marker and zeros. The marker
+        // consists of the padding's length, an unused link to a previous unit, and the magic.
         if padding_len > 0 {
             self.unsaved.put_int(padding_len, 4);
             self.unsaved.put_i64(0);
@@ -154,7 +155,7 @@ impl TimerLog {
         found.as_ref().and_then(TimerUnit::decode).ok_or_else(|| self.corruption_error(position))
     }
 
-    /// Writes and fsyncs all unsaved units. Returns whether a file was filled.
+    /// Writes and fsyncs all unsaved units. Returns whether this completed at least one file.
     pub(super) fn save(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
         let (mut from, mut rest) = (self.saved.end, &self.unsaved[..]);
         while !rest.is_empty() {
@@ -178,6 +179,7 @@ impl TimerLog {
             &self.path_of(base),
             OpenMode::Create { len: self.file_bytes.unsigned_abs() },
         )?;
+        // Fsync the timer log's directory and its parent, because the directory itself may be new too.
         self.dir.ancestors().take(2).try_for_each(|dir| self.files.sync_dir(dir))
     }
 

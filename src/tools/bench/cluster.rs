@@ -17,7 +17,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::client::UnregisterClientRequest;
 use crate::protocol::headers::namesrv::RouteRequest;
 use crate::protocol::headers::topic_admin::CreateTopicRequest;
-use crate::protocol::ids::QueueId;
+use crate::protocol::ids::{BrokerId, QueueId};
 use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
 use crate::remoting::{Client, Limits, Transport};
@@ -361,7 +361,7 @@ fn unregister_request(role: &ClientRole, index: usize) -> Command {
 }
 
 fn master_address(broker: &BrokerData) -> Option<&str> {
-    broker.broker_addrs.get(&0).map(String::as_str)
+    broker.broker_addrs.get(&BrokerId::MASTER.0).map(String::as_str)
 }
 
 fn distinct_addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {
@@ -461,13 +461,13 @@ mod tests {
             ],
             ..TopicRouteData::default()
         };
-        let check = |access, expected: &[(&str, i32)]| {
+        let assert_targets = |access, expected: &[(&str, i32)]| {
             let found = targets_from_route(&"T".into(), &route, access);
             let found: Vec<_> = found.iter().map(|target| (&*target.address, target.queue.0)).collect();
             assert_eq!(found, expected);
         };
-        check(QueueAccess::Write, &[("h:1", 0), ("h:2", 0), ("h:1", 1), ("h:2", 1)]);
-        check(QueueAccess::Read, &[("h:1", 0), ("h:2", 0), ("h:1", 1)]);
+        assert_targets(QueueAccess::Write, &[("h:1", 0), ("h:2", 0), ("h:1", 1), ("h:2", 1)]);
+        assert_targets(QueueAccess::Read, &[("h:1", 0), ("h:2", 0), ("h:1", 1)]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! behind a lock, into which workers record their results.
 //!
 //! When a run ends, the age of each request in flight (the time that it has waited so far) is recorded as its latency.
-//! The same is done for the requests that could not be sent while it was waiting ([`IntervalStats::finalize`]).
+//! The same is done for the requests that such a request kept from being sent ([`IntervalStats::finalize`]).
 //! Otherwise a server that stalls at the end would appear fast.
 
 use std::collections::BTreeMap;
@@ -184,7 +184,7 @@ impl IntervalStats {
         self.latency.reset();
     }
 
-    /// Returns `None` if no latency was recorded.
+    /// Returns the summary of the latencies, or `None` if no latency was recorded.
     pub(super) fn percentiles(&self) -> Option<Percentiles> {
         let latency_at = |quantile| self.latency.value_at_quantile(quantile);
         (!self.latency.is_empty()).then(|| Percentiles {
@@ -326,7 +326,7 @@ mod tests {
     /// A server that responds in 1 ms stalls for the last 2.7 of 6 seconds.
     #[test]
     fn a_stall_at_the_end_of_the_run_counts_as_latency() {
-        let check = |is_open_loop, in_flight_count: usize, overdue, expected_p99_us: std::ops::Range<u64>| {
+        let assert_p99 = |is_open_loop, in_flight_count: usize, overdue, expected_p99_us: std::ops::Range<u64>| {
             let mut run = interval(std::iter::repeat_n(1_000, 3_300), &[]);
             (0..in_flight_count).for_each(|_| run.record_in_flight(Duration::from_millis(2_700)));
             let in_flight_at_end = run.finalize(is_open_loop, overdue);
@@ -338,8 +338,8 @@ mod tests {
             assert!(expected_p99_us.contains(&p99), "{p99}");
         };
         let due = Overdue { requests: 2_690, oldest_age: Duration::from_millis(2_690) };
-        check(OPEN_LOOP, 10, Some(due), 2_600_000..2_700_000);
-        check(CLOSED_LOOP, 1, None, 2_600_000..2_700_000);
+        assert_p99(OPEN_LOOP, 10, Some(due), 2_600_000..2_700_000);
+        assert_p99(CLOSED_LOOP, 1, None, 2_600_000..2_700_000);
     }
 
     #[test]

@@ -26,10 +26,11 @@ const ENTRY_HEADER_BYTES: usize = 48;
 /// An offset within an entry that lies in its message's body, which starts at byte 88 of the record.
 const OFFSET_INTO_BODY: usize = ENTRY_HEADER_BYTES + 90;
 
-/// The option `--cut-damaged`, which discards everything from the first corrupt entry on.
+/// Values of `cut_damaged`, the option `--cut-damaged`, which discards everything from the first corrupt entry on.
 const CUT_DAMAGED: bool = true;
 const FAIL_IF_DAMAGED: bool = false;
 
+/// Values of `is_graceful_shutdown`.
 const GRACEFUL_SHUTDOWN: bool = true;
 const CRASH: bool = false;
 
@@ -105,6 +106,7 @@ impl MemberDir {
         self
     }
 
+    /// Appends an entry that is internal to DLedger and holds no message. `magic` is 2 or 3.
     fn internal_entry(mut self, magic: i32) -> MemberDir {
         self.append_entry(magic, 10, |_| vec![7; 10]);
         self

@@ -32,7 +32,7 @@ const DESTINATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The broker that applies a change.
 enum Destination {
-    /// This broker, in the session with this id.
+    /// This broker, in the `RoleSession` with this id.
     Local(i64),
     /// The master at this address.
     Master(String),
@@ -125,6 +125,7 @@ impl UserService {
 
     /// Passes the request on with its original signature, so that the master checks and audits the real caller.
     async fn forward(&self, master: &str, command: Command) -> Result<Command, Error> {
+        // Clear the flags, so that the master responds even if the original request was one-way.
         let request = Command { flag: 0, ..command };
         match self.client.call(master, request, 2 * CONFIRM_TIMEOUT).await {
             Ok(response) => Ok(Command { code: response.code, remark: response.remark, ..Command::default() }),

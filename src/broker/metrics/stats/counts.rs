@@ -4,7 +4,7 @@
 use super::windowed_counter::WindowedCounter;
 use crate::protocol::ids::Moment;
 
-/// `message_type` of the metrics (Java: `TopicMessageType`).
+/// The kind of a message, exported as the metric label `message_type` (Java: `TopicMessageType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MessageKind {
     /// A message of none of the other kinds.
@@ -24,7 +24,7 @@ impl MessageKind {
     pub const ALL: [MessageKind; 5] =
         [MessageKind::Normal, MessageKind::Fifo, MessageKind::Delay, MessageKind::Transaction, MessageKind::Priority];
 
-    /// The label's value.
+    /// Returns the value of the `message_type` label.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -74,7 +74,7 @@ pub struct KindCounts {
 }
 
 impl KindCounts {
-    /// Counts one put of `messages` (at least one) with `bytes` in all.
+    /// Counts one put of `messages` (at least one) with a total size of `bytes`.
     pub(super) fn record_put(&mut self, messages: u64, bytes: u64) {
         self.messages += messages;
         self.bytes += bytes;
@@ -106,7 +106,7 @@ impl TopicStats {
         (self.put_nums.recent_rate(now), self.put_size.recent_rate(now))
     }
 
-    /// The puts of one kind.
+    /// Returns the topic's counts for one kind of message.
     #[must_use]
     pub fn counts_for(&self, kind: MessageKind) -> KindCounts {
         self.kinds[kind as usize]

@@ -4,7 +4,8 @@
 //! `a`. A reset to time -1 skips to the end.
 //!
 //! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`.
-//! `reset_consumer_offset` resets the offset of group `g` in that queue.
+//! `reset_consumer_offset` resets the offset of group `g` in that queue. The last argument of `delete_group` is whether
+//! the group's offsets are deleted too.
 
 use super::*;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
@@ -61,8 +62,8 @@ pub(super) fn pull(broker: &mut TestBroker, group: &str, topic: &str) -> String 
 pub(super) fn send_back(broker: &mut TestBroker, group: &str, (topic, queue): (&str, i32), body: &str) {
     let offset = broker.produce(topic, queue, body, "").ext.get("queueOffset").unwrap().parse().unwrap();
     pull(broker, group, topic);
-    let unit = broker.machine.store.view().queue_entry(topic, QueueId(queue), QueueOffset(offset), ReadMode::Blocking);
-    let PhysicalOffset(physical_offset) = unit.unwrap().unwrap().physical_offset;
+    let entry = broker.machine.store.view().queue_entry(topic, QueueId(queue), QueueOffset(offset), ReadMode::Blocking);
+    let PhysicalOffset(physical_offset) = entry.unwrap().unwrap().physical_offset;
     let fields =
         [("offset", &*physical_offset.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
     call_ok(broker, request::CONSUMER_SEND_MSG_BACK, &fields);

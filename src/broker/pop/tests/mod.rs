@@ -51,6 +51,8 @@ fn broker(config_lines: &str, bodies: &[&str]) -> TestBroker {
     broker
 }
 
+/// Builds a request with these header fields. Those that are not given default to a pop of group `g` from all queues of
+/// topic `t`.
 fn build_request(code: i32, fields: &[(&str, &str)]) -> Command {
     let defaults =
         [("consumerGroup", "g"), ("topic", "t"), ("queueId", "-1"), ("maxMsgNums", "32"), ("invisibleTime", "10000")];
@@ -72,6 +74,7 @@ fn pop(broker: &mut TestBroker, fields: &[(&str, &str)]) -> Vec<ReceivedMessage>
     messages(&call(broker, request::POP_MESSAGE, fields))
 }
 
+/// Decodes the messages of a pop response as a client does. An empty response must have the code POLLING_TIMEOUT.
 fn messages(response: &Command) -> Vec<ReceivedMessage> {
     assert_eq!(response.code, if response.body.is_empty() { 210 } else { 0 }, "{:?}", response.remark);
     let receipts = Receipts::read(&PopResponse::decode(&response.ext).unwrap(), "b").unwrap();

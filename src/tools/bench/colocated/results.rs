@@ -241,17 +241,17 @@ pub(super) mod tests {
 
     #[test]
     fn overlapping_ranges_count_as_no_difference() {
-        let check = |one: &[f64], other: &[f64], expected| {
+        let assert_comparison = |one: &[f64], other: &[f64], expected| {
             assert_eq!(
                 Spread::from_values(one).unwrap().compare(&Spread::from_values(other).unwrap()),
                 expected,
                 "{one:?} {other:?}"
             );
         };
-        check(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0], Comparison::Less);
-        check(&[7.0, 8.0, 9.0], &[4.0, 5.0, 6.0], Comparison::More);
-        check(&[1.0, 2.0, 4.5], &[4.0, 5.0, 6.0], Comparison::NoDifference);
-        check(&[1.0, 2.0], &[4.0, 5.0, 6.0], Comparison::Unknown);
+        assert_comparison(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0], Comparison::Less);
+        assert_comparison(&[7.0, 8.0, 9.0], &[4.0, 5.0, 6.0], Comparison::More);
+        assert_comparison(&[1.0, 2.0, 4.5], &[4.0, 5.0, 6.0], Comparison::NoDifference);
+        assert_comparison(&[1.0, 2.0], &[4.0, 5.0, 6.0], Comparison::Unknown);
         assert_eq!(Spread::from_values(&[]), None);
         let spread = Spread::from_values(&[3.0, 1.0, 2.0]).unwrap();
         assert_eq!(spread, Spread { median: 2.0, min: 1.0, max: 3.0, rounds: 3 });
