@@ -86,14 +86,14 @@ impl AuditRecord {
         }
         let texts = [&mut self.user, &mut self.request, &mut self.reason].into_iter().flatten();
         for text in texts.chain(&mut self.resources).filter(|text| text.len() > TEXT_BYTES_MAX) {
-            *text = shorten(text);
+            *text = truncate_text(text);
         }
     }
 }
 
 /// Returns `text`, or its start followed by `...` if it is longer than [`TEXT_BYTES_MAX`].
 #[must_use]
-pub fn shorten(text: &str) -> String {
+pub fn truncate_text(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
     }

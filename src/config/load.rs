@@ -62,7 +62,7 @@ impl Config {
         let file_start = SourceLocation { file: Arc::clone(&file), line: 1 };
         let with_tls_keys = |document| tls::gather_java_keys(document, &file_start, host_env);
         let document = if proxy::is_json(&file, &text) {
-            proxy::document(&file, &text, host_env, &mut diagnostics.errors).map(with_tls_keys)
+            proxy::document_from_json(&file, &text, host_env, &mut diagnostics.errors).map(with_tls_keys)
         } else if is_toml(&file, &text) {
             read_toml(&file, content, &mut diagnostics.errors)
         } else {
@@ -221,7 +221,7 @@ pub(super) fn build(
     let uses_tls = any_component_sets_use_tls(&container, namesrv.as_ref(), controller.as_ref(), &brokers);
     let tls = tls::build(document.tls.as_ref(), file_start, uses_tls, host_env, diagnostics)?;
     let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, &tls, host_env, diagnostics));
-    if proxy::is_standalone(document) {
+    if proxy::is_proxy_only(document) {
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
     let current_dir = host_env.current_dir.clone();

@@ -31,7 +31,7 @@ pub fn is_json(file: &Path, text: &str) -> bool {
 
 /// Returns whether the configuration has a Proxy but no container settings, NameServer or brokers. Such a process needs
 /// no admin port for adding brokers.
-pub fn is_standalone(document: &Document) -> bool {
+pub fn is_proxy_only(document: &Document) -> bool {
     document.proxy.is_some()
         && document.container.is_none()
         && document.namesrv.is_none()
@@ -40,7 +40,7 @@ pub fn is_standalone(document: &Document) -> bool {
 
 /// Builds a document from a Proxy's JSON file. As with Java's `mqproxy`, the process runs a Proxy and, if `proxyMode`
 /// is `local`, a broker.
-pub fn document(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
+pub fn document_from_json(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let table = read_json(file, text, errors)?;
     let mut document = Document::default();
     if is_local_mode(&table) {

@@ -208,7 +208,7 @@ impl Container {
 async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
     let tls = ContainerTls::load(&config, &*env.disk)?;
     tls.watch(&config, env);
-    let transport = Transport::with_security(transport_limits(&config), tls.for_remoting(&config));
+    let transport = Transport::with_security(transport_limits(&config), tls.remoting_security(&config));
     if config.restricts_proxy_headers() {
         transport.security.restrict_proxy_headers(&config.security.trusted_proxies);
     }

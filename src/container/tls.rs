@@ -49,7 +49,7 @@ impl ContainerTls {
     }
 
     /// Returns the TLS settings of incoming and outgoing remoting connections.
-    pub(super) fn for_remoting(&self, config: &Config) -> TransportSecurity {
+    pub(super) fn remoting_security(&self, config: &Config) -> TransportSecurity {
         let client = self.client.clone().filter(|_| config.tls.is_enabled);
         TransportSecurity::new(Some((config.tls.mode, self.remoting_server.clone())), client)
     }
@@ -58,7 +58,7 @@ impl ContainerTls {
         let client = self.client.clone().filter(|_| config.tls.is_ha_enabled);
         let security =
             LinkSecurity::new(env, &config.security, Some((config.tls.ha_mode, self.link_server.clone())), client);
-        security.audit_with(move |record| audit.record(record));
+        security.set_audit_sink(move |record| audit.record(record));
         security
     }
 

@@ -34,7 +34,7 @@ pub(super) struct ReachableBrokers(Arc<Mutex<BTreeMap<String, bool>>>);
 
 impl ReachableBrokers {
     /// Returns whether `address` has accepted a connection before. It may be unreachable by now.
-    pub(super) fn is_reachable(&self, address: &str) -> bool {
+    pub(super) fn was_ever_reachable(&self, address: &str) -> bool {
         self.lock().get(address) == Some(&true)
     }
 

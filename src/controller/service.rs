@@ -264,7 +264,7 @@ impl ControllerTask {
                 self.spawn(Box::pin(outbound::notify_broker(self.client.clone(), address, command)))
             }
             Output::Probe { address, .. }
-                if !self.peers.contains_key(&address) && !self.reachable_brokers.is_reachable(&address) =>
+                if !self.peers.contains_key(&address) && !self.reachable_brokers.was_ever_reachable(&address) =>
             {
                 tracing::info!(
                     address,

@@ -204,7 +204,7 @@ impl Brokers {
             let (now, mut failed_until) = (self.clock.monotonic(), locked(&self.failed_until));
             failed_until.retain(|(address, until)| *address != master.address && now < *until);
             failed_until.push((Arc::clone(&master.address), now + FAILURE_BACKOFF));
-            self.routes.refresh_sooner();
+            self.routes.shorten_cache_max_age();
         }
         outcome
     }
@@ -230,5 +230,5 @@ pub(super) fn ensure_success(response: Command) -> Result<Command, Error> {
 }
 
 pub(super) fn decode_body<T: DeserializeOwned>(response: Command) -> Result<T, Error> {
-    json::from_java(&ensure_success(response)?.body.to_bytes()).map_err(Error::malformed_broker_data)
+    json::from_java(&ensure_success(response)?.body.to_bytes()).map_err(Error::malformed_response)
 }

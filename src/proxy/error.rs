@@ -80,7 +80,7 @@ impl Error {
         Error::Refused(code, reason.to_string())
     }
 
-    pub(super) fn malformed_broker_data(reason: impl ToString) -> Error {
+    pub(super) fn malformed_response(reason: impl ToString) -> Error {
         Error::MalformedResponse(reason.to_string())
     }
 

@@ -219,7 +219,7 @@ impl Shared {
 async fn follow_access_changes(shared: Arc<Shared>) {
     tokio::select! {
         () = shared.env.tasks.cancelled() => {}
-        () = shared.access.follow_changes() => {}
+        () = shared.access.watch_user_changes() => {}
     }
 }
 

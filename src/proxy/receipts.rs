@@ -192,7 +192,7 @@ impl<'a> Delivery<'a> {
         // `exact_handle` asks the broker to reject the change if the handle is outdated.
         ExactHandle { exact_handle: change.is_by_proxy }.encode(&mut request.ext);
         let changed = ChangeInvisibleResponse::decode(&self.request_broker(shared, request).await?.ext)
-            .map_err(Error::malformed_broker_data)?;
+            .map_err(Error::malformed_response)?;
         Ok(Receipt { handle: handle.after_visibility_change(&changed), is_auto_renewed: false, ..self.receipt })
     }
 

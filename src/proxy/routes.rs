@@ -119,12 +119,12 @@ impl Routes {
                 return Ok(master.clone());
             }
         }
-        self.refresh_sooner();
+        self.shorten_cache_max_age();
         Err(Error::NoMaster(name.to_owned()))
     }
 
     /// Makes routes refresh more often for a while. This is called after a broker has failed.
-    pub(super) fn refresh_sooner(&self) {
+    pub(super) fn shorten_cache_max_age(&self) {
         self.fast_refresh_until.store((self.clock.monotonic() + CACHE_MAX_AGE).as_secs(), Relaxed);
     }
 

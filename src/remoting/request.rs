@@ -203,7 +203,7 @@ impl ReplySlot {
         if let Some(Target::Connection(connection)) = &self.target
             && !std::mem::replace(&mut self.is_poll, true)
         {
-            connection.begin_poll(POLL_OVERHEAD_BYTES);
+            connection.begin_long_poll(POLL_OVERHEAD_BYTES);
         }
     }
 
@@ -322,7 +322,7 @@ impl ReplySlot {
             Target::Connection(connection) => {
                 connection.end_request(self.bytes, (!self.oneway).then_some(response), self.holds_read_permit, writer);
                 if self.is_poll {
-                    connection.end_poll(POLL_OVERHEAD_BYTES);
+                    connection.end_long_poll(POLL_OVERHEAD_BYTES);
                 }
             }
             Target::Local(sender) => {

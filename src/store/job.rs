@@ -141,7 +141,10 @@ pub(super) enum WorkResult {
     WriteTails(TailsWritten),
     ReadBack(Result<Option<Chunk>, Error>),
     CheckDisk(Result<DiskReport, Error>),
-    DeleteSegments { deleted: usize, result: Result<(), Error> },
+    DeleteSegments {
+        deleted: usize,
+        result: Result<(), Error>,
+    },
     CleanQueues(Result<(), Error>),
     /// The checkpoint as the job has updated it, and the result of the deletion.
     DeleteTopics((Checkpoint, Result<(), Error>)),

@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// Returns which of the records to dispatch got their queue offsets from this broker, and which from a master.
-    pub(super) fn offset_origin(&self) -> OffsetSourceByPosition {
+    pub(super) fn offset_source_by_position(&self) -> OffsetSourceByPosition {
         match self.role {
             Role::Leading { from } => OffsetSourceByPosition::LocalFrom(from),
             Role::Following { .. } => OffsetSourceByPosition::Replicated,

@@ -250,7 +250,7 @@ impl Store {
         }
         if has_written {
             self.update_newest_time(now);
-            self.check_disk_limits();
+            self.enforce_disk_limits();
         }
         outcome.results
     }
@@ -306,7 +306,7 @@ impl Store {
             false => self.flush.confirmed(),
         };
         let records_max = TAIL_UNITS_MAX.saturating_sub(self.maintenance.tail_units);
-        let (origin, metadata_changes) = (self.offset_origin(), &mut self.metadata_changes);
+        let (origin, metadata_changes) = (self.offset_source_by_position(), &mut self.metadata_changes);
         let mut output = ReputOutput {
             arrivals,
             tail_growth: 0,

@@ -4,9 +4,9 @@
 use std::fs;
 use std::process::Command;
 
+use crate::support::namespaces::{HostsFile, run_isolated, run_script};
 use crate::support::process::Process;
 use crate::support::{TestClient, TestResult, java_conf, until};
-use crate::support::namespaces::{HostsFile, run_isolated, run_script};
 
 #[test]
 fn a_broker_registers_with_the_replacement() -> TestResult<()> {

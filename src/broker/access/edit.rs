@@ -136,7 +136,7 @@ fn has_same_user(table: &AccessTable, info: &UserInfo) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{describe, user};
+    use super::super::testing::{describe_users, user};
     use super::*;
 
     #[test]
@@ -154,7 +154,7 @@ mod tests {
             let table = outdated.to_table().0;
             assert!(apply(&command, (&mut outdated, &table), &[], Millis(3)).is_ok());
             up_to_date.merge(outdated);
-            assert_eq!(describe(&up_to_date), [expected]);
+            assert_eq!(describe_users(&up_to_date), [expected]);
         }
     }
 }

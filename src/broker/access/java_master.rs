@@ -50,7 +50,7 @@ impl JavaUserDigests {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{describe, user};
+    use super::super::testing::{describe_users, user};
     use super::*;
     use crate::auth::User;
 
@@ -66,7 +66,7 @@ mod tests {
                 &infos,
                 &users.iter().filter_map(User::to_acl_info).collect::<Vec<_>>(),
             );
-            describe(ledger)
+            describe_users(ledger)
         };
         ledger.put(ledger.next_stamp(Millis(1)), &user("own", "p", &[]));
         let listed = [user("a", "p", &["t"]), user("b", "p", &["t"]), user("c", "p", &[])];

@@ -314,7 +314,7 @@ pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::testing::{describe, user};
+    use super::super::testing::{describe_users, user};
     use super::*;
 
     /// Returns a copy of the ledger in which `user` was put with the stamp `at`. The tests build users with `user(name,
@@ -338,13 +338,13 @@ mod tests {
         let shared = with_user(&Ledger::default(), 1, &user("u", "leaked", &["a", "b"]));
         let revoked = with_user(&shared, 2, &user("u", "new", &["b"]));
         let outdated = with_user(&shared, 3, &user("u", "leaked", &["a", "b", "c"]));
-        assert_eq!(describe(&merged(&revoked, &outdated)), ["u:new Topic:b Topic:c"]);
+        assert_eq!(describe_users(&merged(&revoked, &outdated)), ["u:new Topic:b Topic:c"]);
 
         let mut deleted = shared.clone();
         deleted.delete(Stamp(2), "u");
-        assert_eq!(describe(&merged(&deleted, &outdated)), [""; 0]);
+        assert_eq!(describe_users(&merged(&deleted, &outdated)), [""; 0]);
         let recreated = with_user(&deleted, 4, &user("u", "other", &[]));
-        assert_eq!(describe(&merged(&recreated, &outdated)), ["u:other"]);
+        assert_eq!(describe_users(&merged(&recreated, &outdated)), ["u:other"]);
     }
 
     #[test]
@@ -356,26 +356,29 @@ mod tests {
             outdated.stamp_explicit_values(Stamp(3), "u", &explicit);
             merged(&ahead, &outdated)
         };
-        assert_eq!(describe(&merge_edit(ExplicitValues::Entries(user("u", "p", &["a"])))), ["u:unseen Topic:b"]);
+        assert_eq!(describe_users(&merge_edit(ExplicitValues::Entries(user("u", "p", &["a"])))), ["u:unseen Topic:b"]);
         let password = UserInfo { password: Some("p".to_owned()), ..UserInfo::default() };
-        assert_eq!(describe(&merge_edit(ExplicitValues::Fields(password))), ["u:p Topic:a Topic:b"]);
-        assert_eq!(describe(&merge_edit(ExplicitValues::Fields(UserInfo::default()))), ["u:unseen Topic:a Topic:b"]);
+        assert_eq!(describe_users(&merge_edit(ExplicitValues::Fields(password))), ["u:p Topic:a Topic:b"]);
+        assert_eq!(
+            describe_users(&merge_edit(ExplicitValues::Fields(UserInfo::default()))),
+            ["u:unseen Topic:a Topic:b"]
+        );
 
         let cleared = merge_edit(ExplicitValues::AllEntries);
-        assert_eq!(describe(&cleared), ["u:unseen"]);
+        assert_eq!(describe_users(&cleared), ["u:unseen"]);
         let granted = with_user(&cleared, cleared.next_stamp(Millis(0)).0, &user("u", "unseen", &["a"]));
-        assert_eq!(describe(&merged(&granted, &cleared)), ["u:unseen Topic:a"]);
+        assert_eq!(describe_users(&merged(&granted, &cleared)), ["u:unseen Topic:a"]);
     }
 
     #[test]
     fn seed_loses_against_changes_and_earlier_seeds() {
         let seed = |now, password| with_user(&Ledger::default(), Stamp::seed(Millis(now)).0, &user("u", password, &[]));
         let (first, second) = (seed(100, "first"), seed(200, "second"));
-        assert_eq!(describe(&merged(&first, &second)), ["u:first"]);
-        assert_eq!(describe(&merged(&first, &with_user(&second, 1, &user("u", "changed", &[])))), ["u:changed"]);
+        assert_eq!(describe_users(&merged(&first, &second)), ["u:first"]);
+        assert_eq!(describe_users(&merged(&first, &with_user(&second, 1, &user("u", "changed", &[])))), ["u:changed"]);
         let mut deleted = Ledger::default();
         deleted.delete(Stamp(1), "u");
-        assert_eq!(describe(&merged(&first, &deleted)), [""; 0]);
+        assert_eq!(describe_users(&merged(&first, &deleted)), [""; 0]);
         assert!(deleted.has_admin_changes() && !first.has_admin_changes());
     }
 
@@ -383,7 +386,7 @@ mod tests {
     fn change_wins_even_if_the_clock_is_behind() {
         let ahead = with_user(&Ledger::default(), 1_000, &user("u", "old", &[]));
         let behind = with_user(&ahead, ahead.next_stamp(Millis(5)).0, &user("u", "new", &[]));
-        assert_eq!(describe(&merged(&ahead, &behind)), ["u:new"]);
+        assert_eq!(describe_users(&merged(&ahead, &behind)), ["u:new"]);
     }
 
     #[test]
@@ -393,7 +396,7 @@ mod tests {
         ledger.put(Stamp(3), &user("u", "p", &["b"]));
         ledger.delete(Stamp(4), "y");
         ledger.trim_tombstones_to(TOMBSTONE_OVERHEAD_BYTES + 1);
-        assert_eq!(describe(&ledger), ["u:p Topic:b"]);
+        assert_eq!(describe_users(&ledger), ["u:p Topic:b"]);
         assert!(!ledger.has_user_or_deletion("x") && ledger.has_user_or_deletion("y"));
         assert_eq!(ledger.0["u"].user.as_ref().unwrap().entries.len(), 1);
     }
@@ -420,7 +423,7 @@ mod tests {
             prop_assert!(replicas.iter().all(|replica| merged(&master, replica) == master));
             master.put(master.next_stamp(Millis(0)), &user("u", "last", &[]));
             for replica in &replicas {
-                prop_assert_eq!(&describe(&merged(&master, replica))[0], "u:last");
+                prop_assert_eq!(&describe_users(&merged(&master, replica))[0], "u:last");
             }
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn user(name: &str, password: &str, topics: &[&str]) -> User {
 
 /// Describes each user in `ledger` (a broker's mergeable users and policies) by its name, password and resources, such
 /// as `ann:secret Topic:a Topic:b`.
-pub(super) fn describe(ledger: &Ledger) -> Vec<String> {
+pub(super) fn describe_users(ledger: &Ledger) -> Vec<String> {
     let (table, omitted) = ledger.to_table();
     assert_eq!(omitted, []);
     let describe_user = |user: &User| {

@@ -181,7 +181,7 @@ pub enum Action {
         /// The whole file.
         content: String,
     },
-    /// Writes the list of this master's slaves. The result is `Event::SlavesSaved`.
+    /// Writes the list of this master's slaves. The result is `Event::SlaveListSaved`.
     SaveSlaves {
         /// The whole file.
         content: String,

@@ -259,7 +259,9 @@ impl Core {
             Event::ConfigWritten { result } => self.responses.config_file.on_written(result, actions),
             Event::Replication(link_event) => self.on_replication(now, link_event, actions),
             Event::EpochsSaved { result } => self.on_epochs_saved(result),
-            Event::SlavesSaved { result } => self.ha.group.slaves.on_written(self.context.time.steady, result.is_ok()),
+            Event::SlaveListSaved { result } => {
+                self.ha.group.slaves.on_written(self.context.time.steady, result.is_ok())
+            }
             Event::ReplicaFileSaved { file, result } => self.on_controller_mode_file_saved(file, result, actions),
             Event::Raft(event) => self.handle_raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
@@ -322,7 +324,7 @@ impl Core {
             AfterAppend::Pop(tag) => pop::handler::on_appended(self, tag, result, actions),
             AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.context, result),
             AfterAppend::Offsets { table } => match result {
-                Ok(_) => self.consumer_state.offsets.on_record_appended(),
+                Ok(_) => self.consumer_state.offsets.on_offset_record_appended(),
                 Err(_) => retry_offsets_append(&mut self.consumer_state, &mut self.ha, &self.context, &table),
             },
             AfterAppend::Send(pending_send) => self.on_send_appended(elapsed, pending_send, result, actions),

@@ -124,7 +124,7 @@ pub enum Event {
         result: Result<(), String>,
     },
     /// The write of the file that lists a master's slaves finished.
-    SlavesSaved {
+    SlaveListSaved {
         /// Success, or the error text.
         result: Result<(), String>,
     },
@@ -208,7 +208,7 @@ impl Event {
     #[must_use]
     pub fn scanned_bytes_for(&self, connection: ConnectionId) -> usize {
         match self {
-            Event::PopScanned(scanned) => scanned.bytes_for(connection),
+            Event::PopScanned(scanned) => scanned.response_bytes_for(connection),
             Event::LiteRead(read_result) => read_result.bytes(),
             _ => 0,
         }

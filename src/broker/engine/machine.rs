@@ -29,7 +29,7 @@ use crate::store::{self, Append, AppendItem, Job, JobDone, Priority, Store};
 use super::action::{Action, AfterAppend, CleanupTarget};
 use super::core::Core;
 use super::event::Event;
-use super::retention_pins::retention_backlog;
+use super::retention_pins::oldest_pending_messages;
 use super::turn_budget::TurnBudget;
 use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_replication};
@@ -166,14 +166,14 @@ enum PendingAppend {
 }
 
 impl PendingAppend {
-    fn entry(&self, store_host: SocketAddr) -> AppendItem<'_> {
+    fn append_item(&self, store_host: SocketAddr) -> AppendItem<'_> {
         match self {
             PendingAppend::Messages(messages, after_append) if after_append.is_follow_up_of_accepted_message() => {
                 // `Copies` are exempt from the message size limit, which the original message has already passed.
                 AppendItem::Copies(messages)
             }
             PendingAppend::Messages(messages, _) => AppendItem::Messages(messages),
-            PendingAppend::FastPath(send) => send.entry(store_host),
+            PendingAppend::FastPath(send) => send.append_item(store_host),
         }
     }
 
@@ -317,7 +317,7 @@ impl Machine {
         self.execute_all(now, actions, host);
         self.update_timer_wheel();
         if self.store.is_disk_check_due(now.steady) {
-            self.store.pin_pending_messages(retention_backlog(
+            self.store.pin_pending_messages(oldest_pending_messages(
                 &self.core.consumer_state,
                 &self.core.schedule,
                 &self.core.context,
@@ -379,8 +379,8 @@ impl Machine {
         };
         let store_host = core.context.store_host();
         let (results, elapsed) = host.run_log_write(log_write, || {
-            let entry = |index: usize| batch[index].entry(store_host);
-            store.append_entries(batch.len(), &entry, &|index| batch[index].priority(), now.wall)
+            let append_item = |index: usize| batch[index].append_item(store_host);
+            store.append_entries(batch.len(), &append_item, &|index| batch[index].priority(), now.wall)
         });
         assert_eq!(results.len(), batch.len(), "one result for each append");
         for (pending, result) in batch.drain(..).zip(results) {

@@ -19,7 +19,7 @@ use crate::store::{OldestPendingMessages, Priority};
 /// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
 /// ([`crate::store::View::pending_deletion_end`]) once those messages have been copied forward and the copies are
 /// durable.
-pub(super) fn retention_backlog(
+pub(super) fn oldest_pending_messages(
     consumer_state: &ConsumerState,
     schedule: &ScheduledMessages,
     context: &BrokerContext,

@@ -166,7 +166,7 @@ impl Leases {
     }
 
     /// Returns the queue and group of an expired lease. Each expiry is reported once, and the lease itself is kept.
-    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<TopicGroup> {
+    pub(super) fn take_expired(&mut self, now: Moment) -> Option<TopicGroup> {
         self.next_deadline().filter(|expires_at| *expires_at <= now)?;
         self.clock.tick();
         self.by_expiry.pop_first().map(|(_, pair)| pair)

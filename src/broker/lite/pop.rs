@@ -212,7 +212,7 @@ impl Lite {
     /// Matches suspended polls with ready queues, and expires leases and polls.
     pub(super) fn serve_polls(&mut self, context: &mut LiteContext<'_>) {
         let now = context.broker.time.steady;
-        while let Some(pair) = self.leases.pop_expired(now) {
+        while let Some(pair) = self.leases.take_expired(now) {
             self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));
         }
         while let Some(wildcard) = self.subscriptions.wildcards_awaiting_queue_list.pop_first() {
@@ -255,7 +255,7 @@ impl Lite {
     fn serve_wildcard(&mut self, context: &mut LiteContext<'_>, wildcard: TopicGroup, examined_limit: usize) {
         // No subscriber has an empty client id, so this sorts before all subscribers of the group.
         let mut previous = LiteConsumer { group: Arc::clone(&wildcard.group), client: Arc::default() };
-        while self.subscriptions.has_ready_queues(&wildcard)
+        while self.subscriptions.wildcard_has_ready_queues(&wildcard)
             && let Some(consumer) = self.polls.next_in_group(&previous)
         {
             if self.queue_check_count == examined_limit {

@@ -262,7 +262,7 @@ impl Subscriptions {
         !self.woken_consumers.is_empty() || !self.woken_wildcards.is_empty()
     }
 
-    pub(super) fn has_ready_queues(&self, wildcard: &TopicGroup) -> bool {
+    pub(super) fn wildcard_has_ready_queues(&self, wildcard: &TopicGroup) -> bool {
         self.wildcards.get(wildcard).is_some_and(|ready_queues| !ready_queues.is_empty())
     }
 }

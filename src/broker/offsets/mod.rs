@@ -277,7 +277,7 @@ impl ConsumerOffsets {
     }
 
     /// Returns the groups that have offsets for a topic or have received messages from it. A group may appear twice.
-    pub fn readers_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+    pub fn consuming_groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         let pulled = self.pulled.pairs_of_topic(topic).map(|(key, _)| &key.group);
         self.groups_of(topic).chain(pulled)
     }
@@ -450,14 +450,14 @@ impl ConsumerOffsets {
 
     /// Called when an offset record with the changes from [`ConsumerOffsets::take_unlogged`] has been appended to the
     /// commit log.
-    pub fn on_record_appended(&mut self) {
+    pub fn on_offset_record_appended(&mut self) {
         self.fully_logged_count += u64::from(!self.has_unlogged());
     }
 
     /// Returns a mark with which [`ConsumerOffsets::is_logged`] can later check whether all changes made so far are in
     /// the commit log.
     #[must_use]
-    pub fn commit_log_change_mark(&self) -> u64 {
+    pub fn mark_current_changes(&self) -> u64 {
         self.fully_logged_count
     }
 

@@ -298,18 +298,18 @@ fn changes_do_not_count_as_logged_after_a_partial_or_failed_record() {
     offsets.set_change_logging(true);
     offsets.reset(Millis(1), "t", "g", QUEUE, QueueOffset(1));
     offsets.reset(Millis(1), "t", "g", QueueId(1), QueueOffset(1));
-    let mark = offsets.commit_log_change_mark();
+    let mark = offsets.mark_current_changes();
 
     offsets.take_unlogged(1);
-    offsets.on_record_appended();
+    offsets.on_offset_record_appended();
     assert!(!offsets.is_logged(mark), "the record held only one of the two queues");
     let failed_record = offsets.take_unlogged(1);
     offsets.requeue_unlogged(&failed_record);
     assert!(!offsets.is_logged(mark), "the second append failed");
 
     offsets.take_unlogged(1);
-    offsets.on_record_appended();
+    offsets.on_offset_record_appended();
     offsets.commit(Millis(2), "t", "other", QUEUE, QueueOffset(1));
     assert!(offsets.is_logged(mark), "a later change does not matter");
-    assert!(!offsets.is_logged(offsets.commit_log_change_mark()));
+    assert!(!offsets.is_logged(offsets.mark_current_changes()));
 }

@@ -301,7 +301,7 @@ impl Polls {
         }
     }
 
-    pub fn has_woken(&self) -> bool {
+    pub fn has_woken_queues(&self) -> bool {
         !self.woken.is_empty()
     }
 

@@ -193,8 +193,12 @@ pub struct PopScanResult {
 impl PopScanResult {
     /// The bytes of messages that were read for the polls of a connection.
     #[must_use]
-    pub fn bytes_for(&self, connection: ConnectionId) -> usize {
-        if let ScanOutput::Messages(read_result) = &self.output { read_result.bytes_for(connection) } else { 0 }
+    pub fn response_bytes_for(&self, connection: ConnectionId) -> usize {
+        if let ScanOutput::Messages(read_result) = &self.output {
+            read_result.response_bytes_for(connection)
+        } else {
+            0
+        }
     }
 }
 

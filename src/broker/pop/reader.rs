@@ -128,7 +128,7 @@ pub(super) struct ReadResult {
 
 impl ReadResult {
     /// Returns the size of the messages that will be sent to `connection`.
-    pub fn bytes_for(&self, connection: ConnectionId) -> usize {
+    pub fn response_bytes_for(&self, connection: ConnectionId) -> usize {
         let batches = self.batches.iter().flatten().filter(|batch| batch.poll.recipient() == Some(connection));
         let messages = batches.flat_map(|batch| &batch.queue_batches).flat_map(|queue_batch| &queue_batch.messages);
         messages.map(|message| message.record.len()).sum()

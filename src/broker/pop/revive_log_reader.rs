@@ -45,7 +45,7 @@ struct QueueProgress {
 
 /// The read progress in the revive topic.
 #[derive(Debug)]
-pub(super) struct ReviveLog {
+pub(super) struct ReviveLogReader {
     /// The revive topic and its consumer group. The group's offset in each queue is that of the last record that is no
     /// longer needed.
     topic_group: TopicGroup,
@@ -65,10 +65,10 @@ pub(super) struct ReviveLog {
     pub needs_commit: bool,
 }
 
-impl ReviveLog {
-    pub fn new(context: &BrokerContext) -> ReviveLog {
+impl ReviveLogReader {
+    pub fn new(context: &BrokerContext) -> ReviveLogReader {
         let topic = topic_name::revive_topic(&context.identity.cluster).into();
-        ReviveLog {
+        ReviveLogReader {
             topic_group: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
             queues: BTreeMap::new(),
             // The commit log of a slave may end in the middle of a record, so a slave waits only for what is already

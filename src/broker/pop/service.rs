@@ -12,7 +12,7 @@ use super::PopEffect;
 use super::long_poll::Polls;
 use super::reader::ReadResult;
 use super::revive::ReviveState;
-use super::revive_log_reader::ReviveLog;
+use super::revive_log_reader::ReviveLogReader;
 use super::revive_log_writer::ReviveWriteBuffer;
 use super::timer_records::TimerCheckpointFilter;
 use super::{AdminChange, BrokerProgress, Context, DeferredRequest, PopState, ScanOutput};
@@ -59,7 +59,7 @@ pub(super) struct PopService {
     /// Connections that are not reading their responses, each with the groups and topics whose polls were skipped
     /// because of that.
     pub congested_connections: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
-    pub revive_log: ReviveLog,
+    pub revive_log: ReviveLogReader,
     pub write_buffer: ReviveWriteBuffer,
     pub offset_commits: OffsetCommits,
     pub revive_state: ReviveState,
@@ -87,7 +87,7 @@ impl PopService {
             leases: LeaseTable::default(),
             polls: Polls::default(),
             congested_connections: BTreeMap::new(),
-            revive_log: ReviveLog::new(cx.broker),
+            revive_log: ReviveLogReader::new(cx.broker),
             write_buffer: ReviveWriteBuffer::default(),
             offset_commits: OffsetCommits::default(),
             revive_state: ReviveState::default(),
@@ -172,7 +172,7 @@ impl PopService {
         if !self.is_replay_complete {
             return self.revive_log.next_deadline();
         }
-        let can_serve_polls = self.polls.has_woken() && self.may_read();
+        let can_serve_polls = self.polls.has_woken_queues() && self.may_read();
         let deadlines = [
             (can_serve_polls || !self.write_buffer.is_empty()).then_some(Moment(0)),
             (self.offset_commits.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),

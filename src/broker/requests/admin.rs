@@ -3,7 +3,9 @@
 //! The parameter `to` identifies the request to respond to.
 
 use crate::broker::admin::handler::cleanup::{clean_unused_topics, schedule_cleanup};
-use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
+use crate::broker::clients::handler::broker_to_client::{
+    consume_directly, forward_consumer_status, forward_running_info,
+};
 use crate::broker::engine::action::{Action, CleanupTarget};
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
@@ -41,7 +43,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         if CODES_AFFECTING_IN_FLIGHT_MESSAGES.contains(&command.code) {
-            pop::handler::admin::hold_response_until_durable(self, to)?;
+            pop::handler::admin::register_for_held_response(self, to)?;
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),
@@ -50,14 +52,16 @@ impl Core {
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
             request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),
             request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),
-            request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => consumer_status(&self.clients, to, command, actions),
+            request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
+                forward_consumer_status(&self.clients, to, command, actions)
+            }
             request::CONSUME_MESSAGE_DIRECTLY => {
                 consume_directly(&self.metadata, &self.clients, &self.context, to, command, actions)
             }
             request::QUERY_ASSIGNMENT => {
                 let assignment =
                     assignment::query_assignment(&self.clients, &self.consumer_state, &self.context, command)?;
-                if let Some(response) = assignment.light_queue_response(&self.context) {
+                if let Some(response) = assignment.lmq_response(&self.context) {
                     return Ok(response.into());
                 }
                 actions.push(Action::QueryAssignment { to, assignment });
@@ -69,7 +73,7 @@ impl Core {
             }
             request::RESET_MASTER_FLUSH_OFFSET => Ok(self.ha.reset_master_flush_offset(&self.context, command)?.into()),
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
-            request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache(&self.context).into()),
+            request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache_response(&self.context).into()),
             request::GET_BROKER_CONFIG => Ok(self.get_config().into()),
             request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.context, CleanupTarget::Queues, actions)),
             request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.context, CleanupTarget::Log, actions)),
@@ -131,7 +135,7 @@ impl Core {
                 consumer_state.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }),
             ),
             request::SET_MESSAGE_REQUEST_MODE => {
-                assignment::set_mode(metadata, consumer_state, context, command)?.into()
+                assignment::set_request_mode(metadata, consumer_state, context, command)?.into()
             }
             request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(context).into(),
             request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(metadata, context)),

@@ -74,7 +74,7 @@ pub struct StartedBroker {
     pub must_check_for_replicas: bool,
     /// Whether the broker is online or pre-online (still catching up with its group). It is registered with NameServers
     /// only when online.
-    pub presence: tokio::sync::watch::Receiver<OnlineStatus>,
+    pub online_status: tokio::sync::watch::Receiver<OnlineStatus>,
     /// The current status of a DLedger member; `None` for any other broker.
     pub raft_status: tokio::sync::watch::Receiver<Option<RaftStatus>>,
     /// Whether the broker is currently replicating from another broker.

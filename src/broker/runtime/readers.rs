@@ -312,7 +312,7 @@ impl Readers {
     }
 
     /// Notifies the actor when a connection has outbound capacity again.
-    pub(super) fn notify_when_capacity_frees(&self, connection: Connection) {
+    pub(super) fn notify_when_congestion_clears(&self, connection: Connection) {
         let task_result_sender = self.task_result_sender.clone();
         self.spawn(async move {
             let permit = connection.acquire_read_permit().await;

@@ -187,7 +187,7 @@ pub async fn start(
         log_state: watch::Sender::new(core.ha.log_state(&core.context, &store, rejected_writes)),
         is_following: watch::Sender::new(false),
         is_acting_master: watch::Sender::new(false),
-        presence: watch::Sender::new(core.ha.online_status()),
+        online_status: watch::Sender::new(core.ha.online_status()),
         members: peers.members,
         upstream: peers.upstream,
         client: peers.client,
@@ -223,7 +223,7 @@ pub async fn start(
         retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.registration.subscribe(),
         must_check_for_replicas: core.ha.awaits_replicas_after_empty_start(),
-        presence: resources.presence.subscribe(),
+        online_status: resources.online_status.subscribe(),
         raft_status: resources.raft_status.subscribe(),
         is_following: resources.is_following.subscribe(),
         local_link,
@@ -309,7 +309,7 @@ fn spawn_replication(
     tasks.spawn_log_follower(
         resources.leader.subscribe(),
         upstream(),
-        *resources.presence.borrow() != OnlineStatus::Online,
+        *resources.online_status.borrow() != OnlineStatus::Online,
     );
     tasks.spawn_log_server((store.view(), resources.io_share.clone()), listener)
 }
@@ -407,7 +407,7 @@ pub fn open(
     // If a slave's log starts after offset 0, some queues may have no message in that log. The slave must fetch their
     // max offsets (the "queue ends") from its master.
     if is_slave && store.needs_queue_ends(&**disk) {
-        core.ha.queue_ends_fetcher.mark_missing();
+        core.ha.queue_ends_fetcher.schedule_fetch_at_startup();
     }
     if let Some(dledger) = &config.dledger {
         let suspected_loss = match store.has_lost_committed_data() {

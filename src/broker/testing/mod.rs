@@ -390,7 +390,7 @@ impl Host for TestHost<'_> {
                 return self.reply(to, response);
             }
             Action::SaveEpochs { .. } => Event::EpochsSaved { result: Ok(()) },
-            Action::SaveSlaves { .. } => Event::SlavesSaved { result: Ok(()) },
+            Action::SaveSlaves { .. } => Event::SlaveListSaved { result: Ok(()) },
             action => match self.try_execute_read(action) {
                 Ok(event) => event,
                 Err(action) => return self.recorded_actions.push(*action),

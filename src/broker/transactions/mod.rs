@@ -201,7 +201,7 @@ impl Transactions {
         let topic = Arc::clone(&message.topic);
         let pending = self.record_builder.make_half(message, group)?;
         let check_delay_millis = check_delay_millis(context, pending.immunity_millis);
-        Ok(PreparedHalf { topic, check_delay_millis, cached: self.table.to_cached(pending) })
+        Ok(PreparedHalf { topic, check_delay_millis, cached: self.table.prepare_for_cache(pending) })
     }
 
     /// Registers a half message as open after it was appended.

@@ -106,7 +106,7 @@ impl OpenHalfTable {
 
     /// Prepares a message for caching, or returns `None` if it is too large or the cache is full. The body is copied,
     /// because a request body keeps its whole network read buffer alive.
-    pub(super) fn to_cached(&self, mut parsed: Box<ParsedHalf>) -> Option<Box<ParsedHalf>> {
+    pub(super) fn prepare_for_cache(&self, mut parsed: Box<ParsedHalf>) -> Option<Box<ParsedHalf>> {
         let fits = memory_size(&parsed) <= CACHED_MESSAGE_BYTES_MAX && self.cached_bytes < CACHE_BYTES_MAX;
         fits.then(|| {
             parsed.message.body = Bytes::copy_from_slice(&parsed.message.body);

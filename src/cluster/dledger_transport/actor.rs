@@ -93,7 +93,7 @@ impl TransportActor {
         let tasks = self.env.tasks.clone();
         let mut batch = Vec::new();
         loop {
-            let until_next_dial = self.plan.next_due().map(|due| due.saturating_sub(self.now()));
+            let until_next_dial = self.plan.next_dial_due().map(|due| due.saturating_sub(self.now()));
             tokio::select! {
                 () = tasks.cancelled() => return,
                 event = self.event_receiver.recv() => match event {

@@ -266,7 +266,7 @@ impl TransportPlan {
     }
 
     /// Returns the time at which the next dial is due.
-    pub(super) fn next_due(&self) -> Option<Duration> {
+    pub(super) fn next_dial_due(&self) -> Option<Duration> {
         self.dial_targets.values().filter(|target| !target.is_dialing).map(|target| target.next_dial_at).min()
     }
 
@@ -418,12 +418,16 @@ mod tests {
     fn missing_peers_are_dialed_immediately_then_with_backoff() {
         let mut plan = plan(5);
         assert_eq!(take_dial_addresses(&mut plan, 0), ["b:1", "c:1"]);
-        assert_eq!((take_dial_addresses(&mut plan, 9_000).len(), plan.next_due()), (0, None), "one attempt at a time");
+        assert_eq!(
+            (take_dial_addresses(&mut plan, 9_000).len(), plan.next_dial_due()),
+            (0, None),
+            "one attempt at a time"
+        );
         let mut delays = Vec::new();
         let mut now = Duration::ZERO;
         for _ in 0..7 {
             plan.on_dial_failed("b:1", DialError::Other, now, &mut Vec::new());
-            let due = plan.next_due().expect("a retry is scheduled");
+            let due = plan.next_dial_due().expect("a retry is scheduled");
             delays.push((due - now).as_millis());
             now = due;
             assert_eq!(plan.take_due_dials(now).len(), 1);
@@ -518,6 +522,6 @@ mod tests {
         assert_eq!(plan.on_stream_opened(ContainerId(99), None, now, &mut actions), None);
         // After the last member leaves, nothing is dialed, but streams whose roster has not arrived stay open.
         plan.remove_member(&group_member("g", 0), now, &mut actions);
-        assert_eq!((plan.stream_count(), plan.next_due()), (STREAMS_MAX, None));
+        assert_eq!((plan.stream_count(), plan.next_dial_due()), (STREAMS_MAX, None));
     }
 }

@@ -60,7 +60,10 @@ enum Event {
     SetMasterLost(BrokerIdentity, bool),
     RemoveAll(oneshot::Sender<()>),
     SetNameServers(Vec<String>),
-    CallCompleted { call: Call, result: CallResult },
+    CallCompleted {
+        call: Call,
+        result: CallResult,
+    },
 }
 
 /// The result of one request to a NameServer.

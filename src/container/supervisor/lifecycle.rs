@@ -436,7 +436,7 @@ impl LifecycleTask {
                         self.shared.registrar.update(registration(&self.shared, &self.config, &started, is_online)).await;
                     }
                 }
-                Ok(()) = started.presence.changed() => match is_online {
+                Ok(()) = started.online_status.changed() => match is_online {
                     true => self.publish_divergence(&started),
                     false => is_online = self.try_go_online(&started).await,
                 },
@@ -569,7 +569,7 @@ impl LifecycleTask {
     /// Publishes whether the broker's commit log has diverged from that of its master or a slave. The status field
     /// `apart` holds the description of the divergence.
     fn publish_divergence(&self, started: &StartedBroker) {
-        let divergence = match &*started.presence.borrow() {
+        let divergence = match &*started.online_status.borrow() {
             OnlineStatus::Diverged { reason } => Some(Arc::from(reason.as_str())),
             OnlineStatus::PreOnline { .. } | OnlineStatus::Online => None,
         };
@@ -664,7 +664,7 @@ fn publish_members(members: &watch::Sender<Option<Members>>, current: Option<Mem
 
 /// Returns what a broker is waiting for before it can go online, or `None` if it is not waiting.
 fn pre_online_reason(started: &StartedBroker) -> Option<Arc<str>> {
-    match &*started.presence.borrow() {
+    match &*started.online_status.borrow() {
         OnlineStatus::PreOnline { waits_for } => Some(waits_for.as_str().into()),
         OnlineStatus::Online | OnlineStatus::Diverged { .. } => {
             group_member::no_leader_reason(started.raft_status.borrow().as_ref())

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-use super::decision::{Caller, Cause, Denial, verify_container_signature};
+use super::decision::{Caller, Denial, DenialCause, verify_container_signature};
 use super::{AclFiles, Quotas};
 use crate::auth::{
     AccessTable, AuthenticationError, Credentials, PlainAcl, PlainAllowReason, PlainRefusal, Right, Rights, Secret,
@@ -185,7 +185,7 @@ impl BrokerPolicy {
 
     pub(super) fn required_rights<'a>(&'a self, command: &'a Command) -> Result<Rights<'a>, Box<Denial>> {
         required_rights(Port::Broker, command, &self.identity.cluster)
-            .map_err(|error| Denial::new(Cause::Unauthorized, error.to_string()))
+            .map_err(|error| Denial::new(DenialCause::Unauthorized, error.to_string()))
     }
 
     /// Returns whether requests with this code are checked against ACL 2.0 policies.
@@ -222,7 +222,7 @@ impl BrokerPolicy {
             },
             (Rules::Loading | Rules::Disabled, _) => {
                 let remark = format!("broker {} is starting, try another one or later", self.identity);
-                Err(Denial::new(Cause::NotReady, remark).with_code(response::SYSTEM_BUSY))
+                Err(Denial::new(DenialCause::NotReady, remark).with_code(response::SYSTEM_BUSY))
             }
         }
     }
@@ -253,7 +253,7 @@ impl BrokerPolicy {
         }
         let rights = self.required_rights(command)?;
         if let Err(refusal) = user.authorize(&rights, source) {
-            let mut denial = Denial::new(Cause::Unauthorized, refusal.to_string());
+            let mut denial = Denial::new(DenialCause::Unauthorized, refusal.to_string());
             denial.audit_reason = format!("needs {}: {}", refusal.right.actions, refusal.verdict);
             denial.resource = Some(refusal.right.resource.to_string());
             return Err(denial);
@@ -320,7 +320,7 @@ fn decide_under_acl_v1(acl: &PlainAcl, command: &Command, source: IpAddr) -> Res
         },
         Err(PlainRefusal::Authentication(error)) => error.into(),
         Err(refusal) => {
-            let mut denial = Denial::new(Cause::Unauthorized, refusal.to_string());
+            let mut denial = Denial::new(DenialCause::Unauthorized, refusal.to_string());
             if let PlainRefusal::MissingRight(right) = refusal {
                 denial.resource = Some(right.resource.to_string());
             }

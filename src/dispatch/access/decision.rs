@@ -43,21 +43,22 @@ impl Caller {
 
 /// The kinds of refusal that the metrics distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum DenialCause {
     Unauthenticated,
     Unauthorized,
     /// The broker has not loaded its users yet.
     NotReady,
 }
 
-impl Cause {
-    pub(super) const ALL: [Cause; 3] = [Cause::Unauthenticated, Cause::Unauthorized, Cause::NotReady];
+impl DenialCause {
+    pub(super) const ALL: [DenialCause; 3] =
+        [DenialCause::Unauthenticated, DenialCause::Unauthorized, DenialCause::NotReady];
 
     pub(super) fn label(self) -> &'static str {
         match self {
-            Cause::Unauthenticated => "unauthenticated",
-            Cause::Unauthorized => "unauthorized",
-            Cause::NotReady => "not_ready",
+            DenialCause::Unauthenticated => "unauthenticated",
+            DenialCause::Unauthorized => "unauthorized",
+            DenialCause::NotReady => "not_ready",
         }
     }
 }
@@ -65,7 +66,7 @@ impl Cause {
 /// The refusal of a request.
 #[derive(Debug)]
 pub(super) struct Denial {
-    pub(super) cause: Cause,
+    pub(super) cause: DenialCause,
     /// The response code.
     pub(super) code: i32,
     /// The text for the client.
@@ -80,7 +81,7 @@ pub(super) struct Denial {
 }
 
 impl Denial {
-    pub(super) fn new(cause: Cause, remark: String) -> Box<Denial> {
+    pub(super) fn new(cause: DenialCause, remark: String) -> Box<Denial> {
         let (code, audit_reason) = (response::NO_PERMISSION, remark.clone());
         Box::new(Denial { cause, code, remark, audit_reason, resource: None, has_wrong_signature: false })
     }
@@ -93,7 +94,7 @@ impl Denial {
 
 impl From<AuthenticationError> for Box<Denial> {
     fn from(error: AuthenticationError) -> Box<Denial> {
-        let mut denial = Denial::new(Cause::Unauthenticated, error.to_string());
+        let mut denial = Denial::new(DenialCause::Unauthenticated, error.to_string());
         denial.audit_reason = error.reason().to_owned();
         denial.has_wrong_signature = error != AuthenticationError::Unsigned;
         denial

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::broker_policy::{Allowed, BrokerPolicy, Rules};
-use super::decision::{Caller, Cause, Denial};
+use super::decision::{Caller, Denial, DenialCause};
 use super::request_kind::{self, RequestKind};
 use super::server_policy::ServerPolicy;
 use super::session::{Session, Sessions};
 use super::{AuditLog, FetchCharge, explain};
-use crate::auth::audit::{AuditRecord, AuditVerdict, shorten};
+use crate::auth::audit::{AuditRecord, AuditVerdict, truncate_text};
 use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, require_topic_match};
 use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
@@ -36,7 +36,7 @@ pub(super) enum Policy {
 pub struct Guard {
     policy: Policy,
     sessions: Sessions,
-    refusals_by_cause: [AtomicU64; Cause::ALL.len()],
+    refusals_by_cause: [AtomicU64; DenialCause::ALL.len()],
 }
 
 /// A request that the policy has allowed.
@@ -68,7 +68,7 @@ impl Guard {
     /// Adds the guard's counters to a `/metrics` response.
     pub fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
         let sample = |counter: &AtomicU64| to_sample(counter.load(Ordering::Relaxed));
-        for cause in Cause::ALL {
+        for cause in DenialCause::ALL {
             out.add(
                 &series::ACCESS_REFUSED,
                 Some(owner),
@@ -189,15 +189,15 @@ impl Guard {
     /// Counts and audits a denial, and returns the response for the client.
     fn refuse(&self, denial: Denial, command: &Command, connection: &Connection) -> Box<Command> {
         self.refusals_by_cause[denial.cause as usize].fetch_add(1, Ordering::Relaxed);
-        if denial.cause != Cause::NotReady {
-            let authenticated = denial.cause == Cause::Unauthorized;
-            let mut resources: Vec<String> = denial.resource.iter().map(|resource| shorten(resource)).collect();
+        if denial.cause != DenialCause::NotReady {
+            let authenticated = denial.cause == DenialCause::Unauthorized;
+            let mut resources: Vec<String> = denial.resource.iter().map(|resource| truncate_text(resource)).collect();
             // Finding the affected names means parsing the request further, which is done only for authenticated
             // callers.
             if authenticated && RequestKind::classify(self.port(), command) == RequestKind::Admin {
                 add_affected_names(&mut resources, command);
             }
-            let reason = Some(shorten(&denial.audit_reason));
+            let reason = Some(truncate_text(&denial.audit_reason));
             let record = self.base_audit_record(AuditVerdict::Refused, command, connection);
             self.sessions.context.audit.record(AuditRecord { authenticated, resources, reason, ..record });
         }
@@ -224,7 +224,7 @@ impl Guard {
         AuditRecord {
             // Record the access key only if it names a known user. An unknown one may be the secret key of a client
             // that has swapped its two keys, and must not appear in the audit log.
-            user: command.ext.get(ACCESS_KEY_FIELD).filter(|name| self.knows_user(name)).map(shorten),
+            user: command.ext.get(ACCESS_KEY_FIELD).filter(|name| self.knows_user(name)).map(truncate_text),
             request: Some(name),
             ..AuditRecord::new(self.owner(), connection.remote().ip(), verdict)
         }
@@ -265,7 +265,7 @@ fn add_affected_names(resources: &mut Vec<String>, command: &Command) {
 }
 
 fn revocation_denial() -> Box<Denial> {
-    Denial::new(Cause::Unauthorized, "a right that this connection uses was revoked".to_owned())
+    Denial::new(DenialCause::Unauthorized, "a right that this connection uses was revoked".to_owned())
 }
 
 fn to_response(denial: Denial) -> Command {

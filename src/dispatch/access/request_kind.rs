@@ -3,7 +3,7 @@
 //! A lane is a class of requests: send, fetch (pulls and POPs) or control. The `own` request codes exist only in
 //! mqcontainer; `WATCH_TABLES` and `SYNC_USERS` are long polls of a slave to its master.
 
-use crate::auth::audit::shorten;
+use crate::auth::audit::truncate_text;
 use crate::protocol::codes::own;
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
@@ -99,7 +99,11 @@ const AFFECTED_NAME_FIELDS: [(&str, &str); 8] = [
 /// lists them in addition to the resources on which the request needs rights.
 pub(super) fn affected_names(command: &Command) -> Vec<String> {
     let prefixed_name = |(field, prefix): &(&str, &str)| {
-        command.ext.get(field).filter(|value| !value.is_empty()).map(|value| format!("{prefix}{}", shorten(value)))
+        command
+            .ext
+            .get(field)
+            .filter(|value| !value.is_empty())
+            .map(|value| format!("{prefix}{}", truncate_text(value)))
     };
     let mut names: Vec<String> = AFFECTED_NAME_FIELDS.iter().filter_map(prefixed_name).collect();
     let is_update = matches!(command.code, UPDATE_BROKER_CONFIG | UPDATE_NAMESRV_CONFIG | UPDATE_CONTROLLER_CONFIG);

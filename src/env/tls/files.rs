@@ -32,8 +32,10 @@ impl TlsFileContents {
     fn expiry_times(&self) -> Vec<(PathBuf, i64)> {
         let earliest = |(path, content): (&PathBuf, &Vec<u8>)| {
             let certificates = pem::certificates(path, content).ok()?;
-            let times =
-                certificates.iter().filter_map(pem::parse).map(|parsed| parsed.validity().not_after.timestamp());
+            let times = certificates
+                .iter()
+                .filter_map(pem::parse_certificate)
+                .map(|parsed| parsed.validity().not_after.timestamp());
             Some((path.clone(), times.min()?))
         };
         self.0.iter().filter_map(earliest).collect()

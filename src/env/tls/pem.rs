@@ -19,7 +19,7 @@ use super::{KeyPassword, TlsError, TlsIdentity};
 const RSA_BITS_MIN: usize = 2048;
 
 /// Parses a certificate of any X.509 version. rustls itself parses only version 3.
-pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+pub(super) fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     X509Certificate::from_der(certificate).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, parsed)| parsed)
 }
 
@@ -35,7 +35,7 @@ pub(super) fn certificates(path: &Path, content: &[u8]) -> Result<Vec<Certificat
         );
         return Err(TlsError::file(path, problem));
     }
-    match certificates.iter().position(|certificate| parse(certificate).is_none()) {
+    match certificates.iter().position(|certificate| parse_certificate(certificate).is_none()) {
         Some(index) => Err(TlsError::file(path, format!("certificate {} is not valid X.509", index + 1))),
         None => Ok(certificates),
     }
@@ -50,7 +50,10 @@ pub(super) fn certified_key(
 ) -> Result<CertifiedKey, TlsError> {
     let chain = certificates(&identity.certificate, contents.get(&identity.certificate))?;
     let key = private_key(&identity.key, contents.get(&identity.key), identity.password.as_ref())?;
-    let leaf = chain.first().and_then(parse).ok_or_else(|| TlsError::file(&identity.certificate, "no certificate"))?;
+    let leaf = chain
+        .first()
+        .and_then(parse_certificate)
+        .ok_or_else(|| TlsError::file(&identity.certificate, "no certificate"))?;
     let remedy = "create a new key and certificate request with `openssl req -newkey rsa:2048 -nodes -keyout new.key \
                   -out new.csr`";
     if let Ok(PublicKey::RSA(rsa)) = leaf.public_key().parsed()

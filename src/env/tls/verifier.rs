@@ -52,13 +52,13 @@ impl TrustStore {
     /// Verifies a certificate that is pinned (is itself in the trust file) or has X.509 version 1. Returns `None` for
     /// any other certificate, which rustls must verify.
     fn verify_if_pinned_or_v1(&self, der: &CertificateDer<'_>, now: UnixTime) -> Option<Result<(), Error>> {
-        let certificate = pem::parse(der)?;
+        let certificate = pem::parse_certificate(der)?;
         let is_in_trust_file = self.certificates.iter().any(|trusted| trusted.as_ref() == der.as_ref());
         if !is_in_trust_file && (certificate.version() != X509Version::V1 || !certificate.extensions().is_empty()) {
             return None;
         }
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let mut issuers = self.certificates.iter().filter_map(pem::parse);
+        let mut issuers = self.certificates.iter().filter_map(pem::parse_certificate);
         Some(if now < certificate.validity().not_before.timestamp() {
             Err(CertificateError::NotValidYet.into())
         } else if now > certificate.validity().not_after.timestamp() {
@@ -123,7 +123,7 @@ impl Verifier {
         }
         // For TLS 1.2, rustls has no function that takes a bare public key, so try each algorithm of the signature
         // scheme directly.
-        let certificate = pem::parse(der).ok_or(CertificateError::BadEncoding)?;
+        let certificate = pem::parse_certificate(der).ok_or(CertificateError::BadEncoding)?;
         let key = &certificate.public_key().subject_public_key.data;
         let scheme_entries = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = scheme_entries.flat_map(|(_, algorithms)| algorithms.iter());
@@ -143,7 +143,7 @@ impl Verifier {
         if ParsedCertificate::try_from(der).is_ok() {
             return rustls::crypto::verify_tls13_signature(message, der, signed, &self.algorithms);
         }
-        let certificate = pem::parse(der).ok_or(CertificateError::BadEncoding)?;
+        let certificate = pem::parse_certificate(der).ok_or(CertificateError::BadEncoding)?;
         verify_tls13_signature_with_raw_key(message, &certificate.public_key().raw.into(), signed, &self.algorithms)
     }
 }

@@ -74,7 +74,7 @@ header! {
     /// Extra fields of request 906 EXCHANGE_BROKER_HA_INFO and its response, with which two mqcontainer replicas
     /// identify themselves to each other. A master also sends them repeatedly to obtain a peer's promise not to become
     /// master.
-    ReplicaGreeting<'a> = "ReplicaGreeting" {
+    ReplicaExchangeFields<'a> = "ReplicaGreeting" {
         /// The sender's broker id.
         broker_id: BrokerId => "brokerId",
         /// The newest master epoch that the sender has accepted.
@@ -88,3 +88,7 @@ header! {
         releases: bool => "releases" or false,
     }
 }
+
+/// Former name of [`ReplicaExchangeFields`].
+#[deprecated(note = "renamed to `ReplicaExchangeFields`")]
+pub type ReplicaGreeting<'a> = ReplicaExchangeFields<'a>;

@@ -39,7 +39,7 @@ use tokio::sync::watch;
 use super::Error;
 use super::api::Code;
 use super::routes::{Master, Routes};
-use crate::auth::audit::{AuditRecord, AuditVerdict, shorten};
+use crate::auth::audit::{AuditRecord, AuditVerdict, truncate_text};
 use crate::auth::{AuthenticationError, Credentials};
 use crate::config::{self, BrokerAccess, Security};
 use crate::dispatch::access::{self as container_access, AclFiles, AuditLog, LocalBroker, LocalBrokers, Quotas, Rules};
@@ -86,7 +86,7 @@ pub(super) struct Access {
 
 impl Access {
     /// Creates the access control, and loads the Proxy's ACL 1.0 files if it uses them. The caller must spawn
-    /// [`Access::follow_changes`].
+    /// [`Access::watch_user_changes`].
     pub(super) async fn start(
         options: &config::Proxy,
         container: &container_access::Access,
@@ -189,7 +189,7 @@ impl Access {
         let count = if authenticated { &self.unauthorized } else { &self.unauthenticated };
         count.fetch_add(1, Relaxed);
         self.audit.record(AuditRecord {
-            user: client.identity.name.as_deref().filter(|_| !is_unknown_user).map(shorten),
+            user: client.identity.name.as_deref().filter(|_| !is_unknown_user).map(truncate_text),
             authenticated,
             request: Some(client.request.to_string()),
             resources: Vec::from_iter(resource),

@@ -43,7 +43,7 @@ impl Access {
 
     /// Keeps the cached users current and notifies the subscribers of `self.changes` of every change. The future
     /// never completes.
-    pub(in crate::proxy) async fn follow_changes(&self) {
+    pub(in crate::proxy) async fn watch_user_changes(&self) {
         tokio::join!(self.watch_local_users(), self.refresh_remote_users());
     }
 

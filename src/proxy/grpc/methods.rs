@@ -72,7 +72,7 @@ const METHODS: &[(&str, &str, Handler)] = &[
     (MESSAGING, "AckMessage", unary!(service::acknowledge)),
     (MESSAGING, "ReceiveMessage", |call| Box::pin(service::receive(call))),
     (MESSAGING, "ChangeInvisibleDuration", unary!(service::change_invisible_duration)),
-    (MESSAGING, "ForwardMessageToDeadLetterQueue", unary!(service::dead_letter)),
+    (MESSAGING, "ForwardMessageToDeadLetterQueue", unary!(service::forward_to_dead_letter_queue)),
     (MESSAGING, "EndTransaction", unary!(service::end_transaction)),
     (MESSAGING, "RecallMessage", unary!(service::recall)),
     (MESSAGING, "QueryRoute", unary!(service::route)),

@@ -276,7 +276,7 @@ fn failure_response(relay: &Relay, error: &CallError) -> Command {
         return error_response(response::SYSTEM_BUSY, error);
     }
     if !relay.client_connection.is_closed() {
-        relay.shared.routes.refresh_sooner();
+        relay.shared.routes.shorten_cache_max_age();
     }
     error_response(response::SYSTEM_ERROR, format_args!("the Proxy got no response from the broker: {error}"))
 }

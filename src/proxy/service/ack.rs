@@ -69,7 +69,7 @@ pub(in crate::proxy) async fn change_invisible_duration(
     Ok(api::ChangeInvisibleDurationResponse { status, receipt_handle })
 }
 
-pub(in crate::proxy) async fn dead_letter(
+pub(in crate::proxy) async fn forward_to_dead_letter_queue(
     caller: &Caller,
     request: &api::ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<api::ForwardMessageToDeadLetterQueueResponse, Error> {

@@ -40,7 +40,7 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
     }
     // End the client's lite topic subscriptions only if the client has gone. If the stream ended because this Proxy is
     // shutting down, the client still needs them, because it continues through another Proxy.
-    if matches!(outcome, Err(GrpcFailure::Cancelled)) && !session.has_telemetry() && !session.has_ended() {
+    if matches!(outcome, Err(GrpcFailure::Cancelled)) && !session.has_telemetry_stream() && !session.has_ended() {
         Box::pin(lite::unsubscribe(&call.caller, &session)).await;
     }
     // However the stream ended, unregister the client from its brokers as soon as it has no other open stream.
@@ -145,7 +145,7 @@ pub(in crate::proxy) async fn heartbeat(
 ) -> Result<api::HeartbeatResponse, Error> {
     let session = caller.session()?;
     match request.client_type() {
-        ClientType::Unspecified if !session.has_telemetry() => {
+        ClientType::Unspecified if !session.has_telemetry_stream() => {
             return Err(Error::refused(
                 Code::UnrecognizedClientType,
                 "cannot find client settings for this client; it has no telemetry here, and its heartbeat names no \

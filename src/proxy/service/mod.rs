@@ -25,7 +25,7 @@ mod route;
 mod send;
 mod settings;
 
-pub(super) use ack::{acknowledge, change_invisible_duration, dead_letter};
+pub(super) use ack::{acknowledge, change_invisible_duration, forward_to_dead_letter_queue};
 pub(super) use client::{heartbeat, telemetry, terminate};
 pub(super) use lite::sync_lite_subscription;
 pub(super) use receive::receive;
@@ -123,7 +123,7 @@ fn checked_invisible_millis(shared: &Shared, requested: Option<api::Duration>, m
 /// error message, for example "readable". This function also schedules an earlier refresh of the cached routes, because
 /// a newer route may have such a master.
 fn no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
-    shared.routes.refresh_sooner();
+    shared.routes.shorten_cache_max_age();
     Error::Refused(Code::Forbidden, format!("no {queue_kind} queue; no master has such a queue of {topic}"))
 }
 

@@ -148,7 +148,7 @@ async fn send_to_broker(
     // Leave a sixteenth of the client's remaining time as a margin, so that the Proxy times out first.
     let timeout = caller.time_left().map_or(max_timeout, |left| (left - left / 16).clamp(min_timeout, max_timeout));
     let response = shared.brokers.send(&caller.requester, master, request, timeout).await?;
-    let response_header = SendResponse::decode(&response.ext).map_err(Error::malformed_broker_data)?;
+    let response_header = SendResponse::decode(&response.ext).map_err(Error::malformed_response)?;
     let mut entry = SendResultEntry {
         offset: response_header.queue_offset.0,
         recall_handle: response_header.recall_handle.unwrap_or_default().to_owned(),
@@ -156,7 +156,7 @@ async fn send_to_broker(
     };
     if is_transaction {
         let (_, physical_offset) = message_id::decode(response_header.msg_id)
-            .ok_or_else(|| Error::malformed_broker_data("msgId does not contain a commit log offset"))?;
+            .ok_or_else(|| Error::malformed_response("msgId does not contain a commit log offset"))?;
         entry.transaction_id =
             TransactionId { broker: &master.name, queue_offset: response_header.queue_offset, physical_offset }
                 .to_string();
@@ -218,7 +218,7 @@ pub(in crate::proxy) async fn recall(
         .brokers
         .request(&caller.requester, &broker_queues.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext)))
         .await?;
-    let message_id = RecallResponse::decode(&response.ext).map_err(Error::malformed_broker_data)?.msg_id.to_owned();
+    let message_id = RecallResponse::decode(&response.ext).map_err(Error::malformed_response)?.msg_id.to_owned();
     Ok(api::RecallMessageResponse { status: None, message_id })
 }
 

@@ -208,7 +208,7 @@ impl Session {
         outbox
     }
 
-    pub(super) fn has_telemetry(&self) -> bool {
+    pub(super) fn has_telemetry_stream(&self) -> bool {
         self.state().outbox().is_some()
     }
 

@@ -110,7 +110,7 @@ impl TelemetryRelay {
     fn action_for(&self, session: &Session, command: &Command, nonce: String) -> Result<RelayAction, Error> {
         Ok(match command.code {
             request::CHECK_TRANSACTION_STATE => {
-                let header = CheckTransactionState::decode(&command.ext).map_err(Error::malformed_broker_data)?;
+                let header = CheckTransactionState::decode(&command.ext).map_err(Error::malformed_response)?;
                 let id = TransactionId {
                     broker: &self.master.name,
                     queue_offset: header.tran_state_table_offset,
@@ -124,7 +124,7 @@ impl TelemetryRelay {
             }
             request::NOTIFY_UNSUBSCRIBE_LITE => {
                 let lite_topic =
-                    UnsubscribeLite::decode(&command.ext).map_err(Error::malformed_broker_data)?.lite_topic.to_owned();
+                    UnsubscribeLite::decode(&command.ext).map_err(Error::malformed_response)?.lite_topic.to_owned();
                 RelayAction::Notify(ClientCommand::NotifyUnsubscribeLiteCommand(api::NotifyUnsubscribeLiteCommand {
                     lite_topic,
                 }))
@@ -136,9 +136,7 @@ impl TelemetryRelay {
                 }))
             }
             request::GET_CONSUMER_RUNNING_INFO => {
-                match ConsumerRunningInfoRequest::decode(&command.ext)
-                    .map_err(Error::malformed_broker_data)?
-                    .jstack_enable
+                match ConsumerRunningInfoRequest::decode(&command.ext).map_err(Error::malformed_response)?.jstack_enable
                 {
                     true => RelayAction::Query(ClientCommand::PrintThreadStackTraceCommand(
                         api::PrintThreadStackTraceCommand { nonce },
@@ -196,6 +194,6 @@ impl Session {
 
 fn decode_message(command: &Command) -> Result<api::Message, Error> {
     let body = command.body.to_bytes();
-    let record = RecordView::parse(&body, BodyCrc::Trust).map_err(Error::malformed_broker_data)?;
+    let record = RecordView::parse(&body, BodyCrc::Trust).map_err(Error::malformed_response)?;
     Ok(message::to_grpc_message(&record, &body, record.topic.into(), crate::protocol::codes::language::OTHER))
 }

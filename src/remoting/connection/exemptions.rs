@@ -28,14 +28,14 @@ impl Connection {
     }
 
     /// Counts a request in flight as a long poll, and charges `overhead_bytes` to the process's budget for requests.
-    pub(in crate::remoting) fn begin_poll(&self, overhead_bytes: usize) {
+    pub(in crate::remoting) fn begin_long_poll(&self, overhead_bytes: usize) {
         self.shared.exemptions.long_polls.fetch_add(1, Ordering::SeqCst);
         self.shared.transport.request_budget.acquire(overhead_bytes);
     }
 
-    /// Reverses `begin_poll`. Call it only once the request no longer counts as in flight. Otherwise the request would
+    /// Reverses `begin_long_poll`. Call it only once the request no longer counts as in flight. Otherwise the request would
     /// briefly count against `Limits::inflight_per_connection`.
-    pub(in crate::remoting) fn end_poll(&self, overhead_bytes: usize) {
+    pub(in crate::remoting) fn end_long_poll(&self, overhead_bytes: usize) {
         self.shared.exemptions.long_polls.fetch_sub(1, Ordering::SeqCst);
         self.shared.transport.request_budget.release(overhead_bytes);
     }

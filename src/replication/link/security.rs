@@ -107,7 +107,7 @@ impl LinkSecurity {
     }
 
     /// Passes the records of refused links to `audit`. Only the first call has an effect.
-    pub fn audit_with(&self, audit: impl Fn(AuditRecord) + Send + Sync + 'static) {
+    pub fn set_audit_sink(&self, audit: impl Fn(AuditRecord) + Send + Sync + 'static) {
         self.0.audit.get_or_init(|| Box::new(audit));
     }
 

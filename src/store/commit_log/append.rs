@@ -470,7 +470,7 @@ impl Writer {
 
     /// Moves the start of an empty log to `start`, a file boundary. A file created for the old start is deleted,
     /// because it would leave a gap in the file sequence.
-    pub(crate) fn begin_at(&mut self, start: PhysicalOffset) -> Result<(), Error> {
+    pub(crate) fn start_empty_log_at(&mut self, start: PhysicalOffset) -> Result<(), Error> {
         self.erase_failed_write()?;
         self.shared.log.remove_segment(self.shared.log.file_start(self.end))?;
         self.shared.log.set_start(start);

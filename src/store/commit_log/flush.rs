@@ -157,7 +157,7 @@ impl FlushState {
     }
 
     /// Moves the start of an empty log to `start`.
-    pub(crate) fn begin_at(&mut self, start: PhysicalOffset) {
+    pub(crate) fn start_empty_log_at(&mut self, start: PhysicalOffset) {
         assert!(self.running_sync_end.is_none() && self.flushed == self.written, "an empty log has nothing to fsync");
         (self.written, self.flushed) = (start, start);
         // The leader has deleted everything before `start`, and only committed data is ever deleted.

@@ -22,14 +22,14 @@ use super::tail::{Slabs, Tail};
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 
 /// Size of one consume queue entry.
-pub(crate) const UNIT_BYTES: usize = 20;
+pub(crate) const QUEUE_ENTRY_BYTES: usize = 20;
 
 /// Largest jump in queue offsets that is filled with blank entries. A larger jump restarts the queue at the new offset.
 pub(crate) const GAP_UNITS_MAX: i64 = 1 << 20;
 
 /// A tail with at least this many entries is "long" and is written to its file without waiting for other queues.
 /// Shorter tails wait until all tails are written together, since nothing needs them in the file earlier.
-const TAIL_UNITS_LONG: usize = 64;
+const LONG_TAIL_ENTRIES: usize = 64;
 
 /// One entry of a consume queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,15 +58,15 @@ impl ConsumeQueueEntry {
         self.physical_offset.0 >= 0 && self.size > 0
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; UNIT_BYTES] {
-        let mut bytes = [0; UNIT_BYTES];
+    pub(crate) fn to_bytes(self) -> [u8; QUEUE_ENTRY_BYTES] {
+        let mut bytes = [0; QUEUE_ENTRY_BYTES];
         bytes[..8].copy_from_slice(&self.physical_offset.0.to_be_bytes());
         bytes[8..12].copy_from_slice(&self.size.to_be_bytes());
         bytes[12..].copy_from_slice(&self.tags_code.to_be_bytes());
         bytes
     }
 
-    pub(crate) fn from_bytes(bytes: &[u8; UNIT_BYTES]) -> ConsumeQueueEntry {
+    pub(crate) fn from_bytes(bytes: &[u8; QUEUE_ENTRY_BYTES]) -> ConsumeQueueEntry {
         let (mut physical_offset, mut size, mut tags_code) = ([0; 8], [0; 4], [0; 8]);
         physical_offset.copy_from_slice(&bytes[..8]);
         size.copy_from_slice(&bytes[8..12]);
@@ -167,7 +167,7 @@ pub(crate) struct QueueWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TailSelection {
     All,
-    /// Only tails of at least `TAIL_UNITS_LONG` entries. This skips topics that get only an occasional message.
+    /// Only tails of at least `LONG_TAIL_ENTRIES` entries. This skips topics that get only an occasional message.
     Long,
 }
 
@@ -182,7 +182,7 @@ pub(crate) struct WriteLists {
 }
 
 /// The largest valid queue offset. The byte position of a larger one in the queue's files would overflow.
-const QUEUE_OFFSET_MAX: i64 = i64::MAX / UNIT_BYTES as i64;
+const QUEUE_OFFSET_MAX: i64 = i64::MAX / QUEUE_ENTRY_BYTES as i64;
 
 /// The origin of a record's queue offset, which determines how a non-consecutive offset is handled. Whatever the
 /// origin, an empty queue accepts a forward jump.
@@ -441,7 +441,7 @@ impl Queue {
             }
             TailSelection::Long => {
                 state.is_on_long_list = false;
-                TAIL_UNITS_LONG
+                LONG_TAIL_ENTRIES
             }
         };
         if state.tail.len() < min_entries {
@@ -464,7 +464,7 @@ impl Queue {
         if state.deleted || state.truncations != write.truncations {
             return 0;
         }
-        let entry_count = write.bytes.len() / UNIT_BYTES;
+        let entry_count = write.bytes.len() / QUEUE_ENTRY_BYTES;
         assert!(entry_count <= state.tail.len(), "only entries of the tail are written");
         state.tail.remove_first(entry_count);
         state.written_end += i64::try_from(entry_count).unwrap_or(0);
@@ -493,14 +493,14 @@ impl Queue {
 
     /// Locates up to `count` entries starting at `from`: how many must be read from files, and the in-memory entries
     /// that follow them.
-    pub(crate) fn locate_units(&self, from: i64, count: usize) -> UnitLocations {
+    pub(crate) fn locate_entries(&self, from: i64, count: usize) -> EntryLocations {
         let state = self.lock();
         let in_files = usize::try_from(state.written_end - from).unwrap_or(0).min(count);
         let entries_to_skip = usize::try_from(from - state.written_end).unwrap_or(0);
-        let tail = state.tail.units(entries_to_skip, count - in_files);
+        let tail = state.tail.entries(entries_to_skip, count - in_files);
         let is_available = from >= state.first_file_start.unwrap_or(state.written_end);
         let (in_files, tail) = if is_available { (in_files, tail) } else { (0, Vec::new()) };
-        UnitLocations { in_files, tail, truncations: state.truncations }
+        EntryLocations { in_files, tail, truncations: state.truncations }
     }
 
     /// Returns whether the record at the min offset may lie before `log_start`, so that retention must advance the min
@@ -552,7 +552,7 @@ impl Queue {
 }
 
 /// A range of entries, split into the part in files and the part in memory.
-pub(crate) struct UnitLocations {
+pub(crate) struct EntryLocations {
     /// Number of entries to read from the files.
     pub(crate) in_files: usize,
     /// The in-memory entries that follow them.
@@ -565,7 +565,7 @@ impl State {
     /// Returns the write lists that the queue must newly join, and marks it as being on them.
     fn mark_for_write_lists(&mut self) -> WriteLists {
         let dirty = !self.tail.is_empty() && !std::mem::replace(&mut self.is_on_dirty_list, true);
-        let long = self.tail.len() >= TAIL_UNITS_LONG && !std::mem::replace(&mut self.is_on_long_list, true);
+        let long = self.tail.len() >= LONG_TAIL_ENTRIES && !std::mem::replace(&mut self.is_on_long_list, true);
         WriteLists { dirty, long }
     }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::lmq::LMQ_QUEUE_ID;
-use super::queue::{ConsumeQueueEntry, LoadedQueue, Queue, UNIT_BYTES};
+use super::queue::{ConsumeQueueEntry, LoadedQueue, QUEUE_ENTRY_BYTES, Queue};
 use super::search::{BLANK_SCAN_ENTRIES, Search, exponential_partition_point};
 use super::table::{QueueTable, TopicQueues};
 use crate::env::{DirEntry, Disk, File, OpenMode};
@@ -66,7 +66,7 @@ struct UnitPageReader<'a> {
 }
 
 /// Number of entries that fit into a 4 KiB page.
-const PAGE_UNITS: i64 = 4096 / UNIT_BYTES as i64;
+const PAGE_UNITS: i64 = 4096 / QUEUE_ENTRY_BYTES as i64;
 
 impl<'a> UnitPageReader<'a> {
     fn new(queues: &'a QueueTable, disk: &'a dyn Disk, queue: &'a Queue) -> UnitPageReader<'a> {
@@ -82,12 +82,12 @@ impl<'a> UnitPageReader<'a> {
 
     fn unit_in_page(&self, queue_offset: i64) -> Option<ConsumeQueueEntry> {
         let index = usize::try_from(queue_offset - self.page_start).ok()?;
-        self.page.as_chunks::<UNIT_BYTES>().0.get(index).map(ConsumeQueueEntry::from_bytes)
+        self.page.as_chunks::<QUEUE_ENTRY_BYTES>().0.get(index).map(ConsumeQueueEntry::from_bytes)
     }
 
     /// Returns the queue offset after the last written entry of the file that starts at `file_start`.
     fn written_end(&mut self, file_start: i64) -> Result<i64, Error> {
-        let file_end = file_start + self.queues.units_per_file;
+        let file_end = file_start + self.queues.entries_per_file;
         exponential_partition_point(file_start, file_end, |at| Ok(self.read_unit(at)?.is_written()))
     }
 
@@ -107,7 +107,7 @@ impl<'a> UnitPageReader<'a> {
     fn valid_end(&mut self, file_starts: &[i64], log_end: PhysicalOffset) -> Result<i64, Error> {
         let mut end = 0;
         for (index, &file_start) in file_starts.iter().enumerate().rev() {
-            let file_end = file_start + self.queues.units_per_file;
+            let file_end = file_start + self.queues.entries_per_file;
             let blanks =
                 self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical_offset < log_end)?;
             // If a newer file was visited, it had no valid message, but it may begin with blanks, and `end` then points
@@ -132,7 +132,7 @@ impl<'a> UnitPageReader<'a> {
         let file = self.disk.open_for_random_reads(&self.queues.path_of(self.queue, 0)).ok();
         self.file =
             file.filter(|file| file.size().is_ok_and(|size| size == self.queues.file_bytes())).map(|file| (0, file));
-        self.file.is_some() && self.written_end(0).is_ok_and(|end| (1..self.queues.units_per_file).contains(&end))
+        self.file.is_some() && self.written_end(0).is_ok_and(|end| (1..self.queues.entries_per_file).contains(&end))
     }
 
     /// Reads the page that contains `queue_offset`, or a larger batch during a backward scan of blanks.
@@ -145,15 +145,15 @@ impl<'a> UnitPageReader<'a> {
             (self.page_start - file_start - count, count)
         } else {
             let unit_in_file = (queue_offset - file_start) / PAGE_UNITS * PAGE_UNITS;
-            (unit_in_file, PAGE_UNITS.min(self.queues.units_per_file - unit_in_file))
+            (unit_in_file, PAGE_UNITS.min(self.queues.entries_per_file - unit_in_file))
         };
         let path = || self.queues.path_of(self.queue, file_start);
         let handle = match &self.file {
             Some((open_file_start, handle)) if *open_file_start == file_start => Arc::clone(handle),
             _ => self.disk.open_for_random_reads(&path()).map_err(|error| Error::io("open", &path())(error))?,
         };
-        let mut bytes = vec![0; usize::try_from(count).unwrap_or(0) * UNIT_BYTES];
-        let read = handle.read_exact_at(unit_in_file.unsigned_abs() * UNIT_BYTES as u64, &mut bytes);
+        let mut bytes = vec![0; usize::try_from(count).unwrap_or(0) * QUEUE_ENTRY_BYTES];
+        let read = handle.read_exact_at(unit_in_file.unsigned_abs() * QUEUE_ENTRY_BYTES as u64, &mut bytes);
         read.map_err(|error| Error::io("read", &path())(error))?;
         self.file = Some((file_start, handle));
         self.page_start = file_start + unit_in_file;
@@ -243,7 +243,7 @@ impl QueueTable {
         let mut has_stale_entries = used_file_count < file_starts.len();
         if let Some(&newest) = file_starts[..used_file_count].last() {
             let oldest = self.first_contiguous_file(reader.queue, &file_starts[..used_file_count]);
-            let file_end = newest + self.units_per_file;
+            let file_end = newest + self.entries_per_file;
             let min = reader.boundary(oldest..end, |unit| unit.physical_offset < log_range.start)?.end;
             let min_physical = if min < end { reader.read_unit(min)?.physical_offset.0 } else { i64::MAX };
             bounds = LoadedQueue { first_file_start: Some(oldest), end, min, min_physical };
@@ -260,9 +260,9 @@ impl QueueTable {
 
     /// Returns the start of the oldest file in the gapless run of files that ends with the last of `file_starts`.
     fn first_contiguous_file(&self, queue: &Queue, file_starts: &[i64]) -> i64 {
-        let gap = file_starts.windows(2).rposition(|pair| pair[0] + self.units_per_file != pair[1]);
+        let gap = file_starts.windows(2).rposition(|pair| pair[0] + self.entries_per_file != pair[1]);
         if let Some(gap) = gap {
-            let unit = file_starts[gap] + self.units_per_file;
+            let unit = file_starts[gap] + self.entries_per_file;
             tracing::warn!(topic = %queue.topic, queue = queue.id.0, unit, "a consume queue file is missing; older files of the queue are ignored");
         }
         file_starts[gap.map_or(0, |gap| gap + 1)]
@@ -281,7 +281,7 @@ impl QueueTable {
                     key: "mappedFileSizeConsumeQueue",
                 });
             }
-            files.push(byte_offset / UNIT_BYTES as i64);
+            files.push(byte_offset / QUEUE_ENTRY_BYTES as i64);
         }
         Ok(files)
     }
@@ -310,15 +310,17 @@ impl QueueTable {
         let end = queue.written_end();
         let mut has_removed_files = false;
         for (byte_offset, entry) in self.list_files_and_delete_incomplete(disk, queue)? {
-            let file_start = byte_offset / UNIT_BYTES as i64;
+            let file_start = byte_offset / QUEUE_ENTRY_BYTES as i64;
             let path = dir.join(&entry.name);
             if !queue.uses_file(file_start) {
                 self.files.remove(FileId::Queue(queue.serial, file_start), &path)?;
                 has_removed_files = true;
-            } else if end < file_start + self.units_per_file && self.has_data_at(queue, file_start, end - file_start)? {
+            } else if end < file_start + self.entries_per_file
+                && self.has_data_at(queue, file_start, end - file_start)?
+            {
                 let handle =
                     self.files.get_or_open(FileId::Queue(queue.serial, file_start), &path, OpenMode::Existing)?;
-                let from = (end - file_start).unsigned_abs() * UNIT_BYTES as u64;
+                let from = (end - file_start).unsigned_abs() * QUEUE_ENTRY_BYTES as u64;
                 handle.zero(from, self.file_bytes() - from).map_err(Error::io("erase", &path))?;
                 handle.sync().map_err(Error::io("sync", &path))?;
             }
@@ -330,7 +332,7 @@ impl QueueTable {
     /// byte.
     fn has_data_at(&self, queue: &Queue, file_start: i64, index_in_file: i64) -> Result<bool, Error> {
         match self.read_file(queue, file_start, index_in_file, 1, ReadMode::Blocking) {
-            Ok(units) => Ok(units.first().is_some_and(|unit| unit.to_bytes() != [0; UNIT_BYTES])),
+            Ok(units) => Ok(units.first().is_some_and(|unit| unit.to_bytes() != [0; QUEUE_ENTRY_BYTES])),
             Err(ReadError::Failed(error)) => Err(error),
             Err(ReadError::WouldBlock) => Ok(true),
         }

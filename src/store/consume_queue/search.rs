@@ -185,7 +185,7 @@ mod tests {
     use crate::env::SystemDisk;
     use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
     use crate::store::consume_queue::end_offsets::QueueEndsFile;
-    use crate::store::consume_queue::queue::{OffsetSource, TailSelection, UNIT_BYTES};
+    use crate::store::consume_queue::queue::{OffsetSource, QUEUE_ENTRY_BYTES, TailSelection};
     use crate::store::consume_queue::queue_files::LmqFileSearch;
     use crate::store::files::open_files::OpenFiles;
 
@@ -210,7 +210,7 @@ mod tests {
     fn queue_with_gaps(dir: &Path) -> (QueueTable, Arc<Queue>) {
         let files = Arc::new(OpenFiles::new(Arc::new(SystemDisk), 8));
         let ends_file = QueueEndsFile::new(dir.join("queueEnds"));
-        let queues = QueueTable::new(files, dir.to_owned(), 1_000 * UNIT_BYTES as u64, ends_file);
+        let queues = QueueTable::new(files, dir.to_owned(), 1_000 * QUEUE_ENTRY_BYTES as u64, ends_file);
         let queue = queues.get_or_create("t", QueueId(0), || "t".into());
         for offset in MESSAGES {
             queue.push(QueueOffset(offset), message(offset), OffsetSource::Replicated, &queues.slabs);

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use hashbrown::HashMap;
 
 use super::end_offsets::QueueEndsFile;
-use super::queue::{ConsumeQueueEntry, OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, WriteLists};
+use super::queue::{ConsumeQueueEntry, OffsetSource, QUEUE_ENTRY_BYTES, Queue, QueueWrite, TailSelection, WriteLists};
 use super::search::{EntryReader, Search};
 use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
@@ -85,12 +85,12 @@ pub(crate) struct QueueTable {
     pub(crate) files: Arc<OpenFiles>,
     pub(crate) dir: PathBuf,
     /// Number of entries per file.
-    pub(crate) units_per_file: i64,
+    pub(crate) entries_per_file: i64,
     pub(crate) next_serial: AtomicU64,
     pub(crate) table: RwLock<HashMap<Arc<str>, TopicQueues>>,
     /// Queues with entries in memory. May also contain queues that have been written since they were added.
     dirty_queues: Mutex<Vec<Arc<Queue>>>,
-    /// Queues whose tails have at least `TAIL_UNITS_LONG` entries, so that they are worth writing before the other
+    /// Queues whose tails have at least `LONG_TAIL_ENTRIES` entries, so that they are worth writing before the other
     /// tails. Each is also in `dirty_queues`.
     long_tail_queues: Mutex<Vec<Arc<Queue>>>,
     /// The shared memory blocks from which small tails are allocated.
@@ -110,14 +110,14 @@ pub(crate) struct QueueTable {
 
 impl QueueTable {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, file_bytes: u64, ends_file: QueueEndsFile) -> QueueTable {
-        let units_per_file = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
+        let entries_per_file = i64::try_from(file_bytes / QUEUE_ENTRY_BYTES as u64).unwrap_or(i64::MAX).max(1);
         let next_serial = AtomicU64::new(0);
         let (table, dirty_queues, long_tail_queues, pending_deletion) =
             (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
         QueueTable {
             files,
             dir,
-            units_per_file,
+            entries_per_file,
             next_serial,
             removal_count: AtomicU64::new(0),
             table,
@@ -306,7 +306,7 @@ impl QueueTable {
     }
 
     /// Returns the total number of entries that are not yet in files.
-    pub(crate) fn units_in_memory(&self) -> usize {
+    pub(crate) fn entries_in_memory(&self) -> usize {
         let dirty_queues = self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner);
         dirty_queues.iter().map(|queue| queue.tail_len()).sum()
     }
@@ -358,15 +358,15 @@ impl QueueTable {
 
     /// Returns the first queue offset of the file that contains `queue_offset`.
     pub(super) fn file_start(&self, queue_offset: i64) -> i64 {
-        queue_offset - queue_offset.rem_euclid(self.units_per_file)
+        queue_offset - queue_offset.rem_euclid(self.entries_per_file)
     }
 
     pub(crate) fn path_of(&self, queue: &Queue, file_start: i64) -> PathBuf {
-        self.queue_dir(queue).join(layout::file_name_for_offset(file_start * UNIT_BYTES as i64))
+        self.queue_dir(queue).join(layout::file_name_for_offset(file_start * QUEUE_ENTRY_BYTES as i64))
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.units_per_file.unsigned_abs() * UNIT_BYTES as u64
+        self.entries_per_file.unsigned_abs() * QUEUE_ENTRY_BYTES as u64
     }
 
     /// Reads up to `count` entries starting at `from`. Returns fewer at the end of the queue. Returns none if `from` is
@@ -378,16 +378,16 @@ impl QueueTable {
         count: usize,
         read_mode: ReadMode,
     ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
-        let locations = queue.locate_units(from, count);
+        let locations = queue.locate_entries(from, count);
         let mut entries = Vec::with_capacity(locations.in_files + locations.tail.len());
         while entries.len() < locations.in_files {
             let queue_offset = from + i64::try_from(entries.len()).unwrap_or(0);
             let file_start = self.file_start(queue_offset);
-            let entries_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
+            let entries_left_in_file = usize::try_from(file_start + self.entries_per_file - queue_offset).unwrap_or(0);
             let wanted = (locations.in_files - entries.len()).min(entries_left_in_file);
             match self.read_file(queue, file_start, queue_offset - file_start, wanted, read_mode) {
                 Ok(more) => entries.extend(more),
-                // Retention deleted the file after `locate_units`.
+                // Retention deleted the file after `locate_entries`.
                 Err(ReadError::Failed(_)) if queue.first_file_start().is_some_and(|first| first > file_start) => {
                     return Ok(vec![]);
                 }
@@ -419,14 +419,16 @@ impl QueueTable {
                 self.files.get_or_open(id, &self.path_of(queue, file_start), OpenMode::Existing)?
             }
         };
-        let mut bytes = vec![0; count * UNIT_BYTES];
-        let file_offset = index_in_file.unsigned_abs() * UNIT_BYTES as u64;
+        let mut bytes = vec![0; count * QUEUE_ENTRY_BYTES];
+        let file_offset = index_in_file.unsigned_abs() * QUEUE_ENTRY_BYTES as u64;
         let read = match read_mode {
             ReadMode::Blocking => handle.read_exact_at(file_offset, &mut bytes).map(|()| true),
             ReadMode::CacheOnly => handle.try_read_exact_at(file_offset, &mut bytes),
         };
         match read {
-            Ok(true) => Ok(bytes.as_chunks::<UNIT_BYTES>().0.iter().map(ConsumeQueueEntry::from_bytes).collect()),
+            Ok(true) => {
+                Ok(bytes.as_chunks::<QUEUE_ENTRY_BYTES>().0.iter().map(ConsumeQueueEntry::from_bytes).collect())
+            }
             Ok(false) => Err(ReadError::WouldBlock),
             Err(error) => Err(Error::io("read", &self.path_of(queue, file_start))(error).into()),
         }
@@ -443,8 +445,8 @@ impl QueueTable {
         }
         while !rest.is_empty() {
             let file_start = self.file_start(queue_offset);
-            let entries_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
-            let (bytes_for_file, remaining) = rest.split_at(rest.len().min(entries_left_in_file * UNIT_BYTES));
+            let entries_left_in_file = usize::try_from(file_start + self.entries_per_file - queue_offset).unwrap_or(0);
+            let (bytes_for_file, remaining) = rest.split_at(rest.len().min(entries_left_in_file * QUEUE_ENTRY_BYTES));
             let path = self.path_of(&write.queue, file_start);
             let mode = OpenMode::Create { len: self.file_bytes() };
             let handle = self.files.get_or_open(FileId::Queue(write.queue.serial, file_start), &path, mode)?;
@@ -453,13 +455,13 @@ impl QueueTable {
                 if write.is_first_write && queue_offset == write.from { queue_offset - file_start } else { 0 };
             let mut bytes = ConsumeQueueEntry::BLANK.to_bytes().repeat(usize::try_from(blank_count).unwrap_or(0));
             bytes.extend_from_slice(bytes_for_file);
-            let file_offset = (queue_offset - blank_count - file_start).unsigned_abs() * UNIT_BYTES as u64;
+            let file_offset = (queue_offset - blank_count - file_start).unsigned_abs() * QUEUE_ENTRY_BYTES as u64;
             handle.write_all_at(file_offset, &bytes).map_err(Error::io("write", &path))?;
             // The file also counts as new if this is the queue's first real entry. An earlier run may have created the
             // file with only blank entries, and ended before it fsynced the directory.
             let is_new = queue_offset - blank_count == file_start || queue_offset == write.queue.range().min.0;
             written_files.push(WrittenFile { file_start, is_new });
-            queue_offset += i64::try_from(bytes_for_file.len() / UNIT_BYTES).unwrap_or(0);
+            queue_offset += i64::try_from(bytes_for_file.len() / QUEUE_ENTRY_BYTES).unwrap_or(0);
             rest = remaining;
         }
         Ok(written_files)
@@ -494,7 +496,7 @@ impl QueueTable {
     }
 
     /// Returns the physical offset of a queue's newest message.
-    pub(crate) fn last_position(&self, queue: &Queue) -> Result<Option<PhysicalOffset>, Error> {
+    pub(crate) fn newest_physical_offset(&self, queue: &Queue) -> Result<Option<PhysicalOffset>, Error> {
         let range = queue.range();
         let last = EntryReader::new(self, queue).last_message(range.min.0..range.max.0)?;
         Ok(last.map(|entry| entry.physical_offset))
@@ -503,7 +505,7 @@ impl QueueTable {
     /// Returns the queue offset of the first entry that points at or after `end`, if there is one.
     pub(crate) fn first_offset_at_or_after(&self, queue: &Queue, end: PhysicalOffset) -> Result<Option<i64>, Error> {
         let range = queue.range();
-        if self.last_position(queue)?.is_none_or(|last| last < end) {
+        if self.newest_physical_offset(queue)?.is_none_or(|last| last < end) {
             return Ok(None);
         }
         let is_before = |entry: ConsumeQueueEntry| entry.physical_offset < end;
@@ -519,14 +521,14 @@ impl QueueTable {
         let Some(first_file) = queue.first_file_start() else { return Ok(()) };
         let newest = self.file_start((queue.written_end() - 1).max(0));
         let mut file_start = first_file;
-        while file_start + self.units_per_file <= min && file_start < newest {
+        while file_start + self.entries_per_file <= min && file_start < newest {
             let path = self.path_of(queue, file_start);
-            if !queue.set_first_file_start(file_start + self.units_per_file, truncations) {
+            if !queue.set_first_file_start(file_start + self.entries_per_file, truncations) {
                 break;
             }
             self.files.close(|id| id == FileId::Queue(queue.serial, file_start));
             disk.remove(&path).map_err(Error::io("delete", &path))?;
-            file_start += self.units_per_file;
+            file_start += self.entries_per_file;
         }
         Ok(())
     }

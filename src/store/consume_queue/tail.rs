@@ -1,5 +1,5 @@
 //! The in-memory tail of a consume queue: its newest entries, which are not yet in a file. An entry (Java: unit) takes
-//! `UNIT_BYTES` bytes.
+//! `QUEUE_ENTRY_BYTES` bytes.
 //!
 //! A slab is a large shared allocation, of which each small tail occupies a piece. When its piece is full, the tail
 //! moves to a new piece that is four times as large. The diagram shows the pieces that the queues a, b and c have taken
@@ -17,7 +17,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::{Buf, BytesMut};
 
-use super::queue::{ConsumeQueueEntry, UNIT_BYTES};
+use super::queue::{ConsumeQueueEntry, QUEUE_ENTRY_BYTES};
 
 /// Size of one slab. Only the pages that are touched use physical memory.
 const SLAB_BYTES: usize = 256 << 10;
@@ -35,7 +35,7 @@ pub(crate) struct Slabs {
 
 impl Slabs {
     fn allocate(&self, entry_count: usize) -> BytesMut {
-        let len = entry_count * UNIT_BYTES;
+        let len = entry_count * QUEUE_ENTRY_BYTES;
         let mut slab = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if slab.capacity() < len {
             *slab = BytesMut::with_capacity(SLAB_BYTES);
@@ -60,7 +60,7 @@ pub(crate) struct Tail {
 impl Tail {
     /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
-        self.bytes.len() / UNIT_BYTES
+        self.bytes.len() / QUEUE_ENTRY_BYTES
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -70,11 +70,11 @@ impl Tail {
     /// Appends an entry. `is_busy` says that the queue has high traffic. Its tail then does not allocate from the
     /// slabs, because other queues' tails would keep that memory alive after this tail is written.
     pub(crate) fn push(&mut self, entry: ConsumeQueueEntry, slabs: &Slabs, is_busy: bool) {
-        if self.bytes.capacity() < self.bytes.len() + UNIT_BYTES {
+        if self.bytes.capacity() < self.bytes.len() + QUEUE_ENTRY_BYTES {
             let new_capacity = (self.len() * 4).max(ENTRIES_MIN);
             let mut larger = match new_capacity <= SLAB_ENTRIES_MAX && !is_busy {
                 true => slabs.allocate(new_capacity),
-                false => BytesMut::with_capacity((self.len() * 2).max(SLAB_ENTRIES_MAX) * UNIT_BYTES),
+                false => BytesMut::with_capacity((self.len() * 2).max(SLAB_ENTRIES_MAX) * QUEUE_ENTRY_BYTES),
             };
             larger.extend_from_slice(&self.bytes);
             self.bytes = larger;
@@ -83,8 +83,8 @@ impl Tail {
     }
 
     /// Returns up to `count` entries after skipping the first `skip`.
-    pub(crate) fn units(&self, skip: usize, count: usize) -> Vec<ConsumeQueueEntry> {
-        let encoded_entries = self.bytes.as_chunks::<UNIT_BYTES>().0;
+    pub(crate) fn entries(&self, skip: usize, count: usize) -> Vec<ConsumeQueueEntry> {
+        let encoded_entries = self.bytes.as_chunks::<QUEUE_ENTRY_BYTES>().0;
         encoded_entries.iter().skip(skip).take(count).map(ConsumeQueueEntry::from_bytes).collect()
     }
 
@@ -95,7 +95,7 @@ impl Tail {
 
     /// Removes the oldest `entry_count` entries. An empty tail releases its memory.
     pub(super) fn remove_first(&mut self, entry_count: usize) {
-        self.bytes.advance(entry_count * UNIT_BYTES);
+        self.bytes.advance(entry_count * QUEUE_ENTRY_BYTES);
         if self.is_empty() {
             self.clear();
         }
@@ -103,7 +103,7 @@ impl Tail {
 
     /// Keeps only the oldest `entry_count` entries.
     pub(crate) fn truncate(&mut self, entry_count: usize) {
-        self.bytes.truncate(entry_count * UNIT_BYTES);
+        self.bytes.truncate(entry_count * QUEUE_ENTRY_BYTES);
     }
 
     pub(crate) fn clear(&mut self) {
@@ -137,10 +137,10 @@ mod tests {
             let first = 100 + index;
             let expected: Vec<ConsumeQueueEntry> =
                 (first..500).map(|sequence| entry_at(sequence * 10 + index)).collect();
-            assert_eq!(tail.units(0, usize::MAX), expected);
-            assert_eq!(tail.units(7, 3), expected[7..10]);
+            assert_eq!(tail.entries(0, usize::MAX), expected);
+            assert_eq!(tail.entries(7, 3), expected[7..10]);
             tail.truncate(2);
-            assert_eq!(tail.units(0, 9), expected[..2]);
+            assert_eq!(tail.entries(0, 9), expected[..2]);
             assert_eq!(tail.as_bytes(), expected[..2].iter().flat_map(|unit| unit.to_bytes()).collect::<Vec<u8>>());
             tail.remove_first(2);
             assert_eq!((tail.len(), tail.bytes.capacity()), (0, 0));

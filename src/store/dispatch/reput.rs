@@ -155,7 +155,7 @@ impl Reput {
     }
 
     /// Makes dispatch begin at `start`, after the start of an empty log was moved there.
-    pub(crate) fn begin_at(&mut self, start: PhysicalOffset) {
+    pub(crate) fn start_empty_log_at(&mut self, start: PhysicalOffset) {
         assert!(self.chunks.is_empty() && self.dispatched <= start, "an empty log has nothing to dispatch");
         self.dispatched = start;
     }

@@ -30,7 +30,7 @@ impl View {
         let range = queue.range();
         // An entry whose message was deleted has no store time and counts as older than all remaining messages.
         let is_before = |entry: ConsumeQueueEntry| -> Result<bool, ReadError> {
-            Ok(self.unit_store_time(&entry, read_mode)?.is_none_or(|store_time| match boundary {
+            Ok(self.entry_store_time(&entry, read_mode)?.is_none_or(|store_time| match boundary {
                 Boundary::Lower => store_time < time,
                 Boundary::Upper => store_time <= time,
             }))

@@ -261,13 +261,13 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<Option<Millis>, ReadError> {
         match self.queue_entry(topic, queue, offset, read_mode)? {
-            Some(entry) => self.unit_store_time(&entry, read_mode),
+            Some(entry) => self.entry_store_time(&entry, read_mode),
             None => Ok(None),
         }
     }
 
     /// Returns the store time of the record that a queue entry points to.
-    pub(super) fn unit_store_time(
+    pub(super) fn entry_store_time(
         &self,
         entry: &ConsumeQueueEntry,
         read_mode: ReadMode,

@@ -190,7 +190,7 @@ impl Recovery<'_> {
             self.lower_checkpoint(plan.start)?;
         }
         // `search` says how the files of light message queues are found.
-        let mut search = plan::file_search(self.disk_state, &plan);
+        let mut search = plan::choose_lmq_file_search(self.disk_state, &plan);
         loop {
             self.load_queues_and_index(&plan, search)?;
             let queues_complete = self.are_queues_complete(&plan);
@@ -272,7 +272,7 @@ impl Recovery<'_> {
         let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
         let (mut position, mut newest_time, mut record_count) = (start, None, 0);
         let (mut window, mut expected_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
-        self.progress.begin_scan(files_end - start);
+        self.progress.begin_replay(files_end - start);
         // In a DLedger group, dispatch only the records known to be committed, which restores any entries that the
         // queues have lost. Later records are only validated here, and are dispatched after recovery.
         let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
@@ -332,7 +332,7 @@ impl Recovery<'_> {
                     window = bytes::Bytes::new();
                 }
                 RecordParseResult::Incomplete { needed } => {
-                    self.progress.set_scanned(position - start, record_count);
+                    self.progress.set_replayed(position - start, record_count);
                     match self.read_window(position, needed)? {
                         Some(more) => window = more,
                         None if self.try_repair(position)? => window = bytes::Bytes::new(),
@@ -346,7 +346,7 @@ impl Recovery<'_> {
                 }
             }
         }
-        self.progress.set_scanned(position - start, record_count);
+        self.progress.set_replayed(position - start, record_count);
         Ok(ScanEnd::LogEnd { position, newest_time })
     }
 

@@ -94,14 +94,14 @@ impl Progress {
         self.phase.store(phase as u8, Ordering::Relaxed);
     }
 
-    fn begin_scan(&self, total_bytes: i64) {
+    fn begin_replay(&self, total_bytes: i64) {
         self.enter(Phase::Replaying);
         self.bytes_done.store(0, Ordering::Relaxed);
         self.records.store(0, Ordering::Relaxed);
         self.bytes_total.store(total_bytes.unsigned_abs(), Ordering::Relaxed);
     }
 
-    fn set_scanned(&self, bytes: i64, records: u64) {
+    fn set_replayed(&self, bytes: i64, records: u64) {
         self.bytes_done.store(bytes.unsigned_abs(), Ordering::Relaxed);
         self.records.store(records, Ordering::Relaxed);
     }

@@ -97,7 +97,7 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
 /// Chooses how recovery finds the files of light message queues in its first attempt to load them. `AssumeSingleFile`
 /// is faster than listing each queue's directory, but may overlook entries. It is therefore used only if there was no
 /// power loss, and either `expected_offset_sum` would reveal missing entries or a replay from offset 0 restores them.
-pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> LmqFileSearch {
+pub(super) fn choose_lmq_file_search(disk_state: &DiskState, plan: &Plan) -> LmqFileSearch {
     let is_omission_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
     if is_omission_harmless && !disk_state.power_lost {
         LmqFileSearch::AssumeSingleFile

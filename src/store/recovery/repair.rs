@@ -111,7 +111,8 @@ impl Recovery<'_> {
     /// searched, because the `lostMessages` file does not list fillers that were replicated from another member.
     fn has_filler_record(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = &self.shared.queues;
-        let last = queues.get(&gap.topic, gap.queue).map(|queue| queues.last_position(&queue)).transpose()?.flatten();
+        let last =
+            queues.get(&gap.topic, gap.queue).map(|queue| queues.newest_physical_offset(&queue)).transpose()?.flatten();
         let from = last.unwrap_or_default().max(PhysicalOffset(self.disk_state.log_start));
         let mut is_found = false;
         walk(&self.shared, from, position, |record| {

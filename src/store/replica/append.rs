@@ -328,14 +328,14 @@ impl Store {
             if written != self.shared.log.start() || at < written {
                 return Err(AppendError::NotAtEnd { at, end: received });
             }
-            self.begin_at(at)?;
+            self.start_empty_log_at(at)?;
         }
         self.reset_replication_stream();
         Ok(())
     }
 
     /// Moves the start of an empty log to `at`, which must be a file boundary.
-    fn begin_at(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
+    fn start_empty_log_at(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
         let segment_bytes = self.shared.log.segment_bytes();
         if at.0.rem_euclid(segment_bytes) != 0 {
             return Err(AppendError::NotFileStart { at, segment_bytes });
@@ -343,11 +343,11 @@ impl Store {
         if self.maintenance.creating_segment.is_some() {
             return Err(AppendError::Busy);
         }
-        if let Err(error) = self.writer.begin_at(at) {
+        if let Err(error) = self.writer.start_empty_log_at(at) {
             return Err(self.on_write_failed(&error));
         }
-        self.flush.begin_at(at);
-        self.reput.begin_at(at);
+        self.flush.start_empty_log_at(at);
+        self.reput.start_empty_log_at(at);
         self.shared.publish_recovered_offsets(at, at);
         Ok(())
     }

@@ -43,14 +43,9 @@ const RECORD_HEADER_BYTES: usize = 76;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Truncation {
     /// Waiting for running jobs to finish. If `quarantine_dir` is set, the discarded records are first copied there.
-    Requested {
-        to: PhysicalOffset,
-        quarantine_dir: Option<PathBuf>,
-    },
+    Requested { to: PhysicalOffset, quarantine_dir: Option<PathBuf> },
     /// The records to discard are being copied.
-    Quarantining {
-        to: PhysicalOffset,
-    },
+    Quarantining { to: PhysicalOffset },
     /// The job that truncates the files is running.
     Running,
 }

@@ -133,7 +133,7 @@ impl Store {
     /// Called after an append. Marks the disk as full if the log has reached the limit for sends. If many queues were
     /// created, it also requests a checkpoint and then a disk usage check. The checkpoint creates the files of the new
     /// queues, so that the disk usage check counts their inodes.
-    pub(crate) fn check_disk_limits(&mut self) {
+    pub(crate) fn enforce_disk_limits(&mut self) {
         if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.send_limit_offset {
             let mut ignored_events = Vec::new();
             self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK_DESCRIPTION)), &mut ignored_events);

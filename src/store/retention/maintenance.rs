@@ -45,7 +45,7 @@ use crate::store::store::{Event, Store};
 /// this number is buffered, all tails are written regardless of length. Even with 40,000 busy queues, each write then
 /// covers about 50 entries.
 pub(crate) const TAIL_UNITS_MAX: usize = 4 * 1024 * 1024;
-/// Interval at which long tails, those with at least `TAIL_UNITS_LONG` entries, are written.
+/// Interval at which long tails, those with at least `LONG_TAIL_ENTRIES` entries, are written.
 const TAIL_INTERVAL_MILLIS: i64 = 1_000;
 /// Interval at which index keys are written. It is longer than for queue entries because an index file's hash slots are
 /// spread over 20 MB, and in a larger batch more keys share a page.
@@ -152,7 +152,7 @@ impl Maintenance {
         unsynced_files: Vec<QueueFile>,
         unsynced_index_files: Vec<u64>,
     ) -> Maintenance {
-        let tail_units = shared.queues.units_in_memory();
+        let tail_units = shared.queues.entries_in_memory();
         let has_rebuilt_queues = tail_units > 0 || !unsynced_files.is_empty();
         let mut maintenance = Maintenance {
             is_job_running: false,

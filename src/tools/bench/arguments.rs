@@ -268,7 +268,7 @@ impl SendArguments {
     }
 
     /// Checks that the total number of requests in flight to `brokers` brokers does not exceed `IN_FLIGHT_MAX`.
-    pub(super) fn check_total_slots(&self, brokers: usize) -> Result<(), Error> {
+    pub(super) fn check_total_in_flight(&self, brokers: usize) -> Result<(), Error> {
         let in_flight = self.in_flight_per_connection()? as usize * self.common.connections as usize * brokers;
         if in_flight > IN_FLIGHT_MAX {
             let formula = "--connections times --inflight times the brokers";

@@ -136,7 +136,7 @@ impl<'r> Monitor<'r> {
         self.load.cluster.worker_tasks.cancel();
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
         let overdue = self.load.send_state.as_ref().map(|send_state| (send_state.overdue)());
-        let server_after = self.servers.resource_usage();
+        let server_after = self.servers.sample_with_pss();
         let generator = generator_before.zip(ProcessUsage::of_this_process().ok());
         self.load.cluster.worker_tasks.ended().await;
         add_intervals(&mut brokers, self.load.recorders.take());

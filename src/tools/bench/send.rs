@@ -88,7 +88,7 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let cluster = Cluster::new(common, env);
     let targets = cluster.find_or_create_targets(common, &arguments.topics(), QueueAccess::Write).await?;
     let brokers = cluster::group_by_broker(&targets);
-    arguments.check_total_slots(brokers.len())?;
+    arguments.check_total_in_flight(brokers.len())?;
     let run_id = env.entropy.next_u64();
     let role = ClientRole::Producer { run_id, group: "bench-producer".into() };
     let mut pipelines = Vec::new();

@@ -48,7 +48,7 @@ impl Servers {
     }
 
     /// Takes a sample that also includes PSS, which is slower to read.
-    pub(super) fn resource_usage(&mut self) -> ResourceUsage {
+    pub(super) fn sample_with_pss(&mut self) -> ResourceUsage {
         let usage = self.sample();
         let running = self.0.iter().filter(|process| !process.has_exited);
         let pss_bytes = running.map(|process| ProcessUsage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
@@ -84,7 +84,7 @@ mod tests {
         let sleep = || std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let (mut child, mut other) = (sleep(), sleep());
         let mut servers = Servers::find(&[child.id(), other.id()]).unwrap();
-        let both_running = servers.resource_usage();
+        let both_running = servers.sample_with_pss();
         assert!(
             both_running.usage.threads == 2 && both_running.exited_pids.is_empty() && both_running.pss_bytes.is_some()
         );
@@ -93,11 +93,11 @@ mod tests {
         while !ProcessUsage::has_exited(child.id()) {
             std::thread::yield_now();
         }
-        let one_running = servers.resource_usage();
+        let one_running = servers.sample_with_pss();
         assert_eq!(one_running.exited_pids, [child.id()]);
         assert!(one_running.usage.cpu >= both_running.usage.cpu && one_running.usage.threads == 1);
         child.wait().unwrap();
-        assert_eq!(servers.resource_usage().exited_pids, [child.id()]);
+        assert_eq!(servers.sample_with_pss().exited_pids, [child.id()]);
         assert!(Servers::find(&[child.id()]).is_err());
         other.kill().and_then(|()| other.wait()).unwrap();
     }

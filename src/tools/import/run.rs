@@ -73,7 +73,7 @@ pub fn run(arguments: &Arguments, context: &mut ImportContext<'_>) -> Result<Str
 /// Chooses the member to import and prints the table of members.
 fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> Result<&'a Source, ImportError> {
     let candidates: Vec<_> = sources.iter().map(|source| source.candidate(sources)).collect();
-    let index = selection::index_of_newest(&candidates);
+    let index = selection::position_of_best_log(&candidates);
     let lines: Vec<MemberLine<'_>> = sources
         .iter()
         .zip(&candidates)

@@ -23,7 +23,7 @@ pub(super) struct Candidate {
 
 /// Returns the position in `members` of the member to import. Members are ranked by their last entry, then by the
 /// evidence that they were the last leader. The first member wins a tie.
-pub(super) fn index_of_newest(members: &[Candidate]) -> usize {
+pub(super) fn position_of_best_log(members: &[Candidate]) -> usize {
     let rank = |index: usize| (members[index].last_entry, members[index].votes, members[index].self_vote_term);
     (1..members.len()).fold(0, |best, index| if rank(index) > rank(best) { index } else { best })
 }
@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn members_rank_by_term_index_leadership_and_argument_order() {
-        let check = |members: &[Candidate], chosen: usize| assert_eq!(index_of_newest(members), chosen, "{members:?}");
+        let check =
+            |members: &[Candidate], chosen: usize| assert_eq!(position_of_best_log(members), chosen, "{members:?}");
         let empty = Candidate { last_entry: None, ..ending_at(0, 0) };
         check(&[ending_at(1, 10)], 0);
         check(&[with_votes(ending_at(1, 10), 2, 3), ending_at(1, 12), ending_at(1, 11)], 1);

@@ -22,8 +22,8 @@ use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::cluster::pair::{Pair, PairHosts};
 use crate::journal::Journal;
 use crate::load::Load;
-use crate::support::namespaces;
 use crate::rng::SeededRng;
+use crate::support::namespaces;
 use crate::support::{TestClient, TestResult, until};
 
 /// Settings that make the brokers detect a silent replication connection quickly.

@@ -7,12 +7,12 @@ use std::process::Command;
 
 use mqcontainer::protocol::ids::QueueOffset;
 
+use crate::disk;
 use crate::hostile::log_output::flood_log;
 use crate::hostile::setup::SmallContainer;
+use crate::support::namespaces;
 use crate::support::process::Process;
 use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, get, until};
-use crate::disk;
-use crate::support::namespaces;
 
 const TOPIC: &str = "T";
 /// Number of messages that the consumer reads repeatedly, which is as many as fit into one pull response.

@@ -10,9 +10,9 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
-use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::container::promql::ScrapeHistory;
 use crate::container::slaves::slave_table;
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf};
 
 /// A stand-in for a Prometheus server that scrapes one container.

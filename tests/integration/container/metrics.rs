@@ -14,8 +14,8 @@ use mqcontainer::protocol::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::container::slaves::{slave_table, until_metadata_synced};
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, until,
 };

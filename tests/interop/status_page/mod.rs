@@ -17,9 +17,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::server::skip_with_java_peer;
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
 use crate::toolchain::{build_cached_by_file, is_installed};
-use crate::support::faulty_disk::{Faults, FaultyDisk};
 
 /// A name that would run a script if the page treated it as markup.
 const MARKUP: &str = "<img src=x onerror=alert(1)><script>alert(2)</script>\"'&amp;";

@@ -46,7 +46,7 @@ pub(crate) fn forward_running_info(
 /// Handles INVOKE_BROKER_TO_GET_CONSUMER_STATUS by querying the progress of the named client, or of all members of the
 /// group concurrently. Java queries them sequentially with a 5 s timeout each, although its tools wait only 5 s in
 /// total.
-pub(crate) fn consumer_status(
+pub(crate) fn forward_consumer_status(
     clients: &Clients,
     reply_to: RequestId,
     command: &Command,

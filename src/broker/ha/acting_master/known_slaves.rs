@@ -77,7 +77,7 @@ impl KnownSlaves {
     /// Keeps only the slaves whose logs the master compared with its own, and ends a pending resync. Called when the
     /// master starts its new epoch. From then on it writes new messages, so it can no longer recover lost ones from the
     /// slaves that it did not compare with.
-    pub(in crate::broker) fn reset_to(&mut self, compared: &BTreeSet<BrokerId>) {
+    pub(in crate::broker) fn keep_only_compared(&mut self, compared: &BTreeSet<BrokerId>) {
         self.current = SlavesFile { ids: compared.clone(), ..SlavesFile::default() };
     }
 
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!((known.begin_write(Moment(999)), known.next_deadline()), (None, Some(Moment(1_000))));
         assert_eq!(known.begin_write(Moment(1_000)).as_deref(), Some("1\n2\n"));
         known.on_written(Moment(1_000), true);
-        known.reset_to(&BTreeSet::from([BrokerId(2)]));
+        known.keep_only_compared(&BTreeSet::from([BrokerId(2)]));
         assert_eq!(known.begin_write(Moment(1_000)).as_deref(), Some("2\n"));
     }
 }

@@ -97,7 +97,7 @@ impl GroupState {
     }
 
     /// Returns whether this slave is the acting master.
-    pub(crate) fn is_acting(&self) -> bool {
+    pub(crate) fn is_acting_master(&self) -> bool {
         self.acting
     }
 

@@ -162,7 +162,7 @@ fn the_slave_with_the_smallest_id_becomes_acting_master() {
         let mut broker = slave(config);
         report_members(&mut broker, &[]);
         report_members(&mut broker, ids);
-        assert_eq!(broker.machine.core.ha.group.is_acting(), expected, "{ids:?}");
+        assert_eq!(broker.machine.core.ha.group.is_acting_master(), expected, "{ids:?}");
     };
     check("", &[2, 3], true);
     check("", &[3], true);
@@ -172,7 +172,7 @@ fn the_slave_with_the_smallest_id_becomes_acting_master() {
     let mut slave_without_acting_mode =
         TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
     report_members(&mut slave_without_acting_mode, &[2, 3]);
-    assert!(!slave_without_acting_mode.machine.core.ha.group.is_acting());
+    assert!(!slave_without_acting_mode.machine.core.ha.group.is_acting_master());
 }
 
 #[test]

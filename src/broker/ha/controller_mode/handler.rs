@@ -21,7 +21,7 @@ use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::config::Role;
 use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
-use crate::protocol::headers::lease::ReplicaGreeting;
+use crate::protocol::headers::lease::ReplicaExchangeFields;
 use crate::protocol::ids::{Now, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::replication::progress;
@@ -275,22 +275,24 @@ pub(in crate::broker) fn controller_mode_required_slaves(context: &BrokerContext
     (controller_config.all_ack || !is_send).then_some(ALL_IN_SYNC_STATE_SET)
 }
 
-/// Handles a greeting: the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO (906).
-pub(in crate::broker) fn handle_replica_greeting(
+/// Handles the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO (906).
+pub(in crate::broker) fn handle_replica_exchange(
     ha: &mut HaState,
     responses: &mut PendingResponses,
     context: &BrokerContext,
     request: &Command,
     response: &mut Command,
 ) {
-    let (Some(replica), Ok(greeting)) = (&mut ha.controller_replica, ReplicaGreeting::decode(&request.ext)) else {
+    let (Some(replica), Ok(exchange_fields)) =
+        (&mut ha.controller_replica, ReplicaExchangeFields::decode(&request.ext))
+    else {
         return;
     };
-    replica.on_greeting(&greeting).encode(&mut response.ext);
-    // A master sets `promise` to ask its peer not to become master for a short time. A greeting without `promise`
+    replica.on_peer_exchange(&exchange_fields).encode(&mut response.ext);
+    // A master sets `promise` to ask its peer not to become master for a short time. A request without `promise`
     // comes from a slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on,
     // the master acknowledges a metadata change only after this slave, too, has received the change.
-    if replica.is_leading() && !greeting.promise {
-        responses.slave_sync.expect_watch(context.time.steady, greeting.broker_id);
+    if replica.is_leading() && !exchange_fields.promise {
+        responses.slave_sync.expect_watch(context.time.steady, exchange_fields.broker_id);
     }
 }

@@ -17,7 +17,7 @@ use super::{Effect, ReplicaCall, request};
 use crate::protocol::codes::{request as code, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::AlterSyncStateSetRequest;
-use crate::protocol::headers::lease::{FencingFlag, ReplicaGreeting};
+use crate::protocol::headers::lease::{FencingFlag, ReplicaExchangeFields};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::raft::Term;
@@ -180,10 +180,10 @@ impl Master {
                     continue;
                 }
                 let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
-                // `ReplicaGreeting` holds the header fields that mqcontainer adds to this request. `promise` asks the
+                // `ReplicaExchangeFields` holds the header fields that mqcontainer adds to this request. `promise` asks the
                 // slave to promise not to become master. `releases`, if true, would free the slave from its earlier
                 // promises.
-                ReplicaGreeting {
+                ReplicaExchangeFields {
                     broker_id: self.own_id,
                     master_epoch: self.term.0,
                     address: None,
@@ -204,8 +204,9 @@ impl Master {
     /// call failed.
     pub fn on_promise_response(&mut self, slave: BrokerId, sent_at: Moment, response: Option<&Command>) {
         self.lease.finish_request(slave);
-        let greeting = response.and_then(|response| ReplicaGreeting::decode(&response.ext).ok());
-        if greeting.is_some_and(|greeting| greeting.promise && greeting.broker_id == slave) {
+        let exchange_fields = response.and_then(|response| ReplicaExchangeFields::decode(&response.ext).ok());
+        if exchange_fields.is_some_and(|exchange_fields| exchange_fields.promise && exchange_fields.broker_id == slave)
+        {
             self.lease.record_promise(slave, sent_at);
         }
     }

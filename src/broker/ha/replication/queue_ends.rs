@@ -194,7 +194,7 @@ impl QueueEndsFetcher {
     /// This happens if the slave stopped waiting for the queue ends, began to replicate, and was then restarted. The
     /// fetch is unnecessary if the log started at 0 and its oldest files have expired, but the broker cannot
     /// distinguish the two cases.
-    pub(crate) fn mark_missing(&mut self) {
+    pub(crate) fn schedule_fetch_at_startup(&mut self) {
         self.is_needed = true;
     }
 
@@ -333,7 +333,7 @@ mod tests {
 
         // After a restart, the slave has the log and keeps querying.
         let mut restarted = slave();
-        restarted.machine.core.ha.queue_ends_fetcher.mark_missing();
+        restarted.machine.core.ha.queue_ends_fetcher.schedule_fetch_at_startup();
         assert_eq!(take_request(&mut restarted).map(|command| command.code), Some(own::QUEUE_ENDS));
 
         // Queue ends that were reported before the master's log reached `LOG_START` are too old.
@@ -368,7 +368,7 @@ mod tests {
         assert_eq!(expected.ends.len(), topics.len());
         for (page_bytes, expected_pages) in [(0, 5), (200, 3), (PAGE_BYTES_MAX, 1)] {
             let mut broker = slave();
-            broker.machine.core.ha.queue_ends_fetcher.mark_missing();
+            broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_at_startup();
             let mut results = Vec::new();
             while let Some(mut request) = take_request(&mut broker) {
                 assert!(request.ext.get(PAGE_BYTES_FIELD).is_some());

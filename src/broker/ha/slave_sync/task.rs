@@ -49,7 +49,7 @@ pub(crate) struct SlaveSyncTask {
     /// The state of the commit log. Metadata is fetched only while the log is being replicated too.
     log: watch::Receiver<LogState>,
     /// Whether the slave is the acting master.
-    is_acting: watch::Receiver<bool>,
+    is_acting_master: watch::Receiver<bool>,
     /// The address of the master whose ACL users and policies this slave has replicated. The field is `None` if the
     /// slave need not wait for them before it sends a watch.
     users_synced_with: Option<watch::Receiver<Option<String>>>,
@@ -68,7 +68,7 @@ impl SlaveSyncTask {
     pub(in crate::broker) fn new(
         (config, id): (&Broker, BrokerId),
         (client, master_addresses, log): (Client, watch::Receiver<MasterAddresses>, watch::Receiver<LogState>),
-        (is_acting, actor_mailbox): (watch::Receiver<bool>, Sender<TaskResult>),
+        (is_acting_master, actor_mailbox): (watch::Receiver<bool>, Sender<TaskResult>),
         users_synced_with: Option<watch::Receiver<Option<String>>>,
         (clock, compute_pool): (Arc<dyn Clock>, ComputePool),
     ) -> SlaveSyncTask {
@@ -78,7 +78,7 @@ impl SlaveSyncTask {
             client,
             master_addresses,
             log,
-            is_acting,
+            is_acting_master,
             users_synced_with,
             actor_mailbox,
             clock,
@@ -188,8 +188,9 @@ impl SlaveSyncTask {
         let mut plan = SyncPlan::new(id, self.clock.monotonic());
         // `watch` is the long poll in flight, if any. `contacts_at_failure` is explained at `is_log_replicating`.
         let (mut watch, mut log, mut contacts_at_failure) = (None, self.log.clone(), 0);
-        let (mut is_acting, mut has_unsaved_tables, mut has_awaited_users) = (self.is_acting.clone(), false, false);
-        is_acting.mark_unchanged();
+        let (mut is_acting_master, mut has_unsaved_tables, mut has_awaited_users) =
+            (self.is_acting_master.clone(), false, false);
+        is_acting_master.mark_unchanged();
         loop {
             if log.wait_for(|log| is_log_replicating(log, contacts_at_failure)).await.is_err() {
                 return;
@@ -217,7 +218,7 @@ impl SlaveSyncTask {
                         contacts_at_failure = updated_contacts_at_failure(&response, &log, contacts_at_failure);
                         plan.on_watch_response(self.clock.monotonic(), response.ok());
                     }
-                    Ok(()) = is_acting.changed() => if !*is_acting.borrow() {
+                    Ok(()) = is_acting_master.changed() => if !*is_acting_master.borrow() {
                         plan.on_stopped_acting(self.clock.monotonic());
                     },
                     () = tokio::time::sleep(next_due.saturating_sub(now)) => {}

@@ -14,7 +14,7 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop::admin_responses::{HeldResponse, PendingAdminRequest};
-use crate::broker::pop::revive_log_reader::ReviveLog;
+use crate::broker::pop::revive_log_reader::ReviveLogReader;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
@@ -27,10 +27,11 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// # Errors
 /// [`Error::Busy`] if there may be popped, unacknowledged messages whose redelivery this master cannot cancel
 /// now. That is the case while the master is pre-online, or while Controller mode forbids it to write (it is fenced).
-pub fn hold_response_until_durable(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
+pub fn register_for_held_response(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
     if !core.ha.performs_master_duties(&core.context) {
         if !core.context.is_slave()
-            && ReviveLog::new(&core.context).has_unfinished_records(&core.context.view, &core.consumer_state.offsets)
+            && ReviveLogReader::new(&core.context)
+                .has_unfinished_records(&core.context.view, &core.consumer_state.offsets)
         {
             let reason = "this broker does not serve consumers now, and messages may be in flight; try again";
             return Err(Error::Busy { reason: reason.to_owned() });
@@ -50,7 +51,7 @@ pub fn hold_response_until_durable(core: &mut Core, request_id: RequestId) -> Re
     Ok(())
 }
 
-/// Holds the response to a request that `hold_response_until_durable` registered, instead of letting the broker send it
+/// Holds the response to a request that `register_for_held_response` registered, instead of letting the broker send it
 /// now. Returns the response if it should be sent at once, because it is an error or the request was not registered.
 pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) -> Option<Command> {
     let pending = core.pop.admin_responses.take_pending(request_id).filter(|_| response.code == response::SUCCESS);
@@ -71,7 +72,7 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
         response,
         run_id,
         held_since: now,
-        offsets_mark: core.consumer_state.offsets.commit_log_change_mark(),
+        offsets_mark: core.consumer_state.offsets.mark_current_changes(),
         recheck_at: now,
     });
     None

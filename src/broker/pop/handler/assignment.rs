@@ -55,12 +55,7 @@ enum AllocationRule {
     EveryBroker,
     /// The queues of member `member_index` out of `member_count`, plus those of the next `neighbours` members (Java:
     /// `popShareQueueNum`).
-    Subset {
-        strategy: Strategy,
-        member_index: usize,
-        member_count: usize,
-        neighbours: usize,
-    },
+    Subset { strategy: Strategy, member_index: usize, member_count: usize, neighbours: usize },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +82,7 @@ impl AssignmentPlan {
     /// Builds the response for a light message queue, which has no route. As in Java, only this broker's queue is
     /// assigned. Returns `None` if `self.topic` is an ordinary topic.
     #[must_use]
-    pub fn light_queue_response(&self, context: &BrokerContext) -> Option<Command> {
+    pub fn lmq_response(&self, context: &BrokerContext) -> Option<Command> {
         context.serves_lmq(&self.topic).then(|| {
             let broker_name = context.identity.name.clone();
             let queue = QueueData { broker_name, perm: perm::READ, read_queue_nums: 1, ..QueueData::default() };
@@ -205,7 +200,7 @@ fn clustering_rule(
 }
 
 /// Handles SET_MESSAGE_REQUEST_MODE.
-pub(crate) fn set_mode(
+pub(crate) fn set_request_mode(
     metadata: &mut Metadata,
     consumer_state: &mut ConsumerState,
     context: &BrokerContext,

@@ -9,7 +9,7 @@ pub(crate) mod admin;
 pub mod assignment;
 
 use super::PopEffect;
-use super::revive_log_reader::ReviveLog;
+use super::revive_log_reader::ReviveLogReader;
 use super::service::RETRY_MILLIS;
 use super::service::not_loaded_error;
 use super::{AppendPurpose, BrokerProgress, Context, DeferredRequest, PopAppendTag, PopScanResult, PopState};
@@ -171,8 +171,9 @@ pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
         // their file expires. Any other broker may serve consumers next, so it keeps the whole log while the revive
         // topic has unfinished records.
         let may_serve = core.ha.performs_master_duties(&core.context) || core.ha.links.leader_address.is_none();
-        let has_unfinished_revive_records =
-            || ReviveLog::new(&core.context).has_unfinished_records(&core.context.view, &core.consumer_state.offsets);
+        let has_unfinished_revive_records = || {
+            ReviveLogReader::new(&core.context).has_unfinished_records(&core.context.view, &core.consumer_state.offsets)
+        };
         return (may_serve && has_unfinished_revive_records()).then_some(PhysicalOffset(0));
     };
     let in_flight = service.leases.checkpoints().values().map(|checkpoint| checkpoint.min_physical_offset());

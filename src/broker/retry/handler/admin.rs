@@ -136,7 +136,7 @@ impl<'a> RetryTopics<'a> {
             self.discard(topic, RetryOwner::Pull(None), None);
             return Vec::new();
         }
-        let groups: BTreeSet<_> = self.offsets.readers_of(topic).cloned().collect();
+        let groups: BTreeSet<_> = self.offsets.consuming_groups_of(topic).cloned().collect();
         for group in &groups {
             self.discard(&topic_name::retry_topic(group), RetryOwner::Pull(Some(Arc::clone(topic))), None);
         }

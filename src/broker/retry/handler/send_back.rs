@@ -120,7 +120,7 @@ impl Core {
             scope: RecordScope::new(command, header.origin_topic),
             group,
             retry_queue_count: settings.retry_queue_nums,
-            retry_queue: self.next_queue(settings.retry_queue_nums),
+            retry_queue: self.pick_queue(settings.retry_queue_nums),
             unit_mode: header.unit_mode,
             delay_level: header.delay_level,
             max_reconsume_times: crate::broker::requests::reconsume_times_max(

@@ -66,10 +66,10 @@ impl ActorHost {
 
     /// Asks to be notified when each of the `congested` connections has outbound capacity again, unless such a
     /// notification is already pending.
-    pub(super) fn notify_when_capacity_frees(&mut self, congested: Vec<Connection>) {
+    pub(super) fn notify_when_congestion_clears(&mut self, congested: Vec<Connection>) {
         for connection in congested {
             if self.backpressure.congested.insert(connection.id()) {
-                self.resources.readers.notify_when_capacity_frees(connection);
+                self.resources.readers.notify_when_congestion_clears(connection);
             }
         }
     }

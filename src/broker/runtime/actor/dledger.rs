@@ -58,7 +58,7 @@ impl ActorHost {
     }
 
     /// Switches replication to a new leader or term, or stops it if `leader` is `None`.
-    pub(super) fn follow_member(
+    pub(super) fn follow_leader(
         &mut self,
         core: &Core,
         term: Term,
@@ -114,7 +114,7 @@ pub(super) fn is_write_completion(event: &Event) -> bool {
         Event::MetadataFileSaved { .. }
             | Event::ConfigWritten { .. }
             | Event::EpochsSaved { .. }
-            | Event::SlavesSaved { .. }
+            | Event::SlaveListSaved { .. }
             | Event::ReplicaFileSaved { .. }
             | Event::Raft(raft::Event::Saved { .. } | raft::Event::SaveFailed { .. })
     )

@@ -26,7 +26,7 @@ impl Host for ActorHost {
         let started_at = self.resources.env.clock.monotonic();
         self.resources.stage_metrics.on_write_started(started_at + reject_sends_after);
         let tasks = &self.resources.env.tasks;
-        let result = match self.low_load.may_block_in_place(started_at) {
+        let result = match self.low_load.may_block_without_handoff(started_at) {
             true => tasks.run_disk_io_at_low_load(work),
             false => tasks.run_disk_io(work),
         };
@@ -101,10 +101,10 @@ impl Host for ActorHost {
             Action::SaveEpochs { content } => self.save_epochs(content),
             Action::SaveSlaves { content } => self.save_slaves(content),
             Action::PublishRegistration => drop(self.resources.registration.send_replace(core.registration_info())),
-            Action::SetOnlineStatus(presence) => drop(self.resources.presence.send_replace(presence)),
+            Action::SetOnlineStatus(online_status) => drop(self.resources.online_status.send_replace(online_status)),
             Action::SetUpstream(upstream) => self.set_upstream(upstream),
             Action::FollowMember { term, leader, request_address } => {
-                self.follow_member(core, term, leader, request_address)
+                self.follow_leader(core, term, leader, request_address)
             }
             Action::FollowMaster { term, master } => self.follow_master(term, master),
             Action::SaveReplicaFile { file, path, content } => self.save_replica_file(file, path, content),

@@ -81,7 +81,7 @@ impl ActorHost {
     /// Writes the list of this master's slaves.
     pub(super) fn save_slaves(&mut self, content: String) {
         let path = self.resources.slaves_file.clone();
-        self.replace_file(path, content.into_bytes(), None, |result| Event::SlavesSaved { result });
+        self.replace_file(path, content.into_bytes(), None, |result| Event::SlaveListSaved { result });
     }
 
     /// Replaces a file atomically, keeping the previous version at `backup` if one is given.

@@ -65,7 +65,7 @@ impl LowLoadPath {
 
     /// Returns whether the actor may block its thread for a commit log write without first letting another thread serve
     /// the sockets.
-    pub(super) fn may_block_in_place(&self, now: Duration) -> bool {
+    pub(super) fn may_block_without_handoff(&self, now: Duration) -> bool {
         self.is_active && now >= self.cooldown_until
     }
 
@@ -141,7 +141,7 @@ mod tests {
             low_load.begin_turn(requests, has_many_connections);
             low_load.record_write(millis(write.0), millis(write.1));
             assert_eq!(
-                [11_000, 12_000].map(|now| low_load.may_block_in_place(millis(now))),
+                [11_000, 12_000].map(|now| low_load.may_block_without_handoff(millis(now))),
                 expected,
                 "{requests} {write:?}"
             );

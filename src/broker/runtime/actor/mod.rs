@@ -143,7 +143,7 @@ pub(crate) struct ActorResources {
     /// Publishes whether this slave is the acting master, or is still finishing deliveries that it began in that role.
     pub(crate) is_acting_master: watch::Sender<bool>,
     /// Publishes whether the broker is online or pre-online (still catching up with its group).
-    pub(crate) presence: watch::Sender<OnlineStatus>,
+    pub(crate) online_status: watch::Sender<OnlineStatus>,
     /// The members of the broker group according to the NameServers.
     pub(crate) members: watch::Receiver<Option<Members>>,
     /// The addresses of this slave's master.
@@ -498,7 +498,7 @@ impl ActorHost {
                 Some(Input::Event(event))
             }
             TaskResult::ScanPostponed { event, congested } => {
-                self.notify_when_capacity_frees(congested);
+                self.notify_when_congestion_clears(congested);
                 Some(Input::Event(event))
             }
             TaskResult::CongestionCleared { connection, permit } => {

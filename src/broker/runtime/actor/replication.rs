@@ -43,7 +43,7 @@ impl ActorHost {
         publish_flag(&self.resources.is_following, machine.core.ha.is_following());
         let Core { ha, schedule, .. } = &machine.core;
         let is_acting_master =
-            ha.group.is_acting() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
+            ha.group.is_acting_master() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
         publish_flag(&self.resources.is_acting_master, is_acting_master);
         let state = machine.log_state();
         if state != self.published_log_state {

@@ -175,7 +175,7 @@ impl LazyResponse for FastPathSend {
 
 impl AcceptedSend {
     /// Returns this send's messages in the form in which the store appends them.
-    pub(in crate::broker) fn entry(&self, store_host: SocketAddr) -> AppendItem<'_> {
+    pub(in crate::broker) fn append_item(&self, store_host: SocketAddr) -> AppendItem<'_> {
         let send = &*self.send;
         // The fields that all messages of the send share. The store fills in each message's flag, body and properties.
         let template = NewRecord {

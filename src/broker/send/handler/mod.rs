@@ -117,7 +117,7 @@ impl Core {
         let is_half = crate::broker::transactions::handler::begins_transaction(header, &directives)?;
         // The response reports this queue, even if the message is stored in a dead letter or internal topic.
         let mut reported_queue =
-            if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+            if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = copy_with_room_for_broker_properties(&self.context, client_properties);
         crate::broker::lite::attributes::set_lite_queue_property(&self.context, config, &mut properties)?;
         light_queues::check_dispatch_list(&self.context, header.topic, &properties)?;
@@ -197,7 +197,7 @@ impl Core {
         if topic_name::is_retry(&topic) {
             return Err(Error::MessageIllegal { reason: "batch request does not support retry group".to_owned() });
         }
-        let queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let queue = if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
         let body = command.body.to_bytes();
         let sys_flag = stored_sys_flag(header.sys_flag, config);
         let mut messages = SmallVec::<[NewMessage; 1]>::new();
@@ -296,7 +296,7 @@ impl Core {
 
     /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin instead of a random
     /// choice, so that the broker's logic stays deterministic.
-    pub(crate) fn next_queue(&mut self, queues: i32) -> QueueId {
+    pub(crate) fn pick_queue(&mut self, queues: i32) -> QueueId {
         self.next_queue_index = self.next_queue_index.wrapping_add(1) & i32::MAX;
         QueueId(self.next_queue_index % queues.max(1))
     }

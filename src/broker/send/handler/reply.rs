@@ -72,7 +72,7 @@ impl Core {
             return Err(Error::TransactionRejected { broker: self.context.config.addresses.client.to_string() });
         }
         let reported_queue =
-            if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+            if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
         let (mut queue, mut properties) = (reported_queue, client_properties.to_owned());
         apply_delay_level(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {

@@ -21,8 +21,8 @@ use crate::cluster::dledger::clients::{Clients, LeaderWatcher};
 use crate::cluster::dledger::history::History;
 use crate::cluster::dledger::{assert_history_clean, plan, report_history};
 use crate::cluster::network::{Host, LinkCondition, Network};
-use crate::support::namespaces;
 use crate::rng::SeededRng;
+use crate::support::namespaces;
 use crate::support::{DEADLINE, TestResult};
 use group::{Group, PROCESSES};
 

@@ -33,8 +33,8 @@ use tokio::task::block_in_place;
 
 use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::disk;
-use crate::support::namespaces;
 use crate::rng::SeededRng;
+use crate::support::namespaces;
 use crate::support::{DEADLINE, TestResult};
 use clients::{Clients, LeaderWatcher};
 use delivery_report::DeliveryReport;

@@ -4,7 +4,7 @@
 use mqcontainer::protocol::body::controller::SyncStateSet;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
+use mqcontainer::protocol::headers::lease::{ReplicaExchangeFields, ReplicaReport};
 use mqcontainer::protocol::json;
 
 use super::World;
@@ -40,10 +40,10 @@ impl World {
                 return None;
             }
             (Bug::NoLease, request::EXCHANGE_BROKER_HA_INFO) => {
-                // A greeting with `promise` asks the slave for a lease. Forge the slave's consent.
-                let greeting = ReplicaGreeting::decode(&command.ext).ok().filter(|greeting| greeting.promise)?;
+                // A request with `promise` asks the slave for a lease. Forge the slave's consent.
+                let fields = ReplicaExchangeFields::decode(&command.ext).ok().filter(|fields| fields.promise)?;
                 let broker_id = self.brokers[self.process_at(address)?].running.as_ref()?.replica().id()?;
-                ReplicaGreeting { broker_id, ..greeting }.encode(&mut response.ext);
+                ReplicaExchangeFields { broker_id, ..fields }.encode(&mut response.ext);
             }
             (Bug::ShrinkWithoutController, request::CONTROLLER_ALTER_SYNC_STATE_SET) => {
                 let set = json::from_java::<SyncStateSet>(&command.body.to_bytes()).ok();

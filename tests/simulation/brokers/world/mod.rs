@@ -646,7 +646,7 @@ impl World {
         let event = match write.kind {
             FileKind::Table(file) => Event::MetadataFileSaved { file, result },
             FileKind::Epochs => Event::EpochsSaved { result },
-            FileKind::Slaves => Event::SlavesSaved { result },
+            FileKind::Slaves => Event::SlaveListSaved { result },
         };
         self.deliver_input(member, incarnation, Input::Event(event))
     }

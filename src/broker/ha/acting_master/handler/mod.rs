@@ -156,7 +156,7 @@ impl HaState {
         }
         self.group.has_own_epoch = true;
         if let Some(pre_online) = &self.group.pre_online {
-            self.group.slaves.reset_to(pre_online.compared_slaves());
+            self.group.slaves.keep_only_compared(pre_online.compared_slaves());
         }
         self.log.epoch_log.begin_next_epoch(end);
     }
@@ -439,7 +439,9 @@ impl HaState {
     /// open transactions. A master or acting master does, unless it is pre-online or fenced (not allowed to write in
     /// Controller mode).
     pub(crate) fn performs_master_duties(&self, context: &BrokerContext) -> bool {
-        !self.group.is_pre_online() && (!context.is_slave() || self.group.is_acting()) && !self.is_fenced(context)
+        !self.group.is_pre_online()
+            && (!context.is_slave() || self.group.is_acting_master())
+            && !self.is_fenced(context)
     }
 
     /// Returns whether the master is believed to be up, so that a consumer that finds no messages on this slave can

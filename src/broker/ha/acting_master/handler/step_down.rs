@@ -38,7 +38,7 @@ impl Core {
         *stepped_down = Some(SteppedDown { since: first_request_at, until: now.plus(STEP_DOWN_TIMEOUT_MILLIS) });
         self.pause_while_stepped_down(actions);
         let is_settled = self.schedule.is_idle() && self.transactions.is_checker_idle();
-        if self.ha.group.is_acting() && !is_settled && now.since(first_request_at) < DRAIN_TIMEOUT_MILLIS {
+        if self.ha.group.is_acting_master() && !is_settled && now.since(first_request_at) < DRAIN_TIMEOUT_MILLIS {
             return Err(Error::Busy { reason: "this slave is still forwarding messages to other masters".to_owned() });
         }
         Ok(Command { body: self.pop.hand_over(&self.context).into(), ..ok() })

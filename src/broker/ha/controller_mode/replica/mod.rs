@@ -6,7 +6,7 @@
 //! - A *promise* is a slave's guarantee to its master that it will not lead for a short time (`lease.rs`).
 //! - The *session* is the replica's registration and exchange of heartbeats with the Controller.
 //! - A *link* is the replication connection between a slave and its master.
-//! - A *greeting* is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO.
+//! - The *exchange fields* are the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO.
 //!
 //! Methods push the operations that the broker must perform onto `effects`.
 
@@ -22,7 +22,7 @@ use crate::config::{Broker, ControllerMode};
 use crate::protocol::codes::request as code;
 use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::ExchangeHaInfo;
-use crate::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
+use crate::protocol::headers::lease::{ReplicaExchangeFields, ReplicaReport};
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 
@@ -227,17 +227,17 @@ impl Replica {
         {
             let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
             let gives_promise = false;
-            self.greeting(gives_promise).encode(&mut command.ext);
+            self.exchange_fields(gives_promise).encode(&mut command.ext);
             effects.push(Effect::Call(address.to_string(), command, ReplicaCall::MasterHaAddress(self.term())));
         }
     }
 
-    /// Builds this replica's greeting. `gives_promise` is whether the replica promises not to lead. A master sets
+    /// Builds the exchange fields. `gives_promise` is whether the replica promises not to lead. A master sets
     /// `releases` to tell its slaves that they may drop their earlier promises.
-    fn greeting(&self, gives_promise: bool) -> ReplicaGreeting<'_> {
+    fn exchange_fields(&self, gives_promise: bool) -> ReplicaExchangeFields<'_> {
         let broker_id = self.id().unwrap_or_default();
         let releases = self.as_master().is_some_and(|master| master.may_release_promises(self.now));
-        ReplicaGreeting {
+        ReplicaExchangeFields {
             broker_id,
             master_epoch: self.term().0,
             address: Some(&self.address),
@@ -248,7 +248,7 @@ impl Replica {
 
     /// Handles another mqcontainer replica's request for the HA address or for a promise, and returns the response
     /// fields.
-    pub(super) fn on_greeting(&mut self, peer: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
+    pub(super) fn on_peer_exchange(&mut self, peer: &ReplicaExchangeFields<'_>) -> ReplicaExchangeFields<'_> {
         // Do not promise anything to a master that has been replaced, which means that its epoch is not the newest.
         // After a restart there is no assignment yet, so also consider `last_unusable_epoch`, which covers the epochs
         // in the log. Once a Java Controller has sent an assignment, use only the assignment's epoch, because that
@@ -266,7 +266,7 @@ impl Replica {
         if let (RoleState::Master(master), Some(address)) = (&mut self.role_state, peer.address) {
             master.record_slave_address(peer.broker_id, address);
         }
-        self.greeting(gives_promise)
+        self.exchange_fields(gives_promise)
     }
 
     /// Sends a heartbeat at once to fetch the current assignment. The content of a role change notification from the
@@ -331,8 +331,9 @@ impl Replica {
                 // At startup, a replica assumes that its previous incarnation gave a promise. It drops that promise
                 // early if the master allows it. In a rolling restart, the replica may have to become master right
                 // after its start, and the promise would delay that.
-                let releases_promises =
-                    |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
+                let releases_promises = |response: Command| {
+                    ReplicaExchangeFields::decode(&response.ext).is_ok_and(|master| master.releases)
+                };
                 if endpoint.is_some() && !self.has_promised && response.is_some_and(releases_promises) {
                     self.may_not_lead_until = self.now;
                 }
@@ -471,6 +472,7 @@ impl Replica {
 fn parse_ha_endpoint(response: &Command, term: Term) -> Option<(String, bool)> {
     let address =
         ExchangeHaInfo::decode(&response.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;
-    let epoch = ReplicaGreeting::decode(&response.ext).ok().map(|greeting| Term(greeting.master_epoch));
+    let epoch =
+        ReplicaExchangeFields::decode(&response.ext).ok().map(|exchange_fields| Term(exchange_fields.master_epoch));
     epoch.is_none_or(|epoch| epoch == term).then(|| (address.to_owned(), epoch.is_none()))
 }

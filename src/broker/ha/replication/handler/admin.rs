@@ -7,7 +7,7 @@ use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::handler::follow_master;
-use crate::broker::ha::controller_mode::handler::handle_replica_greeting;
+use crate::broker::ha::controller_mode::handler::handle_replica_exchange;
 use crate::broker::responses::PendingResponses;
 use crate::config::Role;
 use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
@@ -33,7 +33,7 @@ impl HaState {
 
     /// Responds with the epochs of the commit log and the HA address from which the log can be replicated (1007). Java
     /// supports this request only in Controller mode.
-    pub(crate) fn epoch_cache(&self, context: &BrokerContext) -> Command {
+    pub(crate) fn epoch_cache_response(&self, context: &BrokerContext) -> Command {
         let (_, end) = context.view.log_range();
         let epochs = self.log.epoch_log.epochs().list();
         let ends = epochs.iter().skip(1).map(|next| next.start.0).chain([i64::MAX]);
@@ -129,8 +129,8 @@ impl HaState {
 
 /// Handles EXCHANGE_BROKER_HA_INFO (906). A master responds with its addresses. A slave that receives the addresses of
 /// a returning master starts to replicate from it, except in DLedger and Controller mode, where an election decides the
-/// master. In Controller mode, the request may also carry a "greeting": extra fields that only mqcontainer replicas
-/// exchange. `handle_replica_greeting` handles those.
+/// master. In Controller mode, the request may also carry extra fields that only mqcontainer replicas
+/// exchange. `handle_replica_exchange` handles those.
 pub(crate) fn exchange_ha_info(
     ha: &mut HaState,
     responses: &mut PendingResponses,
@@ -139,7 +139,7 @@ pub(crate) fn exchange_ha_info(
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
     let mut response = ok();
-    handle_replica_greeting(ha, responses, context, command, &mut response);
+    handle_replica_exchange(ha, responses, context, command, &mut response);
     if context.role != Role::Slave {
         ha.encode_ha_info(context, &mut response);
     } else if !context.config.uses_elections() {

@@ -140,7 +140,7 @@ impl Core {
 
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
     /// know its leader, and a slave must be able to serve reads.
-    pub(crate) fn is_up(&self) -> bool {
+    pub(crate) fn fulfills_role(&self) -> bool {
         let follows = match &self.ha.log.raft_member {
             Some(member) => !member.is_leader() && member.raft().leader().is_some_and(|leader| leader != member.me()),
             None => self

@@ -45,7 +45,7 @@ impl Core {
             }
             // The consumer and delay offsets of a slave that acts as master are ahead of the master's. The master
             // fetches them when it returns, before it goes online.
-            FetchedTable::ConsumerOffsets(_) | FetchedTable::DelayOffsets(_) if self.ha.group.is_acting() => {}
+            FetchedTable::ConsumerOffsets(_) | FetchedTable::DelayOffsets(_) if self.ha.group.is_acting_master() => {}
             FetchedTable::ConsumerOffsets(offsets) => {
                 // If the master has reset an offset (a "rewind") since the last sync, save the offsets at once.
                 // Otherwise a crash would restore the higher offsets from the old file, and consumers would skip
