@@ -39,9 +39,9 @@ use crate::env::{Env, Panicked, TaskKind, Tasks};
 use crate::remoting::{self, BACKLOG};
 use crate::store::Progress;
 
-use super::announce::{apply_address_changes, empty_master_unready_reason, registration};
 use super::display_name;
 use super::ports::{BrokerPorts, StartupGate};
+use super::registration::{apply_address_changes, empty_master_unready_reason, registration};
 use super::restart::{Action, Event, RestartBackoff};
 use super::startup::{self, start_broker};
 use super::status::{Serving, State};

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Each broker has a lifecycle task (`lifecycle.rs`). The task binds the broker's ports (`ports.rs`), checks its
-//! directories (`store_dirs.rs`), opens it (`startup.rs`), registers it with the NameServers (`announce.rs`) and
+//! directories (`store_dirs.rs`), opens it (`startup.rs`), registers it with the NameServers (`registration.rs`) and
 //! restarts it after a failure (`restart.rs`). `status.rs` and `display_name.rs` describe a broker to operators.
 //!
 //! Invariants:
@@ -17,10 +17,10 @@
 //!   brokers never share a port or a directory.
 //! - The table's lock is held only to read or change the table, never while waiting for a broker.
 
-mod announce;
 pub(super) mod display_name;
 pub(super) mod lifecycle;
 mod ports;
+mod registration;
 mod restart;
 mod startup;
 pub(super) mod status;
