@@ -21,10 +21,12 @@ fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
     command
 }
 
+/// Builds an `UPDATE_BROKER_CONFIG` request. `text` holds the new settings as Java properties.
 fn update(text: &str) -> Command {
     command(request::UPDATE_BROKER_CONFIG, &[], text)
 }
 
+/// Waits until the route of `topic` at `namesrv` lists a master at `address`.
 async fn until_route_is(peer: &TestClient, namesrv: &str, topic: &str, address: &str) {
     let is_listed =
         async || peer.route(namesrv, topic).await.is_ok_and(|masters| masters.iter().any(|(_, at)| at == address));
@@ -134,7 +136,7 @@ async fn a_broker_in_a_container_advertises_a_mapped_port_and_keeps_its_sockets(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_changes_the_name_servers_of_its_container_only_if_it_is_the_only_one() -> TestResult<()> {
+async fn only_the_sole_broker_of_a_container_may_change_the_name_servers() -> TestResult<()> {
     let (ports, peer) = ([free_port(), free_port(), free_port()], TestClient::new());
     let [alone, with_neighbour, _] = ports.map(|port| format!("127.0.0.1:{port}"));
     let first = TestContainer::start(&broker_table("a", ports[0])).await?;
@@ -149,7 +151,7 @@ async fn a_broker_changes_the_name_servers_of_its_container_only_if_it_is_the_on
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standalone_broker_moves_at_once_and_stays_moved_after_a_restart() -> TestResult<()> {
+async fn a_standalone_broker_applies_new_addresses_at_once_and_keeps_them_after_a_restart() -> TestResult<()> {
     let (first, second, peer) = (TestContainer::start("").await?, TestContainer::start("").await?, TestClient::new());
     let (port, new_port, conf, log) = (free_port(), free_port(), first.file("a.conf"), first.file("log"));
     let [broker, moved] = [port, new_port].map(|port| format!("127.0.0.1:{port}"));
@@ -204,8 +206,8 @@ async fn only_a_super_user_changes_addresses() -> TestResult<()> {
     let inside_a_key = user.call_any_code(&broker, update(r"brokerIP1\=localhost\n\#x=1")).await?;
     assert_eq!(inside_a_key.code, response::INVALID_PARAMETER, "a key is never read as lines of the request");
 
-    // The NameServer must recognize the broker at its new address rather than take it for a second master, although it
-    // cannot query the broker to find out.
+    // The NameServer cannot query this broker. It must still recognize the broker at the new address, and not treat it
+    // as a second master.
     root.call(&broker, update(&change)).await?;
     until_route_is(&user, &running.namesrv, "TBW102", &format!("127.0.0.1:{mapped}")).await;
     let change_back = user.call_any_code(&broker, update(&format!("listenPort={port}"))).await?;

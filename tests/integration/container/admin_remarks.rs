@@ -28,8 +28,8 @@ async fn the_remark_names_the_config_line_that_makes_a_change_permanent() -> Tes
     let table = format!("remove the table [[broker]] at {file}:{line}");
     check(peer.remove_broker(&running.admin, "a").await?, &["DefaultCluster_a_0 removed", temporary_hint, &table]);
 
-    // The container's file has a different broker with the same name. The remark must not claim that the added one
-    // survives a restart.
+    // The container's file has a different broker with the same name. The remark must not claim that the added
+    // broker survives a restart.
     let other = running.file("a.conf");
     std::fs::write(&other, java_conf("a", free_port(), &running.file("another")))?;
     let replaced_hint = format!(

@@ -57,6 +57,8 @@ pub fn group_tables(dir: &Path, count: usize, extra_config: &str) -> String {
     controller_table(dir, port) + &replica_tables(dir, port, count, extra_config)
 }
 
+/// Starts a container in `dir` and waits until it is ready. `tables` builds the configuration tables from the path of
+/// `dir`.
 pub async fn start(dir: TempDir, tables: impl FnOnce(&Path) -> String) -> TestResult<TestContainer> {
     let tables = tables(dir.path());
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
@@ -85,6 +87,7 @@ async fn until_ready(running: &TestContainer) {
 /// one that the Controller assigned.
 pub type ReplicaInfo = (i64, String, ReplicaStatus);
 
+/// Waits until a replica satisfies `is_wanted`, and returns that replica.
 async fn find_replica(running: &TestContainer, is_wanted: impl Fn(&ReplicaInfo) -> bool) -> ReplicaInfo {
     let found = std::cell::RefCell::new(None);
     until("a matching replica exists", || async {
@@ -99,6 +102,7 @@ async fn find_replica(running: &TestContainer, is_wanted: impl Fn(&ReplicaInfo) 
     found.take().unwrap()
 }
 
+/// Waits until a replica has `role`, and returns that replica.
 pub async fn find_in_role(running: &TestContainer, role: ReplicaRole) -> ReplicaInfo {
     find_replica(running, |(.., status)| status.role == role).await
 }
@@ -288,6 +292,8 @@ async fn elections_without_writes_keep_their_epochs_and_http_endpoints_show_them
     Ok(())
 }
 
+/// Injects a disk fault into the master and asserts that its slave takes over. `set_fault` switches the fault on or
+/// off, and `timeout` is the configuration line that sets the heartbeat timeout.
 async fn assert_master_is_replaced(set_fault: fn(&Faults, bool), timeout: &str) -> TestResult<()> {
     let (running, faults) = start_faulty(2, timeout).await?;
     let (_, address, _) = elect(&running, 0).await?;
@@ -424,7 +430,8 @@ async fn a_planned_handover_is_not_logged_as_a_warning() -> TestResult<()> {
         peer.send(&replicas[master.get()], "T", "m").await.is_ok()
     })
     .await;
-    // Either id may be the slave's. An election is refused for the master, and until the slave is in the SyncStateSet.
+    // The slave has id 1 or 2, so the test alternates between both. The Controller refuses to elect the current master,
+    // and refuses to elect the slave until the slave is in the SyncStateSet.
     let id = std::cell::Cell::new(1);
     until("the Controller elects the slave", || async {
         let id = id.replace(3 - id.get()).to_string();
@@ -459,7 +466,7 @@ fn the_startup_banner_shows_role_epoch_sync_state_set_and_controller() -> TestRe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_outlives_its_controller_until_it_loses_its_slave_too() -> TestResult<()> {
+async fn a_master_without_a_controller_accepts_sends_until_it_loses_its_slave() -> TestResult<()> {
     let (port, peer, heartbeat_timeout) = (free_port(), TestClient::new(), std::time::Duration::from_secs(3));
     let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
     let timeout = format!("controllerHeartBeatTimeoutMills = {}\n", heartbeat_timeout.as_millis());

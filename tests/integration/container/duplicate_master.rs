@@ -51,8 +51,8 @@ async fn copy_store(dir: &Path) -> TestResult<TempDir> {
     Ok(copy)
 }
 
-/// Returns two free ports, the one with the lower address first. If two masters have equal commit logs and the same
-/// uptime in seconds, the NameServer keeps the one with the lower address.
+/// Returns two free ports, sorted as strings. If two masters have equal commit logs and the same uptime in seconds, the
+/// NameServer keeps the master with the lower address.
 fn ascending_ports() -> [u16; 2] {
     let mut ports = [free_port(), free_port()];
     ports.sort_by_key(u16::to_string);
@@ -160,8 +160,8 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
     Ok(())
 }
 
-/// This covers two cases: a stale copy starts hours after the broker was moved, or an operator starts a copy of the
-/// store elsewhere while the original keeps running.
+/// This test covers two cases: a stale copy starts hours after the broker was moved, or an operator starts a copy of
+/// the store elsewhere while the original keeps running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_running_master_is_never_replaced_by_a_stale_duplicate() -> TestResult<()> {
     let (peer, namesrv_container) = (TestClient::new(), TestContainer::start("").await?);

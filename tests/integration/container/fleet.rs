@@ -43,6 +43,7 @@ pub struct Fleet {
     pub peer: TestClient,
     pub namesrv_container: TestContainer,
     containers: [Option<TestContainer>; SIZE],
+    /// The text of the configuration file of each container.
     configs: [String; SIZE],
     /// The admin port and the NameServer port of each container.
     ports: [(u16, u16); SIZE],

@@ -1,4 +1,5 @@
-//! Tables that are too large to be serialized or parsed in a broker's actor, or to fit into a frame.
+//! Metadata tables (topics and consumer offsets) that are too large to be serialized or parsed in a broker's actor, or
+//! that exceed a size limit for registrations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::support::{
     free_port, until,
 };
 
+/// More topics than a broker may process on a thread of the async runtime.
 const TOPICS: usize = 2 * INLINE_ITEMS_MAX;
 
 fn command(code: i32, fields: &[(&str, &str)]) -> Command {
@@ -108,7 +110,7 @@ async fn a_registration_beyond_a_size_limit_fails_readiness_and_keeps_the_routes
     assert!(body.contains(&format!("more than {TOPICS} pairs of topic and broker")), "{body}");
     client.route_data(&address, "TBW102").await?;
 
-    // The broker's system topics are fewer than 20, so the rest fits.
+    // The broker has fewer than 20 system topics, so deleting 20 topics brings its registration below the limit.
     for index in 0..20 {
         client.call(&broker, command(request::DELETE_TOPIC_IN_BROKER, &[("topic", &format!("t{index}"))])).await?;
     }

@@ -1,4 +1,4 @@
-//! Light message queues at a running broker. `tests/interop/light_queues.rs` compares the responses with Java's.
+//! Light message queues (LMQ) at a running broker. `tests/interop/light_queues.rs` compares the responses with Java's.
 
 use bytes::BytesMut;
 use mqcontainer::protocol::batch::{self, BatchMessage};
@@ -27,6 +27,7 @@ struct Fixture {
 }
 
 impl Fixture {
+    /// Starts the broker with the additional configuration `lines`.
     async fn start(lines: &str) -> TestResult<Fixture> {
         let port = free_port();
         let tables = broker_table("a", port) + NO_FAST_FAILURE + "messageDelayLevel = \"1s\"\n" + lines;
@@ -40,6 +41,7 @@ impl Fixture {
         self.peer.call(&self.address, command).await
     }
 
+    /// Sends `command` and returns the response code.
     async fn code(&self, command: Command) -> TestResult<i32> {
         Ok(self.peer.call_any_code(&self.address, command).await?.code)
     }
@@ -59,6 +61,7 @@ async fn every_kind_of_send_reaches_a_light_queue_exactly_once() -> TestResult<(
         let properties = lmq::properties(QUEUE, "INNER_MULTI_QUEUE_OFFSET\u{1}0");
         batch::encode(&BatchMessage { flag: 0, body: text.as_bytes(), properties: properties.as_bytes() }, &mut body)?;
     }
+    // `m` is the batch flag in a `SEND_MESSAGE_V2` header.
     broker.call(with_fields(send_command("home", None, body.freeze()), &[("m", "true")])).await?;
     assert_eq!(broker.bodies(QUEUE, 3).await?, ["listed twice", "batch 1", "batch 2"]);
 
@@ -70,6 +73,7 @@ async fn every_kind_of_send_reaches_a_light_queue_exactly_once() -> TestResult<(
     broker.call(with_fields(end, &fields)).await?;
     let stored = broker.call(lmq::pull(QUEUE, GROUP, 0)).await?.body.to_bytes();
     let first = records(&stored, BodyCrc::Check).next().ok_or("no record")??.physical_offset.to_string();
+    // Delay level 1 sends the message back to the retry topic, and -1 to the dead letter queue.
     for level in ["1", "-1"] {
         let fields = [("offset", &*first), ("group", "g"), ("delayLevel", level)];
         broker.call(command(request::CONSUMER_SEND_MSG_BACK, &fields)).await?;
@@ -110,7 +114,7 @@ async fn a_send_that_cannot_reach_all_its_queues_is_rejected() -> TestResult<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_keys_the_property_has_no_effect() -> TestResult<()> {
+async fn the_multi_dispatch_property_has_no_effect_while_lmq_is_disabled() -> TestResult<()> {
     let broker = Fixture::start("").await?;
     broker.call(lmq::send("home", "%LMQ%a,%LMQ%/", "", "m")).await?;
     broker.bodies("home", 1).await?;
@@ -159,6 +163,7 @@ async fn a_held_pop_from_the_max_offset_gets_the_message_that_creates_its_queue(
     };
     let (popped, sent) = tokio::join!(broker.call(pop), send);
     sent?;
+    // `msgOffsetInfo` holds the retry flag, the queue id and the queue offsets of the popped messages.
     assert_eq!(popped?.ext.get("msgOffsetInfo"), Some("0 0 0"));
     broker.running.stop().await;
     Ok(())
@@ -235,7 +240,7 @@ async fn a_slave_builds_and_deletes_the_light_queues_of_its_master() -> TestResu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slave_without_the_keys_builds_and_deletes_them_too() -> TestResult<()> {
+async fn a_slave_with_lmq_disabled_builds_and_deletes_the_light_queues_of_its_master() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port()]);
     let slave = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nstorePathRootDir = {:?}\n", dir.path().join("slave"));
     let tables = broker_table("a", ports[0]) + NO_FAST_FAILURE + CONFIG_LINES + &broker_table("a", ports[1]) + &slave;

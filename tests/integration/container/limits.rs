@@ -15,7 +15,7 @@ use crate::support::{
     free_port, pull_command, send_command, until,
 };
 
-/// More long polls than a connection may have other requests in flight.
+/// A number of long polls that exceeds a connection's limit on in-flight requests, which does not apply to long polls.
 const POLLS: usize = 17_000;
 
 /// A broker `a` with the topic `T`, behind a Proxy.
@@ -121,7 +121,8 @@ async fn two_thousand_consumers_of_one_group_can_wait_for_a_topic() -> TestResul
     Ok(())
 }
 
-/// The producers together send fifteen times what the broker may hold.
+/// The producers together send 15 MiB, but the broker admits only 1 MiB of sends at a time, which is half of
+/// `limits.inflight_bytes`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producers_of_large_messages_wait_for_the_broker() -> TestResult<()> {
     let fixture = Fixture::start(&format!("{NO_FAST_FAILURE}limits.inflight_bytes = \"2MiB\"\n")).await?;
@@ -138,7 +139,8 @@ async fn producers_of_large_messages_wait_for_the_broker() -> TestResult<()> {
     Ok(())
 }
 
-/// Starts a container whose `[container]` table also has the lines `settings`. `tables` receives its directory.
+/// Starts a container whose `[container]` table also has the lines `settings`. `tables` builds the other tables
+/// from the path of the container's directory.
 async fn start_with(settings: &str, tables: impl FnOnce(&std::path::Path) -> String) -> TestResult<TestContainer> {
     let (dir, ports) = (tempfile::tempdir()?, (free_port(), free_port()));
     let text = configuration(dir.path(), ports.0, ports.1, &tables(dir.path()));
@@ -148,7 +150,7 @@ async fn start_with(settings: &str, tables: impl FnOnce(&std::path::Path) -> Str
     Ok(running)
 }
 
-/// Connects clients to `broker` until one is rejected, and returns the others.
+/// Connects clients to `broker` until one is rejected, and returns the accepted connections.
 async fn use_up_connections(broker: &str) -> TestResult<Vec<RawConnection>> {
     let mut clients = Vec::new();
     loop {
@@ -189,7 +191,7 @@ async fn clients_at_the_connection_limit_do_not_cut_off_servers() -> TestResult<
     let response = proxy_client.call(&send).await?;
     assert_eq!(response.code, response::SUCCESS, "{:?}", response.remark);
     until("the container is ready", || async { full.page("/readyz").await.is_ok_and(|page| page.0 == 200) }).await;
-    // This is the first request of a broker to its Controller.
+    // The Controller must accept the request that a broker sends to it first.
     peer.call(&controller, Command { code: request::CONTROLLER_GET_METADATA_INFO, ..Command::default() }).await?;
 
     // A slave in another container registers with the NameServer, and copies the master's metadata and messages.

@@ -12,11 +12,13 @@ use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, send_command,
 };
 
+/// Updates the broker's configuration with the properties in `text`, and returns the response's remark.
 async fn update(peer: &TestClient, broker: &str, text: &str) -> TestResult<Option<String>> {
     let body = text.as_bytes().to_vec().into();
     Ok(peer.call(broker, Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?.remark)
 }
 
+/// Sends a message and returns the response code.
 async fn send_code(peer: &TestClient, broker: &str) -> TestResult<i32> {
     Ok(peer.call_any_code(broker, send_command("t", None, "text".into())).await?.code)
 }

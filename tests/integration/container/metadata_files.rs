@@ -142,6 +142,7 @@ async fn corrupt_metadata_is_recovered_or_startup_names_the_file() -> TestResult
     for file_index in 0..FILES.len() {
         fixture.check(file_index, with_bom, WITH_BACKUP, Ok(all_present)).await?;
     }
+    // The first two files hold the topics and the groups.
     for (file_index, name) in FILES.into_iter().enumerate().take(2) {
         for has_backup in [false, true] {
             fixture.check(file_index, |_| None, has_backup, Ok(all_present)).await?;

@@ -72,8 +72,8 @@ fn pop(topic: &str, consumer_group: &str) -> Command {
     command
 }
 
-/// A Proxy that uses one broker connection for all its consumers can have more long polls than the connection may have
-/// other requests in flight.
+/// A Proxy uses one broker connection for all its consumers, so the number of its long polls can exceed the
+/// connection's limit on in-flight requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> TestResult<()> {
     let (running, peer, broker) = start().await?;

@@ -377,7 +377,7 @@ async fn requests_that_cannot_be_forwarded_get_an_explanation() -> TestResult<()
 }
 
 #[test]
-fn the_remoting_port_serves_no_grpc_client_that_it_cannot_ask_for_the_required_certificate() {
+fn grpc_with_client_certificates_is_served_on_the_remoting_port_only_if_that_port_requires_them() {
     for (remoting_auth, serves_grpc) in [("none", false), ("optional", false), ("require", true)] {
         let text = format!(
             "[proxy]\nnamesrvAddr = \"127.0.0.1:1\"\nremotingListenPort = 8080\n\

@@ -19,7 +19,7 @@ use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, until};
 
 /// Starts a broker whose commit log can be made to hang. Its other files are unaffected and periodic flushes are off,
-/// so any blocked disk call is a write of messages.
+/// so any blocked disk call is a write of messages. Returns the container, the fault switches and the broker's address.
 async fn start(settings: &str) -> TestResult<(TestContainer, Arc<Faults>, String)> {
     let port = free_port();
     let table = format!(

@@ -325,7 +325,8 @@ async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() 
     let (_, rest) = rest.split_once('"').ok_or("no NameServers")?;
     pair.master_config = format!("{prefix}namesrvAddr = \"{own_namesrv}\"{rest}");
     pair.restart_master(async |pair, _| {
-        // The commit is retried, because the master's last offset table may still be in flight and overwrite it.
+        // The commit is retried, because the master's last offset table may still be in flight to the slave and
+        // overwrite the committed offset.
         until("the slave has the offset that was committed to it", || async {
             commit_offset(&pair.peer, &slave, "T", "g", 4).await.unwrap();
             slave_has_offset(&pair.peer, 4).await

@@ -11,7 +11,8 @@ use mqcontainer::protocol::command::Command;
 use crate::support::process::Process;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, java_conf};
 
-/// Sends `text` to `port` and checks the response's code and a part of its remark.
+/// Sends `UPDATE_BROKER_CONFIG` with the properties in `text` to `port`. Asserts that the response has `code` and that
+/// its remark contains `remark`.
 async fn check(port: u16, text: &str, code: i32, remark: &str) {
     let update =
         Command { code: request::UPDATE_BROKER_CONFIG, body: text.as_bytes().to_vec().into(), ..Command::default() };
@@ -20,7 +21,8 @@ async fn check(port: u16, text: &str, code: i32, remark: &str) {
     assert!(response.code == code && actual.contains(remark), "{text}: {} {actual}", response.code);
 }
 
-/// Runs one of Java's start commands with the file `conf` and a NameServer.
+/// Runs the subcommand `name`, which replaces one of Java's start scripts, with the configuration file `conf` and the
+/// NameServer at `namesrv`.
 fn start(name: &str, conf: &Path, namesrv: &str) -> TestResult<Process> {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
     command.args([name, "-n", namesrv, "-c"]).arg(conf).env("HOME", conf.parent().unwrap());
@@ -94,7 +96,7 @@ async fn a_change_is_not_saved_where_it_could_affect_another_broker() -> TestRes
 }
 
 #[test]
-fn a_broker_does_not_leave_the_name_servers_of_its_proxy() -> TestResult<()> {
+fn a_broker_with_a_local_proxy_refuses_to_change_its_name_servers() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let conf = dir.path().join("a.conf");
     fs::write(&conf, java_conf("a", 10_911, &dir.path().join("a")))?;

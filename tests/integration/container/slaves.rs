@@ -134,7 +134,8 @@ async fn a_slave_syncs_metadata_and_keeps_it_when_the_master_is_removed() -> Tes
     Ok(())
 }
 
-/// Pulls from queue offset `from`. Returns the response code, the suggested broker id and the number of messages.
+/// Pulls from queue offset `from`. Returns the response code, the suggested broker id and the number of messages. A
+/// `SYSTEM_BUSY` response suggests no broker, which is reported as -1.
 async fn pull_summary(peer: &TestClient, broker: &str, topic: &str, from: i64) -> TestResult<(i32, i64, usize)> {
     let response = peer.call_any_code(broker, pull_command(topic, QueueOffset(from))).await?;
     if response.code == response::SYSTEM_BUSY {
@@ -164,7 +165,7 @@ async fn consumers_read_from_a_slave_and_are_redirected_to_its_master() -> TestR
         pull_summary(&peer, &readable_slave, "T", 0).await.is_ok_and(|actual| actual == (response::SUCCESS, 0, 3))
     })
     .await;
-    // The slave has no newer messages, so it redirects the consumer to the master, which might.
+    // The slave has no newer messages, so it redirects the consumer to the master, which might have some.
     assert_eq!(pull_summary(&peer, &readable_slave, "T", 3).await?, (response::PULL_RETRY_IMMEDIATELY, 0, 0));
     // A slave without `slaveReadEnable` only replicates and serves no pulls.
     assert_eq!(pull_summary(&peer, &backup_slave, "T", 0).await?, (response::SYSTEM_BUSY, -1, 0));

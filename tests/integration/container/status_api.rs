@@ -184,7 +184,7 @@ async fn configuration_includes_changes_made_at_run_time() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hung_broker_is_reported_and_blocks_no_list() -> TestResult<()> {
+async fn a_hung_broker_is_reported_and_does_not_block_the_list_endpoints() -> TestResult<()> {
     let (dir, a, b, faults) = (tempfile::tempdir()?, free_port(), free_port(), Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let tables = broker_table("a", a) + &broker_table("b", b);
@@ -211,7 +211,7 @@ async fn a_hung_broker_is_reported_and_blocks_no_list() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_is_an_error() -> TestResult<()> {
+async fn the_overview_reports_a_full_disk_as_an_error() -> TestResult<()> {
     let (dir, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
     faults.is_full.store(true, Ordering::SeqCst);
     let disk = FaultyDisk { dir: dir.path().join("a"), faults };

@@ -307,7 +307,7 @@ async fn lost_and_found_directories_are_left_untouched() -> TestResult<()> {
 }
 
 #[test]
-fn a_check_reads_the_certificate_of_the_proxy() -> TestResult<()> {
+fn check_reports_a_missing_proxy_certificate() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let table = format!("[proxy]\ntlsTestModeEnable = false\ntlsCertPath = {:?}\n", dir.path().join("absent.crt"));
     let (passed, stderr) = run_check(dir.path(), &table)?;

@@ -72,7 +72,7 @@ impl Fixture {
 
 /// On every kind of port, a header that cannot be parsed gets an error response, and the connection stays open.
 #[tokio::test]
-async fn an_unreadable_header_closes_the_connection_on_no_port() -> TestResult<()> {
+async fn every_port_keeps_the_connection_open_after_an_unreadable_header() -> TestResult<()> {
     let fixture = Fixture::start("").await?;
     let controller_address = [format!("127.0.0.1:{}", free_port())];
     let controller = crate::container::controllers::start(tempfile::tempdir()?, &controller_address, 0).await?;
@@ -110,6 +110,7 @@ async fn half_a_surrogate_pair_is_stored_as_a_question_mark() -> TestResult<()> 
 fn a_signature_covers_half_a_surrogate_pair_as_a_question_mark() -> TestResult<()> {
     let mut send = send_command("t", Some("KEYS\u{1}?\u{2}"), "body".into());
     Credentials { access_key: "user".into(), secret_key: Secret::new("secret") }.sign(&mut send);
+    // The header field `i` holds the message properties.
     send.ext.set("i", "KEYS\u{1}######\u{2}");
     let received = frame::decode(&mut BytesMut::from(&encode_with(&send, "######", br"\ud83d")[..]))?.unwrap();
     Ok(Signature::from_command(&received)?.verify(Some(&Secret::new("secret")))?)
@@ -136,6 +137,7 @@ async fn a_heartbeat_with_capitalized_names_registers_its_consumer() -> TestResu
 #[tokio::test]
 async fn requests_without_optional_fields_are_served() -> TestResult<()> {
     let Fixture { running, peer, broker, .. } = Fixture::start("").await?;
+    // These `SEND_MESSAGE_V2` fields are the topic, queue id, system flag, born timestamp and message flag.
     let send = [("b", "t"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
     peer.call(&broker, command(request::SEND_MESSAGE_V2, &send, "body")).await?;
     // This pull also creates the group.

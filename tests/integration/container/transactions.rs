@@ -19,6 +19,7 @@ use crate::container::fleet::{Fleet, FleetSettings, SIZE, query_offset};
 use crate::container::metrics::until_metric_is;
 use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, send_command, until};
 
+/// Settings under which a broker checks back open transactions every 200 ms and does not give up during a test.
 const FREQUENT_CHECKS: &str = "transactionTimeOut = 0\ntransactionCheckInterval = 200\ntransactionCheckMax = 100000\n";
 
 /// A producer that responds to every check-back with a commit and records the message ids that were checked.

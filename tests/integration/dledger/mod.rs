@@ -95,11 +95,12 @@ fn all_except(member: u32) -> Vec<u32> {
     ALL_MEMBERS.into_iter().filter(|other| *other != member).collect()
 }
 
+/// Returns the response code if `error` is a broker's error response, and `None` for any other error.
 fn response_code(error: &(dyn std::error::Error + 'static)) -> Option<i32> {
     error.downcast_ref::<Refused>().map(|refused| refused.code)
 }
 
-async fn survives_leader_loss(flush_disk_type: &str) -> TestResult<()> {
+async fn assert_survives_leader_loss(flush_disk_type: &str) -> TestResult<()> {
     let mut producer = Producer { peer: TestClient::new(), sent: 0, acknowledged: Vec::new() };
     let mut group = Group::new(3, &format!("flushDiskType = \"{flush_disk_type}\""))?;
     group.start_all().await?;
@@ -154,12 +155,12 @@ async fn survives_leader_loss(flush_disk_type: &str) -> TestResult<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn async_flush_group_survives_leader_loss() -> TestResult<()> {
-    survives_leader_loss("ASYNC_FLUSH").await
+    assert_survives_leader_loss("ASYNC_FLUSH").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sync_flush_group_survives_leader_loss() -> TestResult<()> {
-    survives_leader_loss("SYNC_FLUSH").await
+    assert_survives_leader_loss("SYNC_FLUSH").await
 }
 
 /// Runs an ordinary master on the store of `member`, sends the messages numbered `sends`, and checks that the queue

@@ -85,8 +85,8 @@ impl Client {
         response.unwrap()
     }
 
-    /// Makes a unary call and returns its status code. Every unary response has its status in the same field, so any of
-    /// them can be decoded as a `HeartbeatResponse`.
+    /// Makes a unary call and returns RocketMQ's status code. Every unary response has its status in the same field, so
+    /// any of them can be decoded as a `HeartbeatResponse`.
     pub async fn call_for_code(&self, method: &str, request: &impl prost::Message) -> Code {
         self.call::<HeartbeatResponse>(method, request).await.status.unwrap().code()
     }

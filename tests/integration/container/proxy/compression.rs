@@ -28,6 +28,7 @@ async fn send_compressed(client: &Client, payload: &[u8]) -> Call {
     call
 }
 
+/// Returns an encoded `SendMessageRequest` with one message whose body has `body_bytes` bytes.
 fn send_request(body_bytes: usize) -> Vec<u8> {
     SendMessageRequest { messages: vec![Message { body: vec![b'x'; body_bytes].into(), ..message("id") }] }
         .encode_to_vec()
@@ -55,7 +56,7 @@ async fn gzip_calls_are_served() {
 }
 
 #[tokio::test]
-async fn a_bad_compressed_call_fails_alone() {
+async fn an_invalid_compressed_request_fails_only_its_own_call() {
     let cluster = Cluster::with_topic("NORMAL", "grpcMaxInboundMessageSize = \"1MiB\"").await;
     let client = cluster.client("c").await;
     let valid = gzip(&send_request(10));
@@ -72,6 +73,7 @@ async fn a_bad_compressed_call_fails_alone() {
 async fn decompressed_bytes_count_against_the_memory_budget() {
     let cluster = Cluster::with_topic("NORMAL", "limits.request_bytes = \"1MiB\"").await;
     let client = cluster.client("c").await;
+    // gRPC status 8 is `RESOURCE_EXHAUSTED`.
     assert_eq!(send_compressed(&client, &gzip(&send_request(2 << 20))).await.status().await, "8");
 }
 

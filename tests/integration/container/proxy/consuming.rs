@@ -66,7 +66,7 @@ async fn a_body_compressed_by_a_remoting_producer_arrives_decompressed() {
 }
 
 #[tokio::test]
-async fn filters_are_exact() {
+async fn tag_and_sql_filters_deliver_only_matching_messages() {
     let cluster = Cluster::start(1, "enablePropertyFilter = true", "").await;
     cluster.create_topic(TOPIC, "NORMAL", 1, READ_WRITE).await;
     let client = cluster.client("c").await;
@@ -112,7 +112,7 @@ async fn a_message_that_keeps_failing_becomes_a_dead_letter() {
 }
 
 #[tokio::test]
-async fn any_group_reads_a_dead_letter_without_making_another() {
+async fn any_group_can_read_a_dead_letter_and_no_second_dead_letter_is_created() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     cluster.create_group(serde_json::json!({ "retryMaxTimes": 0 })).await;
     let (client, dlq_topic) = (cluster.client("c").await, Resource::from(&*format!("%DLQ%{GROUP}")));
@@ -130,7 +130,7 @@ async fn any_group_reads_a_dead_letter_without_making_another() {
     };
     assert_eq!(read("repair").await.body, "poison");
     // The group now reads its own dead letter, which has no attempts left. An ordered push consumer would therefore
-    // forward it to the dead letter queue on the first failure. That must not create a second dead letter.
+    // forward it to the dead letter queue on the first failure. That request must not create a second dead letter.
     let mut forward = dead_letter_request(system_properties(&read(GROUP).await).receipt_handle());
     forward.topic = Some(dlq_topic.clone());
     assert_eq!(client.call_for_code("ForwardMessageToDeadLetterQueue", &forward).await, Code::Ok);
@@ -196,7 +196,7 @@ async fn a_poll_ends_by_its_deadline() {
 }
 
 #[tokio::test]
-async fn an_await_time_below_the_minimum_works() {
+async fn a_long_polling_timeout_below_the_configured_minimum_is_honoured() {
     let proxy_settings = "grpcClientConsumerMinLongPollingTimeoutMillis = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \
          \"1h\"";
     let cluster = Cluster::start(1, "", proxy_settings).await;

@@ -201,7 +201,8 @@ async fn settings_and_lite_group_errors_match_java() {
     let text = "process client telemetryCommand failed. lite group must use LITE mode: billing";
     assert_text(&refusal(consumer_settings(ClientType::PushConsumer)).await, text);
 
-    // `action` is the number of a `LiteSubscriptionAction`: 0 is `PARTIAL_ADD`, and 99 is undefined.
+    // `action` is the number of a `LiteSubscriptionAction`: 0 is `PARTIAL_ADD`, and 99 is undefined. The Proxy
+    // tolerates 300 lite topics beyond the quota of 2, so 303 is the smallest number that it rejects.
     let sync_request = |topic: &str, topic_count: usize, action| SyncLiteSubscriptionRequest {
         topic: Some(topic.into()),
         group: Some(GROUP.into()),

@@ -31,7 +31,7 @@ fn lite_message(lite_topic: &str, body: &str) -> Message {
 }
 
 #[tokio::test]
-async fn a_lite_topic_goes_to_its_subscriber_until_another_takes_it() {
+async fn a_lite_topic_is_delivered_to_its_subscriber_until_another_client_subscribes() {
     let cluster = lite_cluster(1, "").await;
     let remote_proxy = cluster.start_proxy("").await;
     let (first, second) = (cluster.client("first").await, Client::connect(&remote_proxy, "second").await);
@@ -75,10 +75,12 @@ async fn lite_consumers_are_validated_against_their_group() {
     let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
     cluster.create_topic("other", "LITE", 1, READ_WRITE).await;
     let client = cluster.client("c").await;
+    // A consumer that is not a lite consumer gets gRPC status 3 (`INVALID_ARGUMENT`).
     assert_eq!(client.open_telemetry(consumer_settings(ClientType::PushConsumer)).await.0.status().await, "3");
     for (code, request) in [
         (Code::IllegalTopic, SyncLiteSubscriptionRequest { topic: Some("other".into()), ..subscription(&["a"]) }),
         (Code::IllegalLiteTopic, subscription(&["a b"])),
+        // The Proxy tolerates 300 lite topics beyond the quota of 2.
         (Code::LiteSubscriptionQuotaExceeded, subscription(&["a"; 303])),
         (Code::Ok, subscription(&["a"])),
     ] {
@@ -86,11 +88,12 @@ async fn lite_consumers_are_validated_against_their_group() {
     }
     client.send(lite_message("a", "m")).await;
     client.next_message(&push_poll()).await;
+    // One unacknowledged message already exceeds `maxLiteRenewNumPerChannel`.
     assert_eq!(client.receive(&push_poll()).await.0, Code::Forbidden);
 }
 
 #[tokio::test]
-async fn messages_acknowledged_at_another_proxy_count_against_no_limit() {
+async fn messages_acknowledged_at_another_proxy_no_longer_count_as_unacknowledged() {
     let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
     let other_proxy = cluster.start_proxy("").await;
     let (client, via_other_proxy) = (cluster.client("c").await, Client::connect(&other_proxy, "c").await);

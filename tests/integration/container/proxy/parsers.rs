@@ -117,6 +117,7 @@ fn a_header_is_either_extracted_for_its_stream_or_left_in_place() {
     assert!(!extracts_headers(&mut pending, 1), "trailers must not be treated as request headers");
     assert_eq!(
         (5..200).step_by(2).filter(|stream| extracts_headers(&mut pending, *stream)).count(),
+        // The limit is 64 calls, and stream 1 is still pending.
         63,
         "the number of calls with pending metadata must be bounded"
     );

@@ -91,7 +91,7 @@ async fn messages_of_a_departed_consumer_are_redelivered_to_another() {
 }
 
 #[tokio::test]
-async fn a_cancelled_poll_hides_no_message() {
+async fn a_cancelled_poll_leaves_no_message_invisible() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;
     let _telemetry = client.open_telemetry(consumer_settings(ClientType::SimpleConsumer)).await;
@@ -130,7 +130,7 @@ async fn a_receipt_is_not_reported_invalid_while_its_broker_is_offline() {
 }
 
 #[tokio::test]
-async fn a_name_server_that_hangs_or_has_just_started_hides_no_topic() {
+async fn a_topic_is_found_although_other_name_servers_hang_or_have_just_started() {
     let (cluster, empty_namesrv) = (Cluster::with_topic("NORMAL", "").await, TestContainer::start("").await.unwrap());
     let hung_namesrv = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let namesrv_setting = format!(

@@ -6,7 +6,7 @@ use super::client::*;
 use super::*;
 
 #[tokio::test]
-async fn health_follows_the_brokers() {
+async fn the_health_service_reports_serving_only_while_a_broker_serves() {
     use health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let (client, health_request) =
