@@ -11,7 +11,8 @@ fn brokers_are_used_through_a_java_namesrv() {
     }
     let directory = tempfile::tempdir().unwrap();
     let namesrv = Server::java_namesrv(java, directory.path());
-    // The Java NameServer ignores addresses for other networks, so the clients get the internal one.
+    // broker-b also has an unreachable address for clients in the network `outside`. The Java NameServer ignores such
+    // per-network addresses, so the clients get the broker's normal address.
     let with_network = Broker::replica("broker-b", 0, "networks.addresses=outside=127.0.0.1:1", directory.path());
     let brokers = vec![Broker::new("broker-a", directory.path()), with_network];
     let server = Server::native(directory.path(), brokers, Some(&namesrv.namesrv));

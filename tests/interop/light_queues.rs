@@ -43,6 +43,7 @@ struct Transcript {
 }
 
 impl Transcript {
+    /// Sends `request`, adds a line that describes the response under the label `what`, and returns the response.
     async fn record(&mut self, what: &str, request: Command) -> Command {
         let code = request.code;
         let response = self.peer.call_any_code(&self.address, request).await.unwrap();
@@ -99,6 +100,7 @@ impl Transcript {
     async fn record_consumption(&mut self, round: i64) {
         self.record("commit", lmq::commit_offset(DOOR, CLIENT, round + 1)).await;
         self.record("commit of an ordinary group", lmq::commit_offset(ANY, "readers", round + 1)).await;
+        // The system flag 5 means that the pull commits an offset (1) and carries its subscription (4).
         let commit = [("sysFlag", "5"), ("commitOffset", "2")];
         self.record("pull with a commit", with_fields(lmq::pull(ANY, CLIENT, 2 * round + 2), &commit)).await;
         let group = format!("shared-{round}");
@@ -117,6 +119,7 @@ impl Transcript {
     }
 }
 
+/// Formats the parts of a response body that must be equal on both brokers.
 fn describe_body(request_code: i32, body: &[u8]) -> String {
     let pick = |pointers: &[&str]| {
         let value: serde_json::Value = json::from_java(body).unwrap();
@@ -167,6 +170,7 @@ fn light_queues_behave_as_in_java_and_survive_a_store_swap_in_both_directions() 
     let config = format!("{CONFIG_LINES}enableLmqQuota=true\nmaxLmqConsumeQueueNum=3\n");
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let brokers = directories.each_ref().map(|directory| Broker::replica("broker-a", 0, &config, directory.path()));
+    // The stores are indexes into `directories`. In round 1, each implementation opens the store that the other wrote.
     for (round, java_store, native_store) in [(0, 0, 1), (1, 1, 0)] {
         let run = |implementation, store: usize| {
             run_round(java, implementation, directories[store].path(), &brokers[store], round)

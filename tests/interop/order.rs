@@ -5,7 +5,7 @@
 use crate::{run, server, toolchain};
 
 #[test]
-fn order_of_a_key_is_kept() {
+fn messages_with_the_same_key_are_consumed_in_order() {
     let Some(java) = toolchain::java() else { return };
     run::scenarios(java, &server::shared(java), &["orderly"]);
 }

@@ -4,9 +4,9 @@
 //! dashboard must return results.
 //!
 //! ```text
-//! container 0: NameServer, a      never stops
-//! container 1: b, e               is killed, and restarts while the port of b is in use
-//! container 2: c, slave of a      d is added; the slave and d are each removed and added again
+//! container 0: NameServer, broker a    never stops
+//! container 1: brokers b and e         is killed, and restarts while the port of b is in use
+//! container 2: broker c, slave of a    broker d is added; the slave and d are each removed and added again
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -269,6 +269,7 @@ struct Fleet {
 impl Fleet {
     fn new(dir: &Path) -> Fleet {
         let ports = |port_offsets: &[i32]| std::array::from_fn(|_| free_ports(port_offsets));
+        // An admin port also needs the port two below it, for the VIP channel.
         let (admin, http) = (ports(&[-2, 0]), ports(&[0]));
         Fleet { dir: dir.to_owned(), namesrv: free_ports(&[0]), admin, http, running: [const { None }; CONTAINERS] }
     }
@@ -328,6 +329,7 @@ struct Broker {
 
 impl Broker {
     fn new(dir: &Path, name: &str, id: u32) -> TestResult<Broker> {
+        // Also reserve the VIP channel port (-2) and the HA port (+1).
         let (port, conf) = (free_ports(&[-2, 0, 1]), dir.join(format!("{name}-{id}.conf")));
         let role = if id == 0 { "ASYNC_MASTER" } else { "SLAVE" };
         let text = format!(
@@ -368,6 +370,7 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     prometheus.until("count(rate(rocketmq_messages_in_total{topic=\"orders\"}[10s]) > 0)", 4.0).await;
     let billing = fleet.bench("consume", "orders", &["--group", "billing"])?;
     let _shipping = fleet.bench("consume", "orders", &["--group", "shipping"])?;
+    // Expect one series for each of the two consumer groups on each of the four masters.
     prometheus.until("count(rate(rocketmq_messages_out_total{topic=\"orders\"}[10s]) > 0)", 8.0).await;
 
     // Dropping the process kills it.

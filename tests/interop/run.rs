@@ -52,7 +52,7 @@ pub fn scenarios_with_default_rebalance(java: &Java, server: &Server, names: &[&
 }
 
 /// Runs scenarios with the 5.5.0 client, whose producers and consumers use `proxy` as their NameServer address. `names`
-/// is separated by spaces.
+/// lists the scenarios, separated by spaces.
 pub fn scenarios_through_proxy(java: &Java, server: &Server, proxy: &str, tls: bool, names: &str) {
     let arguments: Vec<&str> = [MESSAGE_DELAY_LEVEL, "threads=3"].into_iter().chain(names.split(' ')).collect();
     let jvm_flags = [FAST_REBALANCE, &format!("-Dinterop.proxy={proxy}"), &format!("-Dtls.enable={tls}")];

@@ -63,11 +63,13 @@ pub struct Broker {
 }
 
 impl Broker {
+    /// Returns the settings of a master whose store is in `directory`.
     pub fn new(name: &'static str, directory: &Path) -> Broker {
         Broker::replica(name, 0, "", directory)
     }
 
-    /// Returns a member of a replica group. `extra_config` is appended to its `.conf` file.
+    /// Returns the settings of the broker with the `brokerId` `id` in the group `name`. `extra_config` is appended to
+    /// its `.conf` file.
     pub fn replica(name: &'static str, id: u32, extra_config: &str, directory: &Path) -> Broker {
         let store = directory.join(format!("store-{name}-{id}"));
         Broker { name, id, port: free_ports(&[-2, 0, 1]), store, extra_config: extra_config.to_owned() }
@@ -96,6 +98,7 @@ impl Broker {
 
 /// Running servers; they are killed when this is dropped.
 pub struct Server {
+    /// The NameServer address that clients use.
     pub namesrv: String,
     pub brokers: Vec<Broker>,
     /// The address of the container's admin port, which serves `addBroker`.
@@ -183,6 +186,7 @@ impl Server {
         let temp_dir = tempfile::tempdir().unwrap();
         let directory = temp_dir.path().to_owned();
         let (text, mut port_map) = (mqcontainer::config::BUILT_IN, BTreeMap::new());
+        // Chooses a free port to replace `port`. `port_offsets` has the same meaning as in `free_ports`.
         let mut remap = |port: u16, port_offsets: &[i32]| {
             let free = free_ports(port_offsets);
             for offset in port_offsets.iter().filter(|offset| **offset >= 0) {
@@ -194,6 +198,7 @@ impl Server {
         };
         let grpc = remap(8081, &[0]);
         let (namesrv, http, container) = (remap(9876, &[0]), remap(5557, &[0]), remap(10811, &[-2, 0]));
+        // These are the brokers' ports.
         for port in [10911, 10921, 20911, 20921, 20931] {
             remap(port, &[-2, 0, 1]);
         }
@@ -280,12 +285,13 @@ impl Server {
         self.await_ready(&name, || fs::read_to_string(&log).is_ok_and(|text| text.contains("brokers serve after")));
     }
 
-    /// Starts the Java Proxy with `conf` as its `rmq-proxy.json`. It exits if its first request takes more than 3 s, as
-    /// it can in a busy JVM, and is then started again.
+    /// Starts the Java Proxy with `conf` as its `rmq-proxy.json`, in up to five attempts. The Proxy exits if its first
+    /// request takes more than 3 s, which can happen in a busy JVM.
     pub fn add_java_proxy(&mut self, java: &Java, conf: &Path) {
         for _ in 0..5 {
             let class_and_flag = ["org.apache.rocketmq.proxy.ProxyStartup", "-pc"];
             let log = self.spawn_jvm("proxy", &java.proxy_5_5_0, class_and_flag, conf);
+            // The Proxy logs "successfully" once it has started, and the other text if its first request has failed.
             let has_logged = |text| fs::read_to_string(&log).is_ok_and(|output| output.contains(text));
             self.await_ready("proxy", || has_logged("successfully") || has_logged("create system broadcast topic"));
             if has_logged("successfully") {
@@ -329,6 +335,7 @@ impl Server {
         }
     }
 
+    /// Starts a server process and returns the path of the log file that receives its output.
     fn spawn(&mut self, name: &str, mut command: Command) -> PathBuf {
         let log = self.log_file(name);
         let file = File::create(&log).unwrap();

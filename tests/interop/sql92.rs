@@ -70,7 +70,7 @@ struct ExpressionGenerator {
 
 impl ExpressionGenerator {
     /// Appends a separator and `word`, sometimes in lower case.
-    fn word(&mut self, word: &str) {
+    fn push_word(&mut self, word: &str) {
         self.text.push_str(SEPARATORS[self.rng.below(SEPARATORS.len())]);
         match self.rng.below(3) {
             0 if !word.contains('\'') => self.text.push_str(&word.to_lowercase()),
@@ -79,26 +79,27 @@ impl ExpressionGenerator {
     }
 
     /// Appends a separator and a random one of `words`.
-    fn one_of(&mut self, words: &[&str]) {
+    fn push_one_of(&mut self, words: &[&str]) {
         let word = words[self.rng.below(words.len())];
         self.text.push_str(SEPARATORS[self.rng.below(SEPARATORS.len())]);
         self.text.push_str(word);
     }
 
+    /// Appends a random operand. `depth` is the number of further nesting levels allowed.
     fn operand(&mut self, depth: usize) {
         match self.rng.below(if depth == 0 { 40 } else { 46 }) {
-            0..=22 => self.one_of(&NAMES),
-            23..=32 => self.one_of(&NUMBERS),
-            33..=38 => self.one_of(&OTHER_LITERALS),
-            39 => self.one_of(&EDGE_CASE_TOKENS),
+            0..=22 => self.push_one_of(&NAMES),
+            23..=32 => self.push_one_of(&NUMBERS),
+            33..=38 => self.push_one_of(&OTHER_LITERALS),
+            39 => self.push_one_of(&EDGE_CASE_TOKENS),
             40 => {
-                self.one_of(&["-", "+", "NOT"]);
+                self.push_one_of(&["-", "+", "NOT"]);
                 self.operand(depth - 1);
             }
             _ => {
-                self.word("(");
+                self.push_word("(");
                 self.expression(depth - 1);
-                self.word(")");
+                self.push_word(")");
             }
         }
     }
@@ -108,69 +109,69 @@ impl ExpressionGenerator {
         match self.rng.below(20) {
             0 => self.operand(depth),
             1..=3 => {
-                self.word("-");
-                self.one_of(&NUMBERS);
+                self.push_word("-");
+                self.push_one_of(&NUMBERS);
             }
-            4..=9 => self.one_of(&NUMBERS),
-            _ => self.one_of(&NAMES),
+            4..=9 => self.push_one_of(&NUMBERS),
+            _ => self.push_one_of(&NAMES),
         }
     }
 
     fn condition(&mut self, depth: usize) {
         if self.rng.permille(100) {
-            self.word("NOT");
+            self.push_word("NOT");
         }
         let negated = self.rng.permille(300);
         match self.rng.below(12) {
             0..=2 => {
                 self.operand(depth);
-                self.one_of(&["=", "<>"]);
+                self.push_one_of(&["=", "<>"]);
                 self.operand(depth);
             }
             3..=5 => {
                 self.numeric_operand(depth);
-                self.one_of(&["<", "<=", ">", ">="]);
+                self.push_one_of(&["<", "<=", ">", ">="]);
                 self.numeric_operand(depth);
             }
             6 => {
                 self.operand(depth);
-                self.word("IS");
-                self.word(if negated { "NOT NULL" } else { "NULL" });
+                self.push_word("IS");
+                self.push_word(if negated { "NOT NULL" } else { "NULL" });
             }
             7 => {
                 self.numeric_operand(depth);
-                self.word(if negated { "NOT BETWEEN" } else { "BETWEEN" });
+                self.push_word(if negated { "NOT BETWEEN" } else { "BETWEEN" });
                 self.numeric_operand(depth);
-                self.word("AND");
+                self.push_word("AND");
                 self.numeric_operand(depth);
             }
             8 => self.in_list(negated),
             9 => {
                 self.operand(depth);
-                self.word(if negated { "NOT" } else { "" });
-                self.one_of(&["CONTAINS", "STARTSWITH", "ENDSWITH"]);
-                self.one_of(&["'a'", "'1'", "''", "'''s'", "'y'", "'c'", "' '"]);
+                self.push_word(if negated { "NOT" } else { "" });
+                self.push_one_of(&["CONTAINS", "STARTSWITH", "ENDSWITH"]);
+                self.push_one_of(&["'a'", "'1'", "''", "'''s'", "'y'", "'c'", "' '"]);
             }
-            _ => self.one_of(&NAMES),
+            _ => self.push_one_of(&NAMES),
         }
     }
 
     fn in_list(&mut self, negated: bool) {
-        self.one_of(&NAMES);
-        self.word(if negated { "NOT IN" } else { "IN" });
-        self.word("(");
-        self.one_of(&["'1'", "'abc'", "'it''s'"]);
+        self.push_one_of(&NAMES);
+        self.push_word(if negated { "NOT IN" } else { "IN" });
+        self.push_word("(");
+        self.push_one_of(&["'1'", "'abc'", "'it''s'"]);
         for _ in 0..self.rng.below(7) {
-            self.word(",");
-            self.one_of(&["'5'", "'ä'", "''", "'true'", "' 7 '"]);
+            self.push_word(",");
+            self.push_one_of(&["'5'", "'ä'", "''", "'true'", "' 7 '"]);
         }
-        self.word(")");
+        self.push_word(")");
     }
 
     fn expression(&mut self, depth: usize) {
         self.condition(depth);
         while self.rng.permille(300) {
-            self.one_of(&["AND", "OR", "and", "Or"]);
+            self.push_one_of(&["AND", "OR", "and", "Or"]);
             self.condition(depth);
         }
     }
@@ -219,6 +220,8 @@ fn expressions_evaluate_as_in_java() {
     let env_number = |name: &str| std::env::var(name).ok().map(|text| text.parse().unwrap());
     let (first_seed, count) = (env_number("SQL92_SEED").unwrap_or(1), env_number("SQL92_CASES").unwrap_or(CASES));
     let cases: Vec<(String, String)> = (first_seed..first_seed + count).map(generate_case).collect();
+    // The input of the Java program `FilterAnswers` has each expression and its properties, both prefixed by their
+    // length.
     let mut bytes = Vec::new();
     for text in cases.iter().flat_map(|(expression, properties)| [expression, properties]) {
         bytes.extend(u32::try_from(text.len()).unwrap().to_be_bytes());

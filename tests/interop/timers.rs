@@ -41,6 +41,7 @@ fn timers_survive_a_store_swap_with_java() {
     for (stage, next_implementation) in
         [Implementation::Native, Implementation::Java, Implementation::Native].into_iter().enumerate()
     {
+        // The Java program `TimerSwap` tells the test when to stop the broker and when to start the next one.
         client.await_step(&format!("stop {stage}"), &[&server]);
         if next_implementation == Implementation::Native {
             await_checkpoint(&promoted, &server);
@@ -58,7 +59,8 @@ fn timers_survive_a_store_swap_with_java() {
     println!("{}", client.expect_success(&[&server]));
 }
 
-/// Waits until the broker's timer checkpoint shows that all timers due at the time of the call have been delivered.
+/// Waits until the broker's timer checkpoint shows that all timers due at the time of the call have been delivered, and
+/// that more than `RECORDS_PER_STAGE` messages of the timer topic have been processed.
 fn await_checkpoint(broker: &Broker, server: &Server) {
     let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
     let deadline = Instant::now() + Duration::from_secs(120);

@@ -19,7 +19,7 @@ fn broker(directory: &Path, extra_config: &str) -> Broker {
 }
 
 #[test]
-fn java_clients_end_transactions_and_leave_traces() {
+fn java_clients_end_transactions_and_write_message_traces() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let broker =
@@ -43,7 +43,8 @@ fn the_go_client_ends_transactions() {
     run::assert_passes(command, &server);
 }
 
-/// Each broker is killed instead of shut down. The Java broker is killed before it has written any op record.
+/// Each broker is killed instead of shut down. The Java broker is killed before it has written any op message, which
+/// marks a half message as committed or rolled back.
 #[test]
 fn open_transactions_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };

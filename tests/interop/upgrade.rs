@@ -39,6 +39,7 @@ impl Ports {
     }
 }
 
+/// Formats one entry for each container from its number and ports, and joins the entries with semicolons.
 fn join_entries(all_ports: &[Ports], entry: impl Fn(usize, &Ports) -> String) -> String {
     all_ports.iter().enumerate().map(|(number, ports)| entry(number, ports)).collect::<Vec<_>>().join(";")
 }
@@ -97,7 +98,7 @@ fn an_application_loses_nothing_while_three_containers_are_upgraded() {
         starting.into_iter().map(|starting| starting.join().ok()).collect()
     });
     let mut application = ClientProgram::java(java, servers[0].as_ref().unwrap(), "Upgrade", &[]);
-    // The application requests the upgrade of each container, and waits until the test confirms it.
+    // The application requests the upgrade of each container, and waits until the test reports that upgrade as done.
     for number in 0..CONTAINER_COUNT {
         application.await_step(&format!("container {number}"), &servers.iter().flatten().collect::<Vec<_>>());
         for server in servers.iter().flatten() {

@@ -12,7 +12,7 @@ use crate::support::{TestClient, TestResult, java_conf, until};
 fn a_broker_registers_with_the_replacement() -> TestResult<()> {
     run_isolated("interop::vanished_host::a_broker_registers_with_the_replacement", || {
         let dir = tempfile::tempdir()?;
-        let names = HostsFile::mount(dir.path())?;
+        let hosts_file = HostsFile::mount(dir.path())?;
         let start = |name: &str, text: String| -> TestResult<Process> {
             let file = dir.path().join(name);
             fs::write(&file, text)?;
@@ -21,7 +21,7 @@ fn a_broker_registers_with_the_replacement() -> TestResult<()> {
         };
         let start_namesrv = |ip: &str| {
             run_script(&format!("ip link set lo up; ip address add {ip}/32 dev lo"))?;
-            names.set(&format!("{ip} namesrv\n"))?;
+            hosts_file.set(&format!("{ip} namesrv\n"))?;
             start("namesrv.conf", format!("bindAddress={ip}\nkvConfigPath={}/kv.json\n", dir.path().display()))
         };
         let runtime = tokio::runtime::Runtime::new()?;
@@ -36,6 +36,7 @@ fn a_broker_registers_with_the_replacement() -> TestResult<()> {
         let _broker = start("broker.conf", conf)?;
         wait_for_route("198.18.0.1:9876");
 
+        // Removing the address makes the first NameServer unreachable without closing its connections.
         run_script("ip address del 198.18.0.1/32 dev lo")?;
         let _second = start_namesrv("198.18.0.2")?;
         wait_for_route("198.18.0.2:9876");

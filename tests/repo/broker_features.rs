@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::source_rules::sources;
 
-/// Directories that connect the features, and may therefore name all of them.
+/// Directories that connect the features, and may therefore refer to all of them.
 const WIRING: [&str; 3] = ["engine", "requests", "runtime"];
 
 /// Directories whose subdirectories are features. Their `mod.rs` holds the state of these features together.
 const FEATURE_GROUPS: [&str; 2] = ["ha", "scheduled"];
 
-/// Modules that any state file may refer to. The rule applies to them too, so they cannot pass on a forbidden item.
+/// Modules that any state file may refer to. They are checked like state files, so that they cannot re-export a
+/// forbidden item.
 const SHARED: [&str; 14] = [
     "engine::change_counter",
     "engine::context",
@@ -34,7 +35,7 @@ const SHARED: [&str; 14] = [
     "offsets",
 ];
 
-/// Modules that a state file may name in order to report back to the broker: a read or a background task delivers its
+/// Modules that a state file may use in order to report back to the broker: a read or a background task delivers its
 /// result as an event, through the runtime.
 const EVENT_MODULES: [&str; 2] = ["engine::event", "runtime"];
 
@@ -164,7 +165,7 @@ impl Modules {
         Some(resolved)
     }
 
-    /// Returns every forbidden reference in a state file, formatted as `module names item`.
+    /// Returns every forbidden reference in a state file, formatted as `<module> names <item>`.
     fn violations(&self) -> BTreeSet<String> {
         let mut violations = BTreeSet::new();
         for (name, module) in self.0.iter().filter(|(name, _)| is_state_module(&name[1..])) {
@@ -183,7 +184,7 @@ fn is_within(path: &[String], modules: &[&str]) -> bool {
     modules.iter().any(|module| path.starts_with(&format!("{module}::")))
 }
 
-/// Returns the feature that a module or item belongs to.
+/// Returns the feature that a module or item belongs to. `path` is relative to `broker`.
 fn feature(path: &[String]) -> Option<&[String]> {
     path.get(..if is_within(path, &FEATURE_GROUPS) { 2 } else { 1 })
 }
@@ -204,7 +205,7 @@ fn may_refer_to(state: &[String], target: &[String]) -> bool {
 }
 
 #[test]
-fn only_handlers_name_actions_the_core_or_other_features() {
+fn only_handlers_refer_to_actions_the_core_or_other_features() {
     let sources = sources("src/broker");
     let files = sources
         .iter()
@@ -219,7 +220,7 @@ fn only_handlers_name_actions_the_core_or_other_features() {
 }
 
 #[test]
-fn the_check_sees_every_way_to_name_an_item() {
+fn the_check_detects_every_way_to_refer_to_an_item() {
     let check = |file: &str, code: &str, expected: &[&str]| {
         let modules = Modules::parse([
             ("mod.rs", "pub use self::{engine::{action, core::Core as Broker}, lite::Lite};"),

@@ -265,6 +265,7 @@ impl CommandChecker {
         reason.map(|reason| format!("{command}: {reason}"))
     }
 
+    /// Returns the reason why a `cargo` command would not run, if any. `variables` are its `NAME=value` assignments.
     fn cargo_error(&self, words: &[&str], variables: &[&str]) -> Option<String> {
         let word_after =
             |name: &str| words.iter().position(|word| *word == name).and_then(|at| words.get(at + 1)).copied();

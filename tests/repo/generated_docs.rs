@@ -107,9 +107,10 @@ fn json_keys(code: &str) -> Vec<&str> {
 /// Checks the documentation of the HTTP endpoint `/brokers`. The test reads the source code, because no single response
 /// has all the fields. A name that occurs in several objects must be documented once for each of them.
 #[test]
-fn every_field_of_brokers_is_documented() {
+fn every_field_of_the_brokers_endpoint_is_documented() {
     let code: String = sources("src/container").into_iter().map(|source| source.code).collect();
     let mut written = Vec::new();
+    // Each pair has the text at the start and at the end of a function that writes part of the response.
     for (start, end) in [
         ("fn brokers(&self) -> HttpResponse {", "\n    }\n"),
         ("fn broker_json(", "\n}\n"),

@@ -1,4 +1,4 @@
-//! Checks the message that a build on another operating system ends with.
+//! Checks that a build on an operating system other than Linux fails with a single, clear error message.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests use real files and processes")]
 
 use std::fs;

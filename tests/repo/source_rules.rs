@@ -53,6 +53,7 @@ impl Source {
     }
 }
 
+/// Returns all Rust files under `dir`, which is relative to the package root, sorted by path.
 pub(crate) fn sources(dir: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pending = vec![root.join(dir)];
@@ -92,6 +93,8 @@ fn referenced_modules(code: &str) -> BTreeSet<&str> {
             modules.extend(after.split(|character| !is_name_char(character)).next());
             continue;
         };
+        // Split the list at its top-level commas and at its closing brace. The tuples update `depth` and yield whether
+        // to split.
         let mut depth = 0;
         let list = list.split(|character| match character {
             '{' => (depth += 1, false).1,
@@ -174,6 +177,7 @@ fn files_and_functions_stay_within_size_limits() {
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
+/// Returns whether `word` may precede `fn` in a signature. This includes the parts of `pub(in path)`.
 fn is_fn_qualifier(word: &str) -> bool {
     matches!(word, "" | "pub" | "async" | "const")
         || word.starts_with("pub(")

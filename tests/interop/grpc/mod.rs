@@ -27,6 +27,7 @@ fn with_a_proxy_colocated_with_brokers() {
     run(Layout::Colocated);
 }
 
+/// "Native" brokers are mqcontainer brokers.
 #[test]
 fn with_a_standalone_proxy_and_native_brokers() {
     run(Layout::StandaloneWithNative);

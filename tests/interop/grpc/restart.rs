@@ -43,6 +43,7 @@ impl Progress {
 
 type RestartScenario = fn(&ScenarioContext, &Progress);
 
+/// The name of each scenario, the languages that run it, and its function.
 const RESTART_SCENARIOS: [(&str, &[Language], RestartScenario); 3] = [
     ("restart", &Language::ALL, nothing_is_lost),
     // Only Java and Node run this scenario. Check-backs arrive on the telemetry stream, which the other client
@@ -51,6 +52,7 @@ const RESTART_SCENARIOS: [(&str, &[Language], RestartScenario); 3] = [
     ("restart-lite", ALL_EXCEPT_RUST, a_lite_subscriber_continues),
 ];
 
+/// Runs `RESTART_SCENARIOS` in each language concurrently, and kills and restarts the Proxy once while they run.
 pub fn under_load(deployment: &Deployment, programs: &[ClientProcess]) {
     let runs = programs.iter().flat_map(|program| {
         let supported = RESTART_SCENARIOS.into_iter().filter(|(_, languages, _)| languages.contains(&program.language));
@@ -96,13 +98,14 @@ fn nothing_is_lost(context: &ScenarioContext, progress: &Progress) {
     eventually("an ack with a receipt handle from before the restart", || {
         holder.try_run("ack", &[("id", &held["id"])]).ok()
     });
+    // The push consumer, if there is one, must also receive every message whose send was acknowledged.
     while let Some(push) = push.as_ref().filter(|_| !acknowledged.is_empty()) {
         acknowledged.remove(&push.await_callbacks(1)[0]["id"]);
     }
 }
 
-/// The new Proxy must deliver check-backs to the producer, even though no send after the restart announces that
-/// producer.
+/// The restarted Proxy must deliver transaction check-backs to the producer, even though the producer does not make
+/// itself known with another send.
 fn a_producer_receives_check_backs(context: &ScenarioContext, progress: &Progress) {
     let (producer, consumer) = (context.producer("TRANSACTION"), context.consumer("simple", "simple", &[]));
     progress.wait_for_all_started();

@@ -2,7 +2,8 @@
 //! message that would have arrived after it.
 //!
 //! In the arguments of a send, `order` is the message group, `at` is the delivery time in seconds since the Unix epoch,
-//! `lite` is the lite topic and `color` is a user property.
+//! `lite` is the lite topic and `color` is a user property. The listener of a push consumer reports a failure for each
+//! message whose body starts with "fail". Invisible times are in seconds.
 
 use std::collections::BTreeSet;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -23,8 +24,9 @@ pub const ALL_EXCEPT_RUST: &[Language] = &[Java, Go, Python, Node];
 
 type Scenario = fn(&ScenarioContext);
 
+/// The name of each scenario, the languages that run it, and its function.
 pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
-    ("fields", ALL, fields),
+    ("fields", ALL, message_fields),
     ("filters", ALL, filters),
     ("order", ALL, order),
     ("delay", ALL, delay),
@@ -94,6 +96,7 @@ impl<'a> ScenarioContext<'a> {
         consumer
     }
 
+    /// Creates a consumer group with the settings in `group`, and starts a consumer of the type `kind` in it.
     fn consumer_in_group(&self, kind: &str, group: SubscriptionGroupConfig) -> Client<'a> {
         self.deployment.create_group(&SubscriptionGroupConfig { group_name: self.name.clone(), ..group });
         self.program.client(kind, &self.name, &[("group", &self.name)])
@@ -113,7 +116,7 @@ fn now_secs() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-fn fields(context: &ScenarioContext) {
+fn message_fields(context: &ScenarioContext) {
     let (producer, consumer) = (context.multi_broker_producer("NORMAL"), context.simple_consumer());
     let args = [("tag", "paid"), ("key", "order-17"), ("color", "grün 绿")];
     for body in ["größer 大".to_owned(), "0123456789abcdef".repeat(65_536)] {
@@ -312,14 +315,15 @@ fn consume_timeout(context: &ScenarioContext) {
 }
 
 fn lite_push(context: &ScenarioContext) {
-    lite(context, "lite-push", |consumer| consumer.await_callbacks(2));
+    check_lite_subscription(context, "lite-push", |consumer| consumer.await_callbacks(2));
 }
 
 fn lite_simple(context: &ScenarioContext) {
-    lite(context, "lite-simple", |consumer| consumer.consume(2));
+    check_lite_subscription(context, "lite-simple", |consumer| consumer.consume(2));
 }
 
-fn lite(context: &ScenarioContext, kind: &str, receive_two: fn(&Client) -> Vec<Fields>) {
+/// Sends to two lite topics, and checks that a consumer of the type `kind` receives only the one that it subscribed to.
+fn check_lite_subscription(context: &ScenarioContext, kind: &str, receive_two: fn(&Client) -> Vec<Fields>) {
     let (producer, consumer) = (context.multi_broker_producer("LITE"), context.lite_subscriber(kind, "mine"));
     for (lite_topic, body) in [("other", "0"), ("mine", "1"), ("other", "2"), ("mine", "3")] {
         producer.send(body, &[("lite", lite_topic)]);

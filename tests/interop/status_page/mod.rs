@@ -124,7 +124,7 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
         broker_table("b", b)
     );
     let running = TestContainer::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
-    let (listener, (open_relay, is_open)) = (TcpListener::bind("127.0.0.1:0").await?, watch::channel(true));
+    let (listener, (relay_is_open, is_open)) = (TcpListener::bind("127.0.0.1:0").await?, watch::channel(true));
     let slave_settings =
         format!("brokerId = 1\nbrokerRole = \"SLAVE\"\nhaMasterAddress = \"{}\"\n", listener.local_addr()?);
     // The master's HA port is its client port plus one.
@@ -141,10 +141,10 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
     browser.check("failedBroker", json!("DefaultCluster_b_0"));
     faults.syncs_fail.store(false, Ordering::SeqCst);
 
-    open_relay.send(false)?;
+    relay_is_open.send(false)?;
     peer.send(&a, "orders", &"x".repeat(1 << 20)).await?;
     browser.check("slaveBehind", json!("1.0 MiB"));
-    open_relay.send(true)?;
+    relay_is_open.send(true)?;
     browser.check("healthy", json!("2 of 2 brokers serving"));
 
     let consumer = json!({ "groupName": "billing", "subscriptionDataSet": [{ "topic": "orders", "subString": "*" }] });

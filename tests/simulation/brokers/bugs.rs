@@ -35,7 +35,7 @@ pub enum Bug {
     SkipPreOnlineComparison,
     /// A pre-online master accepts followers before it leads, so they truncate their logs to match its log.
     AcceptFollowersEarly,
-    /// A follower does not keep a copy of (quarantine) the part of its log that it truncates.
+    /// A follower truncates its log without first quarantining (keeping a copy of) the removed data.
     SkipQuarantine,
     /// A follower rejects records that have a CRC property which does not match the record.
     RejectUnusualProperties,

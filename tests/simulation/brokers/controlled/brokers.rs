@@ -58,6 +58,7 @@ impl RunningBroker {
 }
 
 impl Broker {
+    /// Creates the brokers of all groups of the scenario, none of them running yet.
     pub fn from_scenario(scenario: &Scenario, rng: &mut SimRng) -> Vec<Broker> {
         let addresses: Vec<String> = (0..scenario.controllers).map(controllers::address).collect();
         let Scenario { heartbeat_timeout: timeout, all_ack, min_in_sync, .. } = scenario;
@@ -153,6 +154,7 @@ impl World {
         self.wake(broker, delay_millis);
     }
 
+    /// Delivers a request to a running broker. `reply` is called with the response.
     pub fn request_broker(&mut self, broker: usize, command: Command, reply: Reply) {
         let id = RequestId(self.next_id());
         self.running_broker(broker).replies.insert(id, reply);
@@ -160,6 +162,7 @@ impl World {
         self.push_broker_input(broker, Input::Event(Event::Request { id, client, command }));
     }
 
+    /// Runs one turn of a broker, checks the invariants and executes the turn's actions and disk jobs.
     pub fn broker_turn(&mut self, broker: usize) {
         let (now, mut effects) = (self.clock(broker), TurnEffects::default());
         let RunningBroker { machine, inputs, links, .. } = self.running_broker(broker);
@@ -202,7 +205,7 @@ impl World {
                 )
             }
             Action::CallPeer { address, command, timeout_millis, then } => {
-                self.call_member(broker, (&address, command, timeout_millis.cast_signed()), then);
+                self.call_peer(broker, (&address, command, timeout_millis.cast_signed()), then);
             }
             Action::FollowMaster { term, master } => self.follow(broker, master.address.map(|address| (term, address))),
             Action::SaveEpochs { content } => {
@@ -234,7 +237,7 @@ impl World {
 
     /// Sends a broker's request to another process. `then` identifies the call in the event that reports its result. An
     /// injected bug may change the request or forge the response.
-    fn call_member(&mut self, broker: usize, (address, mut command, timeout): (&str, Command, i64), then: AfterCall) {
+    fn call_peer(&mut self, broker: usize, (address, mut command, timeout): (&str, Command, i64), then: AfterCall) {
         let on_result = move |world: &mut World, response: Option<Command>| {
             let response = response.ok_or_else(|| "no response".to_owned());
             world.push_broker_input(broker, Input::Event(Event::CallCompleted { then, response }));

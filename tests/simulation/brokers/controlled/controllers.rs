@@ -62,6 +62,7 @@ impl World {
         self.wake(process, 1);
     }
 
+    /// Delivers a request to a Controller. `reply` is called with the response.
     pub fn request_controller(&mut self, process: usize, connection: u64, command: Command, reply: Reply) {
         self.push_controller_input(process, Input::Request { connection, command, reply });
     }

@@ -10,17 +10,21 @@ use crate::disk::{Crash, SimRng};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
+    /// A process is killed, while its host keeps running.
     Kill,
     /// A host loses power, which stops all of its processes.
     PowerLoss,
     /// Most hosts lose power at the same time.
     Blackout,
+    /// All Controllers are killed at the same time.
     KillControllers,
     /// A process is paused for a while, as by SIGSTOP.
     Suspend,
     /// The connections of a process close, but the process keeps running.
     Disconnect,
+    /// Traffic between two hosts is blocked in one direction.
     PartitionOneWay,
+    /// All traffic to and from a host is blocked.
     Isolate,
     BlockOutbound,
     BlockInbound,
@@ -133,6 +137,7 @@ impl Scenario {
 }
 
 impl World {
+    /// Injects one random fault and schedules the next one, until the fault phase ends.
     pub fn inject_faults(&mut self) {
         if !self.is_fault_phase() {
             return;
@@ -278,6 +283,7 @@ impl World {
         self.start_within(process, max_delay);
     }
 
+    /// Schedules the start of a process after a random delay of up to about `millis` milliseconds.
     pub fn start_within(&mut self, process: usize, millis: u64) {
         let pause = 10 + self.random_below(millis);
         self.schedule(pause, move |world| world.start(process));

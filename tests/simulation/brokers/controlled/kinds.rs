@@ -49,6 +49,7 @@ impl World {
         let on_response = move |world: &mut World, response: Command| {
             let Some(stored) = SendResponse::decode(&response.ext).ok().filter(|_| response.code == 0) else { return };
             expected.borrow_mut().extend((!is_rolled_back(number)).then_some(number));
+            // The producer ends most transactions itself, and leaves the rest to check-backs.
             if !is_timer(number) && world.rng.percent(60) {
                 world.end_transaction(number, (stored.queue_offset, message_id::decode(stored.msg_id).unwrap().1));
             }

@@ -303,9 +303,9 @@ impl World {
         follower.set_term(Some(term));
         *up = Some(Uplink { id, to, term, stage: Stage::Open });
         let hello = follower.on_connected(now, log);
-        let to_replica =
+        let new_identity =
             if log.controller_mode.unwrap().is_learner { FollowerIdentity::Learner } else { FollowerIdentity::Broker };
-        self.send_link_message(broker, (to, id), LinkMessage::Hello(hello, to_replica(hello.broker)));
+        self.send_link_message(broker, (to, id), LinkMessage::Hello(hello, new_identity(hello.broker)));
     }
 
     /// Long-polls the master's metadata versions for as long as the link is open. The slave claims to have each version

@@ -43,7 +43,8 @@ fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &HighestOffsets) {
 }
 
 impl World {
-    /// Copies the master's consumer offsets to the slaves of group 0. If `stale` is set, the copy has the injected bug.
+    /// Copies the master's consumer offsets to the slaves of group 0. If `stale` is set, `keep_stale_offsets` alters
+    /// each copy.
     fn sync_offsets_to_slaves(&mut self, master: usize, stale: Option<HighestOffsets>) {
         let on_offsets = move |world: &mut World, response: Command| {
             let is_slave = |broker: &usize| *broker != master && world.brokers[*broker].group == 0;

@@ -59,6 +59,7 @@ type ProcessRef = (usize, u64);
 /// State common to broker and Controller processes. In `World::processes`, the brokers precede the Controllers.
 #[derive(Default)]
 struct Process {
+    /// Index of the machine that runs the process. Power failures and partitions affect whole hosts.
     host: usize,
     address: String,
     /// Counter that is incremented at every start and every exit of the process.
@@ -75,7 +76,7 @@ struct Process {
 }
 
 struct World {
-    /// Whether some of the producers' messages list light message queues.
+    /// Whether some of the producers' messages are also dispatched to light message queues.
     uses_light_queues: bool,
     rng: SimRng,
     scenario: Scenario,
@@ -132,9 +133,12 @@ impl World {
         let mut rng = SimRng::new(seed);
         let scenario = Scenario::new(&mut rng).tuned_for_bug(bug);
         let (brokers, controllers) = (Broker::from_scenario(&scenario, &mut rng), Controller::from_scenario(&scenario));
-        let first_host = if scenario.shares_hosts { 0 } else { brokers.len() };
-        let hosts =
-            brokers.iter().map(|broker| broker.index_in_group).chain(first_host..first_host + controllers.len());
+        let first_controller_host = if scenario.shares_hosts { 0 } else { brokers.len() };
+        let hosts = brokers
+            .iter()
+            .map(|broker| broker.index_in_group)
+            .chain(first_controller_host..first_controller_host + controllers.len());
+        // Each process's clock runs up to 3% fast or slow.
         let process = |host| Process { host, clock_rate: 970 + rng.below(61).cast_signed(), ..Process::default() };
         let processes: Vec<Process> = hosts.map(process).collect();
         let (event_queue, network, oracle, coverage) = Default::default();

@@ -1,4 +1,4 @@
-//! Producer load and invariant checks. The invariants are:
+//! Producer load and invariant checks of the Controller-mode simulation. The invariants are:
 //!
 //! - Each epoch has one master, in one incarnation (one run of its process). No two brokers of a group accept writes at
 //!   the same time.
@@ -216,6 +216,7 @@ impl World {
         if status.role == ReplicaRole::Fenced {
             self.record_coverage("masters fenced");
         }
+        // `Some(None)` means that this broker is the first master seen for its epoch, and `None` that it is no master.
         match is_master.then(|| self.oracle.masters.insert((group, status.epoch), process_ref)) {
             Some(Some(known)) => assert_eq!(known, process_ref, "two masters of epoch {}", status.epoch),
             Some(None) => {

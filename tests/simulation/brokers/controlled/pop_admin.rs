@@ -38,6 +38,8 @@ fn parse_table(code: i32, body: &[u8]) -> FetchedTable {
 }
 
 impl World {
+    /// Copies the master's topics, groups and consumer offsets to the running slaves of group 0, and advances the
+    /// simulation until the master has handled the requests for them.
     fn sync_metadata_to_slaves(&mut self, master: usize) {
         use request::{GET_ALL_CONSUMER_OFFSET, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG};
         for code in [GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_CONSUMER_OFFSET] {
@@ -128,6 +130,6 @@ fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
 /// In these seeds, a slave becomes master before it has dispatched the last messages of a topic and the record that
 /// marks the topic's deletion.
 #[test]
-fn a_topic_created_again_after_a_failover_counts_from_zero() {
+fn a_topic_created_again_after_a_failover_starts_at_offset_zero() {
     assert_eq!([100_068, 100_078].map(|seed| run(seed).err()), [None, None]);
 }

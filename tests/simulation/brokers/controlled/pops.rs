@@ -12,8 +12,8 @@ use crate::brokers::pops::run_seeds;
 /// Number of seeds that run by default.
 const SEEDS: u64 = 4;
 
-/// Runs the scenario with index `number` and checks the consumers' invariants. Returns the consumers for their
-/// statistics.
+/// Runs one seed, the `number`th of those whose scenario never loses acknowledged writes, and checks the consumers'
+/// invariants. Returns the consumers for their statistics.
 fn run(number: u64) -> Result<Consumers, String> {
     let (mut world, seed) = World::durable_with_faults(number);
     world.is_tracing = std::env::var("SIM_SEED").is_ok();

@@ -29,7 +29,7 @@ pub struct InjectionState {
     pending_changes: BTreeSet<RequestId>,
     /// Requests that got a premature response.
     responded_early: BTreeSet<RequestId>,
-    /// Actions produced by send requests that were handled before their turn.
+    /// Actions of the send requests that `Bug::AcceptSendBeforeTurn` handled on arrival instead of in the next turn.
     early_actions: Vec<Action>,
 }
 
@@ -47,6 +47,8 @@ impl RunningBroker {
         let (core, store) = (&mut self.machine.core, &mut self.machine.store);
         match (bug, input) {
             (Bug::SkipQueueEndsQuery, Input::Replication(link_event)) => {
+                // Write the first frame directly to the empty store, so that the member never asks the leader for the
+                // end offsets of its queues.
                 if let LinkEvent::Received { at, bytes, term, .. } = &link_event
                     && core.ha.is_following_in(*term)
                     && at.0 > 0

@@ -31,8 +31,8 @@ use crate::light_queues;
 
 pub const TOPIC: &str = "T";
 pub const QUEUES: usize = 3;
-/// The queue that stays idle. It gets one in `QUIET_QUEUE_ONE_IN` messages before the simulated time `QUIET_FROM` (in
-/// milliseconds) and after the fault phase, and none in between.
+/// The queue that stays idle: it gets no messages from the simulated time `QUIET_FROM` (in milliseconds) until the end
+/// of the fault phase. At other times, it gets one in `QUIET_QUEUE_ONE_IN` messages.
 const QUIET_QUEUE: i32 = 2;
 const QUIET_QUEUE_ONE_IN: u64 = 10;
 const QUIET_FROM: i64 = 1_200;
@@ -58,7 +58,8 @@ pub enum RequestKind {
     CreateTopic,
     /// A change to a topic or group, or a send that may create the topic. `number` counts such changes.
     ChangeMetadata { name: String, number: u64 },
-    /// A query for the configuration of a topic or group.
+    /// A query for the configuration of a topic or group. With `is_leader`, the response is checked against the history
+    /// of changes. Otherwise it is only recorded, to compare the members at the end of the run.
     QueryMetadata { name: String, is_leader: bool },
     /// An operator's `updateBrokerConfig` request.
     UpdateConfig,
@@ -75,7 +76,7 @@ pub enum RequestKind {
 struct Producer {
     sequence: u64,
     /// Member that gets the next send. This is usually the member that acknowledged the previous one.
-    leader: usize,
+    target: usize,
     is_waiting: bool,
 }
 
@@ -110,7 +111,7 @@ impl Clients {
     pub fn new() -> Clients {
         let queue = |consumer: usize| i32::try_from(consumer % QUEUES).unwrap();
         Clients {
-            producers: (0..PRODUCERS).map(|_| Producer { sequence: 0, leader: 0, is_waiting: false }).collect(),
+            producers: (0..PRODUCERS).map(|_| Producer { sequence: 0, target: 0, is_waiting: false }).collect(),
             consumers: (0..CONSUMERS)
                 .map(|consumer| Consumer { queue: queue(consumer), next: 0, is_waiting: false })
                 .collect(),
@@ -123,8 +124,8 @@ impl Clients {
 }
 
 impl Clients {
-    /// Returns the queue offset at which a pull response must start. Messages that expired during the read may be
-    /// skipped. `log_start` is the current start of the responding member's commit log.
+    /// Returns the queue offset at which the response `body` to a pull at offset `from` must start. Messages that
+    /// expired during the read may be skipped. `log_start` is the current start of the responding member's commit log.
     fn first_unexpired_offset(&self, queue: i32, from: i64, body: &[u8], log_start: i64) -> i64 {
         let first = records(body, BodyCrc::Trust).next().and_then(Result::ok);
         let first = first.map_or(from, |record| record.queue_offset.0);
@@ -138,7 +139,7 @@ impl Clients {
 
     /// Returns the member that gets the producer's next send.
     pub fn producer_target(&self, producer: usize) -> usize {
-        self.producers[producer].leader
+        self.producers[producer].target
     }
 }
 
@@ -181,15 +182,16 @@ impl World {
             return;
         }
         if self.rng.percent(20) {
-            self.clients.producers[producer].leader = self.random_member();
+            self.clients.producers[producer].target = self.random_member();
         }
-        let member = self.clients.producers[producer].leader;
+        let member = self.clients.producers[producer].target;
         let max_padding = if self.rng.percent(10) { 2_000 } else { 200 };
         let padding = self.random_below(max_padding);
         let uses_quiet_queue = self.now < QUIET_FROM || !self.is_fault_phase;
         let queue = if uses_quiet_queue && self.rng.below(QUIET_QUEUE_ONE_IN) == 0 {
             QUIET_QUEUE
         } else {
+            // The idle queue is the last one, so this selects one of the others.
             i32::try_from(producer).unwrap() % QUIET_QUEUE
         };
         let client = &mut self.clients.producers[producer];
@@ -244,7 +246,7 @@ impl World {
 
     fn retry_send(&mut self, producer: usize) {
         self.clients.producers[producer].is_waiting = false;
-        self.clients.producers[producer].leader = self.random_member();
+        self.clients.producers[producer].target = self.random_member();
         let pause = 20 + self.random_below(60);
         self.schedule(pause, SimEvent::Send { producer });
     }
@@ -342,7 +344,7 @@ impl World {
         client.is_waiting = false;
         match response.code {
             response::SUCCESS => {
-                client.leader = member;
+                client.target = member;
                 let header = SendResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let position = message_id::decode(header.msg_id).map(|(_, physical_offset)| physical_offset.0);
                 let physical_offset = position.ok_or("the send response has no commit log offset")?;
@@ -354,7 +356,7 @@ impl World {
             _ => {
                 let is_full = response.remark.as_ref().is_some_and(|remark| remark.contains("full"));
                 self.coverage.record(if is_full { "appends refused by a full disk" } else { "messages refused" });
-                self.clients.producers[producer].leader = self.random_member();
+                self.clients.producers[producer].target = self.random_member();
             }
         }
         let pause = 3 + self.random_below(40);

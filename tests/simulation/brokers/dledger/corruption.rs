@@ -23,7 +23,7 @@ const NEWEST_RECORDS: usize = 3;
 
 /// Byte positions that the store rewrites to mark a record as corrupt: the CRC, the system flags and the prepared
 /// transaction offset.
-const REPAIRED_BYTES: [usize; 16] = [8, 9, 10, 11, 36, 37, 38, 39, 76, 77, 78, 79, 80, 81, 82, 83];
+const CORRUPTION_MARK_BYTES: [usize; 16] = [8, 9, 10, 11, 36, 37, 38, 39, 76, 77, 78, 79, 80, 81, 82, 83];
 
 /// A record that was corrupted on one member.
 struct CorruptRecord {
@@ -83,7 +83,7 @@ impl Corruption {
         let corrupt =
             self.corrupt.as_ref().filter(|corrupt| corrupt.range.start == at && corrupt.range.len() <= stored.len())?;
         let flipped_bits = corrupt.original.iter().zip(stored).enumerate().map(|(index, (sent, stored))| {
-            match REPAIRED_BYTES.contains(&index) {
+            match CORRUPTION_MARK_BYTES.contains(&index) {
                 true => 0,
                 false => (sent ^ stored).count_ones(),
             }
@@ -99,10 +99,10 @@ impl Corruption {
 
 /// Returns whether the corruption can be detected from the record and its position alone.
 fn is_detectable(record: &[u8], at: usize) -> bool {
-    let is_harmful = |c: char| c == '/' || c == '\\' || c.is_control();
+    let is_invalid_in_topic = |c: char| c == '/' || c == '\\' || c.is_control();
     RecordView::parse(record, BodyCrc::Check).map_or(true, |found| {
         let is_intact = found.bytes.len() == record.len() && usize::try_from(found.physical_offset.0) == Ok(at);
-        !is_intact || found.topic.contains(is_harmful)
+        !is_intact || found.topic.contains(is_invalid_in_topic)
     })
 }
 
@@ -126,6 +126,7 @@ impl World {
             if self.rng.percent(NEWEST_PERCENT) { records.len().saturating_sub(NEWEST_RECORDS) } else { 0 };
         let index =
             first_candidate + usize::try_from(self.rng.below((records.len() - first_candidate) as u64)).unwrap();
+        // `base` is the commit log offset at which `file` starts, and `range` is the record's position within the file.
         let (file, base, range) = records[index].clone();
         let byte_offset = range.start + usize::try_from(self.rng.below(range.len() as u64)).unwrap();
         let bit = u8::try_from(self.rng.below(8)).unwrap();

@@ -24,7 +24,7 @@ impl World {
     /// loss of this member's data, only the process crashes.
     pub(super) fn lose_power(&mut self, member: usize) {
         // A disk is replaced only in scenarios without membership changes, and only after every member has saved a
-        // membership from a leader.
+        // membership (the list of voters and learners) from a leader.
         let replaces_disk =
             self.loss_rng.percent(25) && self.scenario.reconfiguration_pause.is_none() && self.all_know_membership();
         // If the member is already down, or uses SYNC_FLUSH and keeps its disk, cut the power without further checks.
@@ -51,7 +51,7 @@ impl World {
     /// voters must still have all data afterwards.
     pub(super) fn may_lose_data(&self, candidate: usize) -> bool {
         // Allow no loss once a record has been corrupted on one member, nor in a scenario in which an operator replaces
-        // all disks in turn.
+        // all disks one after another.
         if self.corruption.has_occurred() || self.scenario.replaces_disks {
             return false;
         }

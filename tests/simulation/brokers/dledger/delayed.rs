@@ -24,8 +24,8 @@ use crate::brokers::invariants::delay_bounds;
 pub const TOPIC: &str = "D";
 /// `messageDelayLevel`, in milliseconds.
 const LEVEL_DELAYS_MILLIS: [i64; 2] = [1_000, 2_000];
-/// Maximum lateness after the faults have healed. It allows for the store's check every 10 s whether a full disk has
-/// space again, the one-second pause of a delay level after a failure, and a leader election.
+/// Maximum lateness after the faults have healed. It covers three waits: up to 10 s until the store notices that a full
+/// disk has space again, the one-second pause of a delay level after a failure, and a leader election.
 const MAX_LATENESS_MILLIS: i64 = 15_000;
 /// A send that is not acknowledged within this time is assumed never to be acknowledged.
 const RESPONSE_TIMEOUT_MILLIS: i64 = 3_000;
@@ -73,7 +73,7 @@ impl DelayedMessages {
         self.waiting.values().filter(is_pending).map(|message| message.at).min()
     }
 
-    /// Stops tracking the messages whose delivery to the real topic has been committed.
+    /// Stops tracking the messages whose delivery to `TOPIC` is in `log`, the committed part of the commit log.
     pub fn scan_committed(&mut self, log: &[u8]) {
         let segment = usize::try_from(SEGMENT_BYTES).unwrap();
         while let Ok(header) = RecordHeader::parse(log.get(self.scanned_to..).unwrap_or_default()) {

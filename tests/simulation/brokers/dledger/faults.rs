@@ -145,8 +145,8 @@ impl World {
         }
     }
 
-    /// Notifies the reachable members that a process has exited. In production they learn this when its host refuses
-    /// new connections.
+    /// Notifies the reachable members that a process has exited. In production they learn this when the process's
+    /// host refuses new connections.
     fn announce_process_exit(&mut self, exited: usize, exited_incarnation: u64) {
         for member in (0..self.nodes.len()).filter(|member| *member != exited) {
             let is_blocked = |direction: &(usize, usize)| {
@@ -170,7 +170,7 @@ impl World {
         self.push_input(member, Input::Event(Event::Raft(exit_event)));
     }
 
-    /// Clears all disk faults, as if the disk were swapped for one with the same content or space were freed.
+    /// Ends the write failures, fsync failures and space limit of the member's disk. Its content is unchanged.
     pub(super) fn repair_disk(&mut self, member: usize) {
         let disk = &self.nodes[member].disk;
         disk.fail_writes(0);

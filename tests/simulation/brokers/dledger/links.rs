@@ -58,6 +58,7 @@ impl Link {
 }
 
 impl World {
+    /// Sends a message on the link `id`: to the leader if `to_leader` is true, and otherwise to the follower.
     fn send_link_message(&mut self, id: u64, to_leader: bool, message: LinkMessage) {
         let now = self.now;
         let latency = 1 + self.random_below(6);
@@ -298,8 +299,10 @@ impl World {
     /// Runs the follower's end of the link and returns its next deadline.
     fn run_follower(&mut self, member: usize) -> Moment {
         let never = Moment(i64::MAX);
+        // Take at most four steps. If work remains after them, the returned deadline is only 1 ms away.
         for _ in 0..4 {
             let now = self.steady(member);
+            // The follower's task may notice a new leader late, and use its link to the former leader until then.
             let detects_change =
                 self.rng.percent(if self.is_fault_phase { self.scenario.stale_link_detection_percent } else { 70 });
             let Some(running) = &mut self.nodes[member].running else { return never };
@@ -379,7 +382,7 @@ impl World {
     }
 }
 
-/// Resets the follower's link state. Returns a disconnect event for the broker if it had been notified of the link.
+/// Resets the follower's link state. Returns a disconnect event if the broker had been told that the link was open.
 fn reset_link(running: &mut RunningBroker, now: Moment) -> Option<Input> {
     running.follower.on_disconnected(now);
     (running.link, running.handshake) = (None, None);

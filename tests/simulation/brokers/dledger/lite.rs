@@ -66,6 +66,7 @@ fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     // known. Exclude the faults that break these assumptions.
     world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
     let mut clients = Clients::new(seed, bug);
+    // In every third seed, the clients also delete the parent topic and the consumer group.
     clients.deletes = seed % 3 == 2;
     world.lite = Some(clients);
     world.schedule(500, SimEvent::Lite);

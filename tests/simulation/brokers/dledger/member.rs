@@ -32,7 +32,7 @@ const HEARTBEAT_MILLIS: i64 = 50;
 /// The range from which election timeouts are drawn.
 const ELECTION_MILLIS: (i64, i64) = (300, 600);
 /// Request port of member 0. Each further member listens ten ports higher.
-const PORT: usize = 10_911;
+const FIRST_PORT: usize = 10_911;
 
 /// State of a follower's handshake, which must complete before log data is replicated.
 pub struct Handshake {
@@ -56,12 +56,13 @@ pub struct RunningBroker {
     pub incarnation: u64,
     pub config: Arc<Broker>,
     pub machine: Machine,
-    /// Inputs queued for the next turn. `requests_waiting` counts the requests among them.
+    /// Inputs queued for the next turn.
     pub inputs: Inputs,
+    /// Number of requests among `inputs`.
     pub requests_waiting: usize,
-    /// Log state as published to the replication tasks. `replication_status` tells the container how far the member has
-    /// caught up with its leader.
+    /// Log state as published to the replication tasks.
     pub log: LogState,
+    /// How far the member has caught up with its leader, as reported to the container.
     pub replication_status: Option<CatchUpStatus>,
     last_request_id: u64,
     pub follower: Follower,
@@ -88,8 +89,9 @@ pub struct RunningBroker {
     pub membership_id: MembershipId,
     /// Voters at the previous invariant check.
     pub voters: Vec<usize>,
-    /// The bug injected into this run, if any. `injection` is the state that the bug keeps between turns.
+    /// The bug injected into this run, if any.
     pub(super) bug: Option<Bug>,
+    /// The state that the injected bug keeps between turns.
     pub(super) injection: InjectionState,
 }
 
@@ -101,12 +103,12 @@ pub fn peers(members: impl Iterator<Item = usize>) -> String {
 
 /// Returns the index of the member that listens for requests at `address`.
 pub fn member_at(address: SocketAddr) -> usize {
-    (usize::from(address.port()) - PORT) / 10
+    (usize::from(address.port()) - FIRST_PORT) / 10
 }
 
 /// Returns the address at which a member listens for requests.
 pub fn address(member: usize) -> SocketAddr {
-    ([127, 0, 0, 1], u16::try_from(PORT + 10 * member).unwrap()).into()
+    ([127, 0, 0, 1], u16::try_from(FIRST_PORT + 10 * member).unwrap()).into()
 }
 
 /// Builds the configuration of the member with index `me` in the group named `g`.

@@ -131,7 +131,8 @@ impl World {
         self.coverage.record(if is_deleted { "deletions acknowledged" } else { "metadata changes acknowledged" });
     }
 
-    /// Queries a leader that may accept writes for a random topic or group. A new leader is queried for all of them.
+    /// Queries the configuration of a random topic or group, at a leader that may accept writes. A new leader is
+    /// queried for all topics and groups.
     pub(super) fn query_leader_metadata(&mut self) {
         if self.is_load_finished() {
             return;
@@ -149,6 +150,7 @@ impl World {
         self.query_metadata(leader, name, true);
     }
 
+    /// Identifies a period of leadership by the member's index, incarnation and term.
     fn leadership_id(&self, member: usize) -> Option<(usize, u64, i32)> {
         let running = self.nodes[member].running.as_ref()?;
         Some((member, running.incarnation, running.machine.core.ha.dledger_member()?.term().0))
