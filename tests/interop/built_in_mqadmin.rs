@@ -131,6 +131,7 @@ fn normalize(command: &str, output: &str) -> Vec<String> {
             // The length of an id depends on the sender's IP version.
             *line = format!("{receipt}{}", mask(id.get(..49).unwrap_or(id)));
         } else if command.starts_with("clusterList -n") {
+            // The first 94 characters of a row identify the broker, and the rest reports its load.
             let (broker, load) = line.split_at(line.len().min(94));
             // A rate can gain a digit, which then takes the place of a space.
             *line = format!("{broker}{}", mask(load).replace(' ', "9"));

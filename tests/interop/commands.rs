@@ -67,6 +67,7 @@ fn users_reach_a_java_slave_and_java_secrets_stay_out_of_a_bundle() {
     shell.ok(&signed("user delete app --yes"));
     shell.run(&signed("user show app")).expect(2, "user app does not exist");
 
+    // Exit code 5 means that `doctor` found a problem.
     let report = shell.run(&signed("doctor --skip disk --json")).expect(5, "");
     let report: Value = serde_json::from_str(&report).unwrap();
     assert_eq!(report["not_checked"], json!([]));
@@ -85,7 +86,7 @@ fn users_reach_a_java_slave_and_java_secrets_stay_out_of_a_bundle() {
 }
 
 #[test]
-fn messages_cross_between_the_commands_and_the_java_client() {
+fn the_commands_and_the_java_client_exchange_messages() {
     let Some(java) = toolchain::java() else { return };
     exchange_messages(java, &server::shared(java));
 }
@@ -156,6 +157,7 @@ fn exchange_messages(java: &Java, server: &Server) {
     assert_eq!(shell.json("group show shell-group")["lag"], 0);
 }
 
+/// Makes a message of a POP consumer a dead letter, and checks that `dlq resend` delivers it again.
 fn resend_to_a_pop_group(shell: &Shell, broker: &str) {
     shell.ok("topic create pop --queues 1");
     shell.ok("group create poppers");

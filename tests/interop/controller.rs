@@ -223,8 +223,8 @@ impl Operator<'_> {
         .await;
     }
 
-    /// Reads all message bodies and removes adjacent duplicates, which occur when a send is retried after a late
-    /// response.
+    /// Waits until the last message, `f`, is readable. Returns all bodies without adjacent duplicates, which occur when
+    /// a send is retried after a late response.
     async fn read(&self, master: usize) -> Vec<String> {
         let pull = || async {
             self.peer.pull(&self.brokers[master].address(), "orders", QueueOffset(0)).await.unwrap_or_default()

@@ -200,7 +200,7 @@ fn invalid_arguments_produce_helpful_errors() -> TestResult<()> {
 }
 
 #[test]
-fn a_configuration_after_bench_is_ignored_with_a_warning() -> TestResult<()> {
+fn a_config_option_after_the_bench_subcommand_is_ignored_with_a_warning() -> TestResult<()> {
     const WARNING: &str = "warning: -c after bench has no effect";
     let mut server = Child::start_with(&(broker_table("b0", free_port()) + NO_FAST_FAILURE))?;
     server.wait_until_ready()?;

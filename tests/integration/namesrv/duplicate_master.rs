@@ -1,5 +1,5 @@
-//! Tests of two masters that register under the same broker name: the NameServer keeps one in its routes and informs
-//! the other.
+//! Tests of two masters that register under the same broker name: the NameServer keeps one master in its routes
+//! and notifies the other.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,12 +88,13 @@ impl FakeBroker {
     }
 }
 
+/// Registers the broker at `address` under the broker name `a` and the broker id `id`. `state_version` is its epoch.
 async fn register(harness: &Harness, server: &NameServer, address: SocketAddr, id: i64, state_version: i64) -> Command {
     let mut command = request(code::REGISTER_BROKER, &[("brokerName", "a"), ("clusterName", "c")]);
     command.ext.set("brokerAddr", address);
     command.ext.set("brokerId", id);
-    // Give each broker its own HA address. All registrations share one connection, on which two with the same HA
-    // address would count as one broker.
+    // Give each broker its own HA address. All registrations share one connection, on which two registrations with
+    // the same HA address would count as one broker.
     command.ext.set("haServerAddr", format!("h:{}", address.port()));
     let mut body = registration_body(1, &["T", "U"]);
     body.topic_config_serialize_wrapper.data_version.state_version = state_version;
@@ -166,8 +167,8 @@ async fn unresponsive_master_stays_registered_and_the_other_retries() {
     master.hangs.store(true, Ordering::Relaxed);
     let response = register(&harness, &server, stale.address, 0, 0).await;
     let (remark, master_address) = (response.remark.unwrap_or_default(), response.ext.get("masterAddr"));
-    // If the response named a master, this broker would give up its role after a minute. It is asked to retry instead,
-    // because the unresponsive master may never come back.
+    // If the response named a master, the stale broker would give up its role after a minute. It is asked to retry
+    // instead, because the unresponsive master may never come back.
     assert!(response.code == SYSTEM_BUSY && master_address.is_none() && remark.ends_with("try again"), "{remark}");
     let members = request(code::GET_BROKER_MEMBER_GROUP, &[("clusterName", "c"), ("brokerName", "a")]);
     let members = harness.call_formatted(&server, members).await;

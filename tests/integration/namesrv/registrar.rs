@@ -157,6 +157,7 @@ fn member(id: i64, is_pre_online: bool, old_name_servers: bool) -> Registration 
     }
 }
 
+/// Queries the member list of `requester` repeatedly until it consists of exactly the broker ids `ids`.
 async fn wait_for_members(registrar: &Registrar, requester: &Registration, ids: &[i64]) {
     let mut known = registrar.members();
     let expected = Members(ids.iter().map(|id| (BrokerId(*id), format!("a{id}:1"))).collect());
@@ -228,7 +229,7 @@ async fn a_registration_that_exceeds_a_frame_is_compressed() {
     let harness = Harness::new();
     let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
     let registrar = Registrar::start(&[server.address.to_string()], &harness.env, &harness.transport);
-    // Long attributes reach the size of 92,000 topics with less work.
+    // Two topics with huge attributes make the registration as large as 92,000 topics would, and are quicker to build.
     let mut large = Registration { timeout: DEADLINE, ..registration("a", 1, &["T", "U"]) };
     for topic in large.body.topic_config_serialize_wrapper.topic_config_table.values_mut() {
         topic.attributes.insert("padding".to_owned(), "x".repeat(mqcontainer::protocol::frame::MAX_FRAME / 2));

@@ -31,6 +31,7 @@ async fn check(settings: Settings, exchanges: &[(Command, &str)]) {
     server.stop().await;
 }
 
+/// The response to a route query for the topic `T` while the test's broker is registered.
 const ROUTE: &str = "0 | \
      {\"brokerDatas\":[{\"brokerAddrs\":{\"0\":\"h:1\"},\"brokerName\":\"a\",\"cluster\":\"c\",\"enableActingMaster\":false}],\"filterServerTable\":{},\"queueDatas\":[{\"brokerName\":\"a\",\"perm\":6,\"readQueueNums\":4,\"topicSysFlag\":0,\"writeQueueNums\":4}]}";
 const NO_ROUTE: &str = "17 | No topic route info in name server for the topic: T";

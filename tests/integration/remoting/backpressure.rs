@@ -248,8 +248,8 @@ async fn a_busy_broker_refuses_sends_and_still_takes_heartbeats() {
     assert_eq!(admission.in_flight(Lane::Send), (0, 0));
 }
 
-/// A broker with a hung disk never responds to sends. However many brokers hang, a healthy one must still have capacity
-/// for requests.
+/// A broker with a hung disk never responds to sends. However many brokers hang, a healthy broker must still have
+/// capacity for requests.
 #[tokio::test]
 async fn hung_brokers_leave_capacity_for_others() {
     const HUNG_BROKERS: usize = 5;
@@ -284,7 +284,8 @@ async fn hung_brokers_leave_capacity_for_others() {
     until("the healthy broker's sends are admitted", || server.service.held() == held + 3).await;
 }
 
-/// Starts a server whose send lane holds 1 MiB, and lets ten peers each send a request of 300,000 bytes.
+/// Starts a server whose send lane holds 1 MiB, and lets ten peers each send a request of 300,000 bytes. Each
+/// returned task yields the response code of one request.
 async fn start_large_sends(stall_timeout: Duration) -> (Server, Arc<Admission>, Vec<tokio::task::JoinHandle<i32>>) {
     let send = LaneLimits { requests: 100, bytes: 1 << 20 };
     let limits = AdmissionLimits { send, stall_timeout, ..AdmissionLimits::default() };
@@ -326,9 +327,9 @@ async fn large_sends_to_a_stalled_broker_are_refused() {
     assert!(admission.refused(Lane::Send) >= 4, "at most three sends with a reservation and three without are held");
 }
 
-/// The first bytes of these frames and the large frame together exceed the limit for partial frames.
+/// The received parts of many incomplete small frames and one large frame together exceed the limit for partial frames.
 #[tokio::test]
-async fn the_starts_of_many_frames_do_not_block_a_large_one() {
+async fn many_incomplete_small_frames_do_not_block_a_large_frame() {
     const PEERS: usize = 400;
     const LIMIT: usize = 32 << 20;
     let server = Server::start(Limits { partial_bytes: LIMIT, slow_frame: DEADLINE, ..Limits::default() });
@@ -341,7 +342,7 @@ async fn the_starts_of_many_frames_do_not_block_a_large_one() {
         peers.push(peer);
     }
     until("the frames are being received", || server.transport.partial_bytes() >= PEERS * 59_000).await;
-    // This frame fits only if the starts of the others are counted apart from it.
+    // This frame fits only because the incomplete small frames count against a separate budget.
     let mut large = server.peer().await;
     large.send(&Command { body: vec![0; 15 << 20].into(), ..oneway(ECHO, 0) }).await;
     until("the large frame has arrived", || server.service.oneways.load(Ordering::SeqCst) == 1).await;

@@ -94,6 +94,7 @@ async fn respond_when_outbox_has_capacity(command: Command, mut reply: ReplySlot
 }
 
 impl ScriptedService {
+    /// Returns the number of held requests.
     pub fn held(&self) -> usize {
         self.held.lock().unwrap().len()
     }
@@ -160,6 +161,7 @@ impl Server {
         counter(self.port.counters()).load(Ordering::SeqCst)
     }
 
+    /// Opens a new connection to the server.
     pub async fn peer(&self) -> Peer {
         Peer::connect(self.address()).await
     }
@@ -190,6 +192,7 @@ pub fn binary(command: Command) -> Command {
     Command { serialization: Serialization::Binary, ..command }
 }
 
+/// Builds a `BLOB` request for a response with a body of `bytes` bytes.
 pub fn blob(opaque: i32, bytes: usize) -> Command {
     sized_request(BLOB, opaque, bytes)
 }
@@ -209,6 +212,7 @@ pub fn encode_frames(commands: &[Command]) -> Bytes {
     out.freeze()
 }
 
+/// A client that sends and receives raw frames on one TCP connection.
 pub struct Peer {
     pub stream: TcpStream,
     buffer: BytesMut,

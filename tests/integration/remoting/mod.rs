@@ -6,7 +6,7 @@
 //! - `calls`: requests from the server to a client, and outgoing connections.
 //! - `lifecycle`: opening and closing ports and connections.
 //! - `local`: the same behaviour for in-process connections, which use no socket.
-//! - `tolerance`: an odd header fails at most its own request, and old clients get headers that they can parse.
+//! - `tolerance`: an unreadable header fails at most its own request, and old clients get headers they can parse.
 
 mod backpressure;
 mod calls;

@@ -1,4 +1,5 @@
-//! Tests of odd but well-framed requests, which never close a connection, and of the headers that old clients receive.
+//! Tests of correctly framed requests with unusual or unreadable headers, which never close a connection, and of the
+//! headers that old clients receive.
 
 use mqcontainer::protocol::codes::{language, response, version};
 use mqcontainer::protocol::command::{Command, Serialization};
@@ -65,6 +66,7 @@ async fn an_unreadable_header_fails_only_its_request() {
         assert!(remark.starts_with("the header of the request cannot be read: ") && remark.len() < 300, "{remark}");
         peer.expect_echo(8, b"next").await;
     }
+    // These frames get no response: the first is oneway (flag 2), and the second has no readable `opaque`.
     for without_response in [r#"{"code":[],"flag":2,"opaque":7}"#, r#"{"code":9001,"opaque":"seven"}"#] {
         peer.send_bytes(&json_frame(without_response)).await;
         peer.send(&request(ECHO, 8, b"next")).await;

@@ -113,7 +113,7 @@ async fn dledger_stores_open_intact() -> TestResult<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_and_controller_stores_open_intact() -> TestResult<()> {
     for version in versions(2) {
-        // The Controller runs alone at first, so what it knows can only come from its file.
+        // The Controller runs alone at first, so its state can only come from its own store.
         let server = Server::open(StoreDirs::copy(&version)?, &["controller"], AGE_NOTHING_DUE).await?;
         until("the Controller knows the SyncStateSet", || async {
             let Ok((_, body)) = server.running.page("/brokers").await else { return false };
@@ -132,7 +132,7 @@ async fn broker_and_controller_stores_open_intact() -> TestResult<()> {
 }
 
 /// Opens the stores when all their pending work is overdue.
-async fn overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
+async fn assert_overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
     for version in versions(2) {
         let (server, client) =
             (Server::open(StoreDirs::copy(&version)?, stores, AGE_ALL_OVERDUE).await?, TestClient::new());
@@ -144,7 +144,7 @@ async fn overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -
 }
 
 /// Opens the stores before their pending work is due, uses the old handles, and opens them again when the rest is due.
-async fn pending_work_waits(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
+async fn assert_pending_work_is_kept(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
     for version in versions(2) {
         let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(version.join(HANDLES_FILE))?)?;
         let (server, client) =
@@ -162,32 +162,32 @@ async fn pending_work_waits(broker_name: &str, stores: &[&'static str]) -> TestR
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_delivers_overdue_work() -> TestResult<()> {
-    overdue_work_is_delivered("pair", &["master", "slave"]).await
+    assert_overdue_work_is_delivered("pair", &["master", "slave"]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dledger_group_delivers_overdue_work() -> TestResult<()> {
-    overdue_work_is_delivered("group", &MEMBERS).await
+    assert_overdue_work_is_delivered("group", &MEMBERS).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_under_a_controller_delivers_overdue_work() -> TestResult<()> {
-    overdue_work_is_delivered("controlled", &["controller", "replica"]).await
+    assert_overdue_work_is_delivered("controlled", &["controller", "replica"]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_keeps_pending_work_and_accepts_old_handles() -> TestResult<()> {
-    pending_work_waits("pair", &["master"]).await
+    assert_pending_work_is_kept("pair", &["master"]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dledger_group_keeps_pending_work_and_accepts_old_handles() -> TestResult<()> {
-    pending_work_waits("group", &MEMBERS).await
+    assert_pending_work_is_kept("group", &MEMBERS).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_under_a_controller_keeps_pending_work_and_accepts_old_handles() -> TestResult<()> {
-    pending_work_waits("controlled", &["controller", "replica"]).await
+    assert_pending_work_is_kept("controlled", &["controller", "replica"]).await
 }
 
 /// Writes the stores that the other tests open, to the directory in `WRITE_STORES` or else to a temporary one.

@@ -178,7 +178,8 @@ impl Writer {
         Ok(Writer { process, admin, namesrv, addresses })
     }
 
-    /// Shuts down the slave and the broker in Controller mode gracefully, and then kills the process with the rest.
+    /// Shuts down the slave and the broker in Controller mode gracefully, and then kills the process, which still
+    /// runs the other brokers and the Controller.
     pub async fn stop_and_kill(self, client: &TestClient) -> TestResult<()> {
         for (broker_name, id) in [("pair", 1), ("controlled", 0)] {
             let response = client.remove_broker_id(&self.admin, broker_name, id).await?;

@@ -117,7 +117,7 @@ fn typed_bodies_hold_every_json_field() {
 /// Guards against lost recordings: each request code that clients commonly use must have a recorded request and
 /// response.
 #[test]
-fn the_data_path_is_recorded() {
+fn every_common_request_code_has_a_recorded_request_and_response() {
     let recorded: BTreeSet<(bool, i32)> =
         all().iter().map(|golden| (golden.response.is_some(), golden.request)).collect();
     for code in [

@@ -106,6 +106,6 @@ fn a_pull_without_a_commit_offset_commits_nothing() {
 }
 
 #[test]
-fn a_group_deletion_of_rocketmq_4_removes_offsets() {
+fn a_group_deletion_accepts_the_remove_offset_field_of_rocketmq_4() {
     assert!(group_admin::DeleteGroupRequest::decode(&fields("groupName=g removeOffset=true")).unwrap().clean_offset);
 }

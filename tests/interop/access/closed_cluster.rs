@@ -32,7 +32,7 @@ const BROKER_CONFIG: &str = "traceTopicEnable=true\nautoCreateTopicEnable=false\
 
 const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 
-/// The scenarios in which requests must be refused. In all others, none may be.
+/// The scenarios in which requests must be refused. In all other scenarios, no request may be refused.
 const REFUSAL_SCENARIOS: [&str; 3] = ["wrong_key", "wrong_topic", "revoked"];
 
 pub fn password(user: &str) -> String {
@@ -171,6 +171,7 @@ impl Cluster {
 
     pub fn create_users(&self) {
         if self.name == "acl_v1" {
+            // With ACL 1.0, `set_revoked` rewrites the accounts file with all users, which also creates them.
             return self.set_revoked(false);
         }
         for scenario in &self.scenarios {
@@ -236,7 +237,7 @@ impl Cluster {
     }
 
     /// Returns the path of the CA certificate. Only the cluster `tls` has one.
-    pub fn authority(&self) -> PathBuf {
+    pub fn ca_certificate(&self) -> PathBuf {
         self.server.directory().join("secrets/ca.crt")
     }
 
@@ -249,8 +250,9 @@ impl Cluster {
         records.filter(|record| record["verdict"] == "refused").collect()
     }
 
-    /// Stops the container and checks that it refused requests in exactly the scenarios that provoke it. Clients hide
-    /// many refusals, for example of heartbeats, acknowledgements and offset commits.
+    /// Stops the container and checks in its audit log that it refused requests in exactly the scenarios that provoke
+    /// refusals. The log is needed because clients hide many refusals, for example of heartbeats, acknowledgements and
+    /// offset commits.
     pub fn expect_only_provoked_refusals(self) {
         let name = self.name;
         let provoking: Vec<&str> =
@@ -321,7 +323,7 @@ pub fn java_client(class_path: &str, clusters: &[&Cluster]) -> Process {
     ]);
     if let Some(cluster) = clusters.iter().find(|cluster| cluster.name == "tls") {
         command.args(["-Dtls.test.mode.enable=false", "-Dtls.client.authServer=true"]);
-        command.arg(format!("-Dtls.client.trustCertPath={}", cluster.authority().display()));
+        command.arg(format!("-Dtls.client.trustCertPath={}", cluster.ca_certificate().display()));
     }
     command.arg("WithKeys");
     command

@@ -80,7 +80,7 @@ fn run(layout: Layout, uses_tls: bool) {
         }
     });
     if uses_tls && is_chosen("INTEROP_SCENARIOS", "renewed") {
-        // The languages take turns, because they share the certificate.
+        // The languages run one after another, because they share the certificate.
         for program in &programs {
             ScenarioContext::new(deployment, program, "renewed").run(|context| renewed(context, certificates.path()));
         }

@@ -160,6 +160,7 @@ fn pick<T: Copy>(rng: &mut SeededRng, items: &[T]) -> T {
     items[rng.below(items.len())]
 }
 
+/// Returns all request codes that a broker's port serves.
 fn served_codes() -> Vec<i32> {
     (0..1_000_000).filter(|code| Port::Broker.policy(*code).is_some()).collect()
 }

@@ -86,7 +86,7 @@ pub fn assert_remoting_round_trip(sandbox: &Sandbox, settings: ClientSettings, t
     client.assert_nothing_is_lost();
 }
 
-/// The program `RemotingClient.java`, which keeps sending from its start.
+/// The program `RemotingClient.java`, which sends messages continuously until its stdin is closed.
 pub struct RemotingClient {
     process: KillOnDrop,
     log_file: PathBuf,

@@ -67,7 +67,7 @@ pub struct Container {
     host_name: String,
     /// The image's settings, with the container's environment.
     image: Image,
-    /// The `unshare` process, which is the parent of the container's PID 1 and exits as that does.
+    /// The `unshare` process, which is the parent of the container's PID 1 and exits with the same status.
     parent: Child,
     log_file: PathBuf,
 }

@@ -1,5 +1,5 @@
 //! Tests of the files in `deploy/`. They need no container engine, Kubernetes or running systemd: each test reads the
-//! files as those would, and runs the resulting commands in Linux namespaces on top of a Debian root.
+//! files as those tools would, and runs the resulting commands in Linux namespaces on top of a Debian root.
 //!
 //! ```text
 //!   quick_starts   the command lines of RocketMQ's official guides and chart, in our image

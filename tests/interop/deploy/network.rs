@@ -43,6 +43,7 @@ pub struct Endpoint {
     nsenter_flags: [String; 2],
 }
 
+/// Runs `command`, which starts the `ip` program in some namespace, with the space-separated `arguments`.
 fn ip(mut command: Command, arguments: &str) {
     run(command.args(arguments.split(' ')));
 }
@@ -52,6 +53,7 @@ impl Network {
         ip(Command::new("ip"), "link set dev lo up");
         ip(Command::new("ip"), "link add name bridge0 address 02:00:00:00:00:01 up type bridge");
         ip(Command::new("ip"), &format!("address add {GATEWAY}/24 dev bridge0"));
+        // Nothing is connected to this bridge, so a route through it makes an address unreachable.
         ip(Command::new("ip"), "link add name dead-end up type bridge");
         let network = Network {
             hosts_file: scratch.join("hosts"),

@@ -2,7 +2,7 @@
 //! topics.
 //!
 //! Each kind also has finished work, which must stay finished. The body of a message describes its state. The tests
-//! reopen the stores with a later release, to check that it continues this work.
+//! reopen the stores with a later release, to check that it continues the pending work.
 
 mod lite;
 mod pops;
@@ -50,8 +50,8 @@ pub async fn write(client: &TestClient, broker: &str, broker_name: &str) -> Test
     Ok(Handles { recall, pop, half_message })
 }
 
-/// Waits until a store has saved the last ack of [`write`]. Ordered and lite acks only move a consumer offset, which a
-/// kill could lose.
+/// Waits until a store has saved the last ack of [`write`]. Ordered and lite acks only advance a consumer offset, which
+/// is lost if the broker is killed before saving it.
 pub async fn wait_until_saved(store: &Path) {
     until("the consumer offsets are saved", || async {
         let file = std::fs::read(store.join("config/consumerOffset.json")).unwrap_or_default();

@@ -66,6 +66,7 @@ fn options(args: &Arguments) -> ClientOption {
 async fn producer(request_id: String, args: &Arguments<'_>) -> Outcome<Producer> {
     let mut option = ProducerOption::default();
     option.set_topics(vec![args["topic"]]);
+    // The transaction checker responds to check-backs from the broker.
     let checker = Box::new(move |_, message: MessageView| {
         print_message(&request_id, &message);
         match message.body().starts_with(b"commit") {
