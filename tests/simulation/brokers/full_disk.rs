@@ -118,7 +118,7 @@ impl World {
         undelivered.into_values().collect()
     }
 
-    /// Lets all pending work become due and checks the invariants.
+    /// Lets all pending work become due and checks the invariants. `name` identifies the case in failure messages.
     fn finish(mut self, name: &str) {
         self.commits_check_backs = true;
         self.advance_seconds(60);
@@ -165,7 +165,7 @@ fn timers_that_are_due_together_leave_space_for_retention() {
 }
 
 #[test]
-fn deliveries_of_one_delay_level_do_not_delete_another() {
+fn deliveries_of_one_delay_level_do_not_cause_the_loss_of_messages_of_another_level() {
     let mut world = World::new(0);
     world.fill(&[MessageKind::Delayed(2, 5_000), MessageKind::Delayed(18, 2 * HOUR_MILLIS)], 82);
     world.finish("delay levels");
@@ -227,12 +227,14 @@ fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
 }
 
 /// Regression seeds in which the consume queues and the timer log grow while retention works through all commit log
-/// files, until only about two files' worth of space is free.
+/// files, until only the headroom is free. The headroom is the space, about two files' worth, that the broker reserves
+/// for copying pending messages out of a file before deleting it.
 #[test]
 fn a_disk_with_only_its_headroom_left_drains() {
     [100_133, 100_328, 100_340, 100_341].into_iter().for_each(run);
 }
 
+/// Returns the number of messages that can be read from queue 0 of `topic`.
 fn readable_count(broker: &Broker, topic: &str) -> usize {
     let all = ScanLimit { messages: usize::MAX, bytes: usize::MAX };
     let scanned = broker.view().scan_queue(topic, QueueId(0), QueueOffset(0), all, ReadMode::Blocking).unwrap();

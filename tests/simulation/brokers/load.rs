@@ -51,6 +51,7 @@ pub fn topic_and_queue(queue_key: i32) -> (&'static str, i32) {
 /// or queue id.
 pub fn without_corrupt_queues(mut ends: MaxOffsets) -> MaxOffsets {
     ends.retain(|topic, _| [TOPIC, SCHEDULE_TOPIC].contains(&topic.as_str()));
+    // Both topics have three queues: `TOPIC` is created with three, and there are three delay levels.
     ends.values_mut().for_each(|queues| queues.retain(|queue, _| (0..3).contains(queue)));
     ends
 }

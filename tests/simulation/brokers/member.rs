@@ -59,7 +59,8 @@ pub struct RunningBroker {
     inputs: Inputs,
     /// The state of the commit log as seen by the replication tasks.
     pub log: LogState,
-    /// Number of frames rejected by an injected bug.
+    /// Number of frames and truncations that were rejected on the code path of an injected bug, bypassing the
+    /// `Machine`.
     refused_frames: u64,
     pub next_request_id: u64,
     pub follower: Follower,
@@ -100,8 +101,8 @@ pub struct ReplicatedRange {
 
 /// A step of the replication handshake that a follower must complete before it receives log data.
 pub enum Handshake {
-    /// The log is being truncated to `to`. `refused` is the count of rejected frames beforehand; an increase means that
-    /// the truncation was refused.
+    /// The log is being truncated to `to`. `refused` is `LogState::rejected_writes` from before the truncation; an
+    /// increase means that the truncation was refused. `epochs` are the leader's, to be adopted afterwards.
     Truncate { to: PhysicalOffset, refused: u64, epochs: Epochs },
     /// The leader's epochs are being persisted.
     AdoptEpochs(Epochs),
@@ -307,7 +308,8 @@ impl RunningBroker {
         }
     }
 
-    /// Handles a follower's offset report. The first report on a link gives the follower's start offset.
+    /// Handles a follower's report that its log reaches `end`. The first report on a link (`is_first`) gives the
+    /// follower's start offset.
     pub fn on_report(&mut self, now: Now, (link, broker): (LinkId, BrokerId), (is_first, end): (bool, PhysicalOffset)) {
         // With `Bug::CountLinks`, each link gets its own broker id and so counts as a separate replica.
         let counted_as =

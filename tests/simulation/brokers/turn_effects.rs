@@ -75,7 +75,7 @@ pub struct TurnEffects {
     pub calls: Vec<Call>,
     /// Delay levels to read, each with the queue offset to start at.
     pub delayed_reads: Vec<(usize, QueueOffset)>,
-    /// Reads of the store for the broker's internal tasks.
+    /// Store reads that the broker's internal tasks have requested.
     pub scans: Vec<Arc<dyn Scan>>,
     /// Bodies of messages that an acting master forwards (escapes) to another master, each with its follow-up action.
     pub escapes: Vec<(Vec<u8>, AfterEscape)>,

@@ -156,13 +156,14 @@ enum SimEvent {
         incarnation: u64,
         pull: Box<Pull>,
     },
+    /// A member reads the queue of a delay level, starting at `from`.
     ReadDelayed {
         member: usize,
         incarnation: u64,
         level: usize,
         from: QueueOffset,
     },
-    /// A broker scans its store for an internal task.
+    /// A broker reads its store on behalf of one of its internal tasks.
     Scan {
         member: usize,
         incarnation: u64,
@@ -210,14 +211,14 @@ enum SimEvent {
     Heal,
 }
 
-/// The machine of one member: the state that outlives the member's process.
+/// The host of one member: the state that outlives the member's process.
 struct Node {
     config: Arc<Broker>,
     disk: SimDisk,
     running: Option<RunningBroker>,
     /// Number of times that the member has been started.
     incarnations: u64,
-    /// Rate by which the monotonic clock runs fast, in parts per thousand.
+    /// Rate by which the monotonic clock runs fast (or slow, if negative), in parts per thousand.
     drift: i64,
     /// History of wall clock offsets as `(start time, offset)`, oldest first.
     clock_offsets: Vec<(i64, i64)>,
@@ -250,6 +251,7 @@ struct World {
     uses_light_queues: bool,
     /// Simulated time in milliseconds.
     now: i64,
+    /// Pending events by time and ID. The ID keeps simultaneous events in the order in which they were scheduled.
     event_queue: BTreeMap<(i64, u64), SimEvent>,
     /// The last ID given to an event or a replication link.
     last_id: u64,
@@ -280,6 +282,7 @@ struct World {
     committed_log: CommittedLog,
     coverage: Coverage,
     is_fault_phase: bool,
+    /// The defect that this run injects on purpose, to prove that the checks detect it.
     bug: Option<Bug>,
     is_tracing: bool,
 }
@@ -337,7 +340,7 @@ fn run_world(world: &mut World) -> Result<Coverage, String> {
         world.now = at;
         world.handle_event(event).map_err(|violation| format!("at {at}: {violation}"))?;
         world.check_overdue()?;
-        if world.is_load_finished() && world.is_done() && world.is_converged() && world.is_dispatched() {
+        if world.is_load_finished() && world.are_workloads_done() && world.is_converged() && world.is_dispatched() {
             world.check_log()?;
             world.check_corrupt_message_survives()?;
             world.check_metadata()?;
@@ -423,6 +426,7 @@ impl World {
         }
     }
 
+    /// Returns the true wall clock time, without any member's clock offset.
     fn wall(&self) -> Millis {
         Millis(START_MILLIS + self.now)
     }
@@ -474,8 +478,9 @@ impl World {
         })
     }
 
-    /// Returns whether all additional workloads and repairs have finished.
-    fn is_done(&self) -> bool {
+    /// Returns whether the delayed message, lite topic, timer, POP and transaction workloads have finished, no disk
+    /// replacement is in progress, and no leader has a corrupt log.
+    fn are_workloads_done(&self) -> bool {
         self.delayed_messages.is_empty()
             && self.lite.as_ref().is_none_or(crate::brokers::lite::clients::Clients::is_done)
             && self.timers.is_done()

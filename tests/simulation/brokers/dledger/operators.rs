@@ -24,6 +24,7 @@ impl World {
         let id = MemberId(u32::try_from(target_member).unwrap());
         let mut preferred_leader = None;
         let random_percentile = self.rng.below(100);
+        // The pair says whether the target is currently a voter and whether it is a learner.
         match (voters.contains(&id), learners.contains(&id)) {
             (true, _) if random_percentile < 40 => preferred_leader = Some(id),
             (true, _) if voters.len() > 1 => {

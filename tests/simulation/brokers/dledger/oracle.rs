@@ -117,6 +117,7 @@ impl World {
         if node.durable_end < end {
             return node.durable_end.0;
         }
+        // Compare only the last 64 bytes before `end`.
         let length = end.0.min(64);
         let from = PhysicalOffset(end.0 - length);
         let at = usize::try_from(from.0).unwrap();
@@ -176,6 +177,7 @@ impl World {
             let membership = running.machine.core.ha.dledger_member()?.raft().membership().clone();
             Some((running.machine.store.written(), running.machine.store.committed(), membership))
         };
+        // A state consists of the log end, the commit offset and the membership.
         let Some(leader_state) = state(leader) else { return false };
         leader_state.0 == leader_state.1
             && self.clients.waiting.is_empty()

@@ -42,6 +42,7 @@ enum Bug {
 #[derive(Default)]
 pub struct Timers {
     bug: Option<Bug>,
+    /// Number of timer sends and recalls so far. A timer's `UNIQ_KEY` is the value at its send.
     sent: u64,
     recall_handles: Vec<String>,
     /// Offset up to which the committed log has been scanned. The collections below hold the timers found there, by
@@ -68,6 +69,7 @@ impl Timers {
         self.recall_handles.extend(response.ext.get("recallHandle").map(str::to_owned));
     }
 
+    /// Checks the records that were committed since the previous call.
     pub fn scan_committed(&mut self, log: &[u8]) -> Result<(), String> {
         // Simulations without timers may have a corrupt record in their committed log, which this check cannot handle.
         if self.sent == 0 {
@@ -141,6 +143,7 @@ impl World {
             self.run_retention(leader);
         }
         self.timers.sent += 1;
+        // The topic, the queue ID, and the queue count with which the send creates a missing topic.
         let destination = match self.timers.changes.is_enabled {
             true => self.maybe_change_topic(leader, TOPIC, RequestKind::Timer),
             false => (TOPIC, QueueId(0), 1),

@@ -31,6 +31,7 @@ pub const CONFIG_LINES: &str = "transactionTimeOut = 200\ntransactionCheckInterv
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 10;
+/// Body of a heartbeat that registers producer group `p`, so that the broker can send it check-backs.
 const HEARTBEAT: &str = r#"{"clientID":"c","consumerDataSet":[],"producerDataSet":[{"groupName":"p"}]}"#;
 
 /// Injected bugs that the checks must detect. The simulated clients inject them; the broker's code is unchanged.
@@ -75,8 +76,8 @@ struct Transaction {
 }
 
 impl Transaction {
-    /// Returns whether the message must still be delivered.
-    fn is_expected(&self) -> bool {
+    /// Returns whether the producer commits this transaction and its message has yet to reach the destination topic.
+    fn must_be_delivered(&self) -> bool {
         self.commits && self.is_prepared && !self.is_readable && !self.is_cancelled
     }
 }
@@ -95,7 +96,7 @@ pub struct Transactions {
 
 impl Transactions {
     pub fn are_done(&self) -> bool {
-        !self.all.iter().any(Transaction::is_expected)
+        !self.all.iter().any(Transaction::must_be_delivered)
     }
 
     fn readable_count(&self) -> usize {
@@ -112,6 +113,7 @@ impl Transactions {
                     self.check_record(&record)?;
                 }
                 Err(RecordError::NeedMore { .. }) => break,
+                // Anything else that is not a record, such as the end-of-file marker, ends this commit log file.
                 Err(_) => self.scanned_to = (self.scanned_to / segment + 1) * segment,
             }
         }
@@ -167,7 +169,9 @@ impl World {
         }
     }
 
+    /// Sends the half message of transaction `number`.
     fn send_half(&mut self, member: usize, number: usize) {
+        // `destination` is the topic, the queue ID, and the queue count with which the send creates a missing topic.
         // `%LMQ%$X$l` is the queue of the lite topic `l`, whose parent topic is `X`.
         let (destination, lite_property) = match self.transactions.changes.is_enabled {
             true => (self.maybe_change_topic(member, TOPIC, RequestKind::Transaction(TransactionRequest::Other)), ""),
@@ -273,7 +277,7 @@ fn run(seed: u64, bug: Option<TransactionBug>) -> Result<[usize; 2], String> {
     world.schedule(500, SimEvent::PrepareTransaction);
     let outcome = run_world(&mut world);
     let all = &world.transactions.all;
-    match (outcome, all.iter().position(Transaction::is_expected)) {
+    match (outcome, all.iter().position(Transaction::must_be_delivered)) {
         (Ok(_), _) => Ok([world.transactions.readable_count(), world.transactions.check_backs]),
         // An error that does not start with "at TIME" means that the run never finished.
         (Err(violation), Some(number)) if !violation.starts_with("at ") => {

@@ -89,10 +89,10 @@ pub struct TurnEffects {
     pub pulls: Vec<Pull>,
     /// Delay levels to read, each with the queue offset to start at.
     pub delayed_reads: Vec<(usize, QueueOffset)>,
-    /// Reads of the store for the broker's internal tasks.
+    /// Store reads that the broker's internal tasks have requested.
     pub scans: Vec<Arc<dyn Scan>>,
     pub calls: Vec<Call>,
-    /// The term and the index of the leader to replicate from.
+    /// The current term, and the index of the leader whose log this member replicates.
     target: FollowTarget,
     /// Index of the leader to which `calls` go and from which metadata tables are fetched.
     source: Option<usize>,

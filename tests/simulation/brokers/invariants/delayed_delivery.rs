@@ -4,8 +4,8 @@
 /// Allowed error. A broker does not notice a wall clock step that is smaller than this.
 const SLACK_MILLIS: i64 = 100;
 
-/// Checks one delivery. `early` holds how many milliseconds it precedes the due time by the monotonic clock and by the
-/// wall clock.
+/// Checks one delivery. `early` holds the milliseconds by which the delivery precedes the due time, first by the
+/// monotonic clock and then by the wall clock.
 pub fn check_not_early(body: &str, early: [i64; 2]) -> Result<(), String> {
     if early.into_iter().all(|early| early > SLACK_MILLIS) {
         return Err(format!("the delayed message {body} was delivered too early, by {early:?} ms"));

@@ -6,6 +6,7 @@ use mqcontainer::raft::HardState;
 
 /// Checks a message that `me` sends to `to`. `disk` is the hard state that `me` would recover after a power failure.
 pub fn check(me: MemberId, to: MemberId, message: &Message, disk: &HardState) -> Result<(), String> {
+    // A later term on disk is also sufficient, because the member can then never vote in the message's term again.
     let voted_for = |candidate: MemberId| disk.term > message.term() || disk.voted_for == Some(candidate);
     let is_persisted = match message {
         Message::Vote { term, .. } => disk.term >= *term && voted_for(me),

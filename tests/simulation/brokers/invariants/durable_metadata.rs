@@ -90,7 +90,7 @@ fn acknowledged_metadata_persists_until_another_change_is_requested() {
     history.request(1, MetadataChange::Set(1));
     check(&history, &[None, Some(1)]);
     history.acknowledge(1);
-    // A leader without the topic, or with other settings, has lost it.
+    // A leader without the topic, or with other settings, has lost the acknowledged change.
     check(&history, &[Some(1)]);
     history.request(2, MetadataChange::Set(2));
     history.request(3, MetadataChange::CreateIfAbsent(3));

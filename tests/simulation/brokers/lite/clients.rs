@@ -110,11 +110,14 @@ pub struct Clients {
     /// Whether the broker must remember an eviction across the faults of this simulation. Only then is a delivery to an
     /// evicted client reported as a violation.
     pub evictions_are_durable: bool,
+    /// Whether the group's `lite.sub.model` is `Exclusive`. The next field is its `lite.sub.reset.offset.exclusive`.
     is_exclusive: bool,
     resets_offset_on_takeover: bool,
     /// Number of requests so far. It serves as the clients' logical clock.
     step: u64,
+    /// The lite topics to which the producers currently send.
     active_topics: Vec<usize>,
+    /// Whether the consumers currently only resend their subscription lists, and neither pop nor acknowledge.
     consumers_are_idle: bool,
     /// Received response codes that show that the parent topic or the group is missing and must be created.
     missing_codes: BTreeSet<i32>,
@@ -233,9 +236,9 @@ impl Clients {
         let (number, topic) = (self.messages.len(), self.active_topics[index]);
         let (position, is_consumed, is_deleted, overtaken_by) = Default::default();
         self.messages.push(Message { topic, sent_at, position, is_consumed, is_deleted, overtaken_by });
-        // The fields of a V2 send are: a producer group, b topic, c default topic, d its queue count, e queue ID, f
-        // system flags, g born time, h flag, i properties. Name no valid default topic, so that a send cannot
-        // auto-create the parent as an ordinary topic.
+        // A V2 send has one-letter field names: `a` producer group, `b` topic, `c` default topic, `d` default queue
+        // count, `e` queue ID, `f` system flags, `g` born time, `h` flag, `i` properties. The default topic is invalid,
+        // so that a send cannot auto-create the parent as an ordinary topic.
         let mut send =
             command(request::SEND_MESSAGE_V2, &[("a", &"p"), ("b", &PARENT_TOPIC), ("c", &"none"), ("d", &1)]);
         ["e", "f", "g", "h"].iter().for_each(|name| send.ext.set(name, 0));
@@ -278,6 +281,7 @@ impl Clients {
         (pop, RequestPurpose::Pop { client, step: self.step })
     }
 
+    /// Builds the ack of the delivery at this index of `unacked`.
     fn ack(&mut self, index: usize) -> (Command, RequestPurpose) {
         let Delivery { number, offset, mut pop_time, is_evicted, .. } = self.unacked.remove(index);
         let message = &mut self.messages[number];
@@ -397,14 +401,14 @@ impl Clients {
         })
     }
 
-    /// Returns whether the message must still be delivered and acknowledged.
-    fn is_expected(&self, message: &Message) -> bool {
+    /// Returns whether the message is stored and has been neither acknowledged, deleted nor expired.
+    fn must_be_delivered(&self, message: &Message) -> bool {
         let is_outstanding = message.position.is_some() && !message.is_consumed && !message.is_deleted;
         is_outstanding && !self.has_expired(message, PhysicalOffset(i64::MAX))
     }
 
     pub fn is_done(&self) -> bool {
-        !self.messages.iter().any(|message| self.is_expected(message))
+        !self.messages.iter().any(|message| self.must_be_delivered(message))
     }
 
     /// Checks that no message was skipped or overtaken. Call it at the end of a run, after [`Clients::read_journal`].
@@ -412,7 +416,7 @@ impl Clients {
         for (number, message) in self.messages.iter().enumerate() {
             let problem = match message.overtaken_by {
                 Some(later) if !self.has_expired(message, later) => "was overtaken",
-                _ if self.is_expected(message) => "was never delivered",
+                _ if self.must_be_delivered(message) => "was never delivered",
                 _ => continue,
             };
             return Err(format!("skipped: message {number} of lite topic {} {problem}", message.topic));

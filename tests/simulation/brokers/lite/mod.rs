@@ -92,6 +92,7 @@ fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
             _ => broker.advance(rng.below(60) as i64),
         }
         for (id, response) in broker.replies.drain(..) {
+            // The only broker has the index 0.
             clients.on_response((0, incarnation), pending.remove(&id).unwrap(), &response)?;
         }
         if is_healed {

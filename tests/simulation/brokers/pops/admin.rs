@@ -99,7 +99,7 @@ pub struct AdminClient {
     rng: SimRng,
     bug: Option<PopAdminBug>,
     is_tracing: bool,
-    /// Operations that have not succeeded yet, each with its index into `GROUP_TOPIC_PAIRS`.
+    /// Operations that have not succeeded yet, each with the index of its pair in `GROUP_TOPIC_PAIRS`.
     plan: VecDeque<(usize, Operation)>,
     /// The sequence number of the last request.
     requests: u64,
@@ -184,6 +184,7 @@ impl AdminClient {
             4 => vec![Skip],
             5 => vec![ResetToStart],
             6 => vec![QueryOffset],
+            // Switch the group between ordered and unordered pops, which needs no request.
             _ => return self.is_ordered[pair] ^= true,
         };
         self.plan.extend(operations.into_iter().map(|operation| (pair, operation)));
@@ -234,8 +235,8 @@ impl AdminClient {
     fn send(&mut self, pair: usize) -> (Command, RequestPurpose) {
         let (number, queue) = (self.messages.len(), self.rng.below(self.queues[pair] as u64) as i32);
         self.messages.push(Message { pair, queue, offset: 0, state: MessageState::Unknown });
-        // The fields of a V2 send are: a producer group, b topic, c default topic, d its queue count, e queue id, f
-        // system flags, g born time, h flag.
+        // A V2 send has one-letter field names: `a` producer group, `b` topic, `c` default topic, `d` default queue
+        // count, `e` queue ID, `f` system flags, `g` born time, `h` flag.
         let mut send = command(
             request::SEND_MESSAGE_V2,
             &[("a", &"p"), ("b", &GROUP_TOPIC_PAIRS[pair].1), ("c", &"TBW102"), ("d", &QUEUES), ("e", &queue)],
@@ -314,6 +315,7 @@ impl AdminClient {
 
     fn on_operation_succeeded(&mut self, pair: usize, operation: Operation) {
         self.plan.pop_front();
+        // The operation affects the queues with an ID below the count. Without a new state, their messages keep theirs.
         let (affected_queue_count, new_state) = match operation {
             Operation::SetQueues(queues) => return self.queues[pair] = queues,
             Operation::CreateGroup | Operation::QueryOffset => return,

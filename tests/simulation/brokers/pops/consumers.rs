@@ -65,6 +65,7 @@ pub enum RequestPurpose {
 
 #[derive(Default)]
 struct Message {
+    /// Whether the send has succeeded.
     is_stored: bool,
     /// Whether a consumer has sent an ack, successful or not.
     is_consumed: bool,
@@ -72,7 +73,9 @@ struct Message {
     is_ack_confirmed: bool,
     /// The pop time of the newest delivery. Two deliveries may have the same pop time.
     pop_time: Millis,
+    /// The receipt handle of the newest delivery.
     handle: String,
+    /// The time until which the broker must not deliver the message again.
     invisible_until: Millis,
     /// Whether an ack was sent for the newest delivery.
     is_ack_sent: bool,
@@ -95,6 +98,7 @@ pub struct Consumers {
     pub redeliveries: usize,
 }
 
+/// Builds a request from its code and header fields.
 pub fn command(code: i32, fields: &[(&str, &dyn std::fmt::Display)]) -> Command {
     let mut command = Command { code, ..Command::default() };
     fields.iter().for_each(|(name, value)| command.ext.set(name, value));
@@ -131,8 +135,8 @@ impl Consumers {
     pub fn send(&mut self) -> (Command, RequestPurpose) {
         let (number, topic, queue) = (self.messages.len(), self.random_topic(), self.rng.below(2));
         self.messages.push(Message::default());
-        // The fields of a V2 send are: a producer group, b topic, c default topic, d its queue count, e queue id, f
-        // system flags, g born time, h flag.
+        // A V2 send has one-letter field names: `a` producer group, `b` topic, `c` default topic, `d` default queue
+        // count, `e` queue ID, `f` system flags, `g` born time, `h` flag.
         let mut send = command(
             request::SEND_MESSAGE_V2,
             &[("a", &"p"), ("b", &topic), ("c", &"TBW102"), ("d", &2), ("e", &queue)],

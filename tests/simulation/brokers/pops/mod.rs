@@ -18,6 +18,7 @@ use consumers::{Consumers, PopBug, RequestPurpose};
 
 /// Number of seeds within which each injected bug must be caught.
 const BUG_SEEDS: u64 = 40;
+/// Number of messages that a run sends before the consumers start.
 const MESSAGES: usize = 150;
 /// Number of requests during which crashes are injected.
 const FAULT_PHASE_STEPS: usize = 600;
@@ -107,7 +108,7 @@ fn new_messages_are_not_stored_below_the_consumer_offset() {
 /// Regression seed in which two pops of one queue are written together, and the power fails between their POP
 /// checkpoint records.
 #[test]
-fn a_checkpoint_does_not_skip_messages_of_the_next_checkpoint() {
+fn a_power_failure_between_two_pop_checkpoints_skips_no_message() {
     assert_eq!(run(146, None).err(), None);
 }
 

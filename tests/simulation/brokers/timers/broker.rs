@@ -67,6 +67,7 @@ fn config(config_lines: &str) -> Arc<config::Broker> {
 
 fn open(config: &Arc<config::Broker>, disk: &SimDisk, now: Now) -> Machine {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+    // The argument 1 is the broker's random seed.
     let (store, core) = mqcontainer::broker::open(config, &disk, now, 1, &Progress::default()).unwrap();
     Machine::new(store, core)
 }
@@ -105,6 +106,7 @@ impl Broker {
     pub fn turn_without_effects(&mut self) -> TurnEffects {
         let mut effects = TurnEffects::new(self.view());
         self.disk.set_now(self.now.wall.0);
+        // The argument 1 is the local calendar day, which never changes.
         self.machine.turn(self.now, 1, &mut self.inputs, &mut effects);
         assert_eq!(self.machine.take_failure(), None);
         self.collect_delivered();
@@ -195,6 +197,7 @@ impl Broker {
         self.replies.pop().expect("the broker should have responded").1
     }
 
+    /// Sends a request with these header fields, runs the broker until it is idle and returns the response.
     pub fn call(&mut self, code: i32, fields: &[(&str, &str)]) -> Command {
         self.push_request(code, fields, "");
         self.last_response()
@@ -203,13 +206,14 @@ impl Broker {
     /// Queues a send for the next turn. The body also serves as the message's unique key.
     pub fn push_message(&mut self, topic: &str, body: &str, extra_properties: &[(&str, &str)]) {
         let properties = properties::from_pairs(extra_properties.iter().copied().chain([("UNIQ_KEY", body)]));
-        // The fields of a V2 send are: a producer group, b topic, c default topic, d its queue count, e queue id, f
-        // system flags, g born time, h flag, i properties.
+        // A V2 send has one-letter field names: `a` producer group, `b` topic, `c` default topic, `d` default queue
+        // count, `e` queue ID, `f` system flags, `g` born time, `h` flag, `i` properties.
         let numeric_fields = [("d", "1"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
         let fields = [&[("a", "p"), ("b", topic), ("c", "TBW102"), ("i", &properties)], &numeric_fields[..]].concat();
         self.push_request(request::SEND_MESSAGE_V2, &fields, body);
     }
 
+    /// Sends a message to `TOPIC`, runs the broker until it is idle and returns the response.
     pub fn send(&mut self, body: &str, extra_properties: &[(&str, &str)]) -> Command {
         self.push_message(TOPIC, body, extra_properties);
         self.last_response()

@@ -312,6 +312,7 @@ fn run(seed: u64) {
         let millis = 1 + rng.below(6_000).cast_signed();
         match rng.below(12) {
             0..5 if broker.view().has_disk_space() => {
+                // Depending on the step, the delay is up to six seconds, two minutes or 15 days.
                 let at = broker.now.wall.0 - START_MILLIS + millis * [1, 1, 20, DAY_MILLIS / 400][step % 4];
                 let body = format!("{step:0>300}");
                 waiting.insert(body.clone(), (at, broker.send_timer(&body, at)));

@@ -31,6 +31,7 @@ struct World {
     seed: u64,
     broker: Broker,
     rng: SimRng,
+    /// The topic's current queue count.
     queues: u64,
     /// The messages below this number were sent before the topic was last deleted.
     first_undeleted_number: u64,
@@ -95,7 +96,7 @@ impl World {
     }
 
     /// Commits the oldest open transaction. The producer here ignores check-backs and knows only the original half
-    /// message, so the commit is skipped if retention has deleted that.
+    /// message, so the commit is skipped if retention has deleted that half message.
     fn commit(&mut self) {
         self.broker.advance(0);
         let Some((number, (offset, physical_offset))) = self.open_transactions.pop_first() else { return };

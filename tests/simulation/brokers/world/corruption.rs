@@ -136,6 +136,7 @@ impl World {
 /// queue.
 fn topic_range(record: &[u8]) -> Range<usize> {
     let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { return 0..0 };
+    // The topic is followed by the two-byte length of the properties and then by the properties.
     let end = record.len() - view.properties.len() - 2;
     end - view.topic.len()..end
 }

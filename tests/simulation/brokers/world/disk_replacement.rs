@@ -16,7 +16,7 @@ const POLL_INTERVAL_MILLIS: i64 = 1_000;
 /// Maximum age of a follower's information about the end of the leader's log.
 const MAX_STATUS_AGE_MILLIS: i64 = 4_000;
 /// Maximum number of disk replacements in a run.
-const REPLACED_MAX: usize = 6;
+const REPLACEMENTS_MAX: usize = 6;
 
 /// The state of the simulated operator who replaces disks.
 pub(super) struct DiskReplacement {
@@ -141,7 +141,7 @@ impl World {
     /// Possibly replaces the disk of the next member, if all members are ready.
     pub(super) fn replace_disk(&mut self) {
         let DiskReplacement { rng, is_enabled, replaced, .. } = &mut self.disk_replacement;
-        if !*is_enabled || *replaced >= REPLACED_MAX || !rng.percent(70) {
+        if !*is_enabled || *replaced >= REPLACEMENTS_MAX || !rng.percent(70) {
             return;
         }
         let is_busy = self.divergence.is_leader_disk_changing()

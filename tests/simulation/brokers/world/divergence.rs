@@ -2,7 +2,7 @@
 //! when the brokers cannot decide.
 //!
 //! Two logs have diverged if they hold different data at the same offset. In a resync, a broker discards its log and
-//! copies that of another broker. Before a broker discards data, it saves it in quarantine, which is the store's
+//! copies that of another broker. Before a broker discards data, it saves a copy in quarantine, the store's
 //! `set-aside` directory.
 
 use super::foreign_store::relocate;
@@ -25,7 +25,7 @@ pub(super) struct Divergence {
     original_files: Option<FileSnapshot>,
     /// Whether the leader has restarted with a different log and does not lead yet.
     has_different_log: bool,
-    /// Number of rounds that `run_operator` has run since fault injection ended, which starts the healing phase.
+    /// Number of rounds that `run_operator` has run since fault injection ended.
     pub(super) operator_checks: u32,
 }
 

@@ -15,6 +15,7 @@ const JOB_DISK_CHANGES_MAX: u64 = 12;
 const STARTUP_DISK_CHANGES_MAX: u64 = 30;
 
 impl World {
+    /// Sends a random number of messages to the leader and schedules the next sends.
     pub(super) fn produce(&mut self) -> Result<(), String> {
         if self.is_healing {
             return Ok(());
@@ -107,6 +108,7 @@ impl World {
         }
     }
 
+    /// Crashes all brokers of a host, at random with a power failure, and schedules their restart.
     pub(super) fn crash_node(&mut self, node: usize) {
         let is_power_loss = self.fault_rng.percent(60);
         if is_power_loss {

@@ -94,7 +94,8 @@ impl World {
         Ok(())
     }
 
-    /// Sends a request to another member. It times out if the network is partitioned or the target's host is down.
+    /// Sends a request to another member. The request times out if the network is partitioned. If the target is down,
+    /// the request is refused or times out, at random.
     pub(super) fn call(&mut self, from: usize, incarnation: u64, call: Call) {
         let Call { to, command, timeout_millis, then } = call;
         let code = command.code;

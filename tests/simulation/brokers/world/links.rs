@@ -15,7 +15,8 @@ use crate::brokers::member::{Handshake, HandshakeStep, ReplicatedRange};
 const FRAMES_PER_STEP: usize = 8;
 
 impl World {
-    /// Steps the member's side of each of its links and returns the time of the next step.
+    /// Runs the member's side of each of its links. Like the functions that it calls, it returns the time of the next
+    /// step, or `i64::MAX` if only a new input can cause one.
     pub(super) fn step_links(&mut self, member: usize) -> Result<i64, String> {
         let mut next_step_at = self.step_follower(member)?;
         let Some(running) = &self.members[member].running else { return Ok(next_step_at) };
@@ -25,6 +26,7 @@ impl World {
         Ok(next_step_at)
     }
 
+    /// Sends the frames and heartbeats that are due on one of a leader's links.
     pub(super) fn step_sender(&mut self, member: usize, link: LinkId) -> Result<i64, String> {
         let now = self.steady();
         for _ in 0..FRAMES_PER_STEP {
@@ -52,6 +54,7 @@ impl World {
         Ok(self.now + 1)
     }
 
+    /// Runs a follower's replication task, which connects and sends reports, until the task has to wait.
     pub(super) fn step_follower(&mut self, member: usize) -> Result<i64, String> {
         let now = self.steady();
         loop {
@@ -66,7 +69,7 @@ impl World {
                 }
                 HandshakeStep::Close => self.abandon_link(member),
             }
-            self.check_leader_change(member);
+            self.handle_leader_change(member);
             self.report_following(member);
             let Some(running) = &mut self.members[member].running else { return Ok(i64::MAX) };
             match running.follower.step(now, &running.log) {
@@ -97,7 +100,7 @@ impl World {
     }
 
     /// Makes a follower's replication task react to a change of leader. The change is deferred during a handshake.
-    fn check_leader_change(&mut self, member: usize) {
+    fn handle_leader_change(&mut self, member: usize) {
         let now = self.steady();
         let Some(running) = &mut self.members[member].running else { return };
         let is_handshaking = running.link.is_some() && !running.follower.is_following();
@@ -234,6 +237,7 @@ impl World {
         // `Dialect::Ours` is mqcontainer's native replication protocol. The final `false` records that the follower has
         // not reported its offset yet.
         running.senders.push((link, Sender::new(options, Dialect::Ours, None, now), false));
+        // `reign` (the leader's term and address) stays unset, because this group has no elections.
         let welcome = Welcome { end: running.log.end, epochs: running.log.epochs.list().to_vec(), reign: None };
         self.send(link, Direction::ToFollower, LinkMessage::Welcome(welcome));
         self.turn(leader)

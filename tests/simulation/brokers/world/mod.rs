@@ -118,7 +118,7 @@ enum SimEvent {
         incarnation: u64,
         scan: Arc<dyn Scan>,
     },
-    /// The result arrives of a message that an acting master forwarded (escaped) to another master.
+    /// An acting master receives the result of forwarding (escaping) a message to another master.
     Escaped {
         member: usize,
         incarnation: u64,
@@ -166,10 +166,11 @@ pub struct Coverage {
     pub links: u64,
     /// Retention runs that found expired commit log files.
     pub retention_runs: u64,
-    /// Masters that started to lead after the pre-online phase. The next two fields count the frames that such masters
-    /// fetched from slaves, and the followers that they rejected before leading.
+    /// Masters that started to lead after the pre-online phase.
     pub promotions: u64,
+    /// Replication frames that pre-online masters received from slaves.
     pub frames_fetched_by_master: u64,
+    /// Followers that were rejected by a broker that did not accept followers yet.
     pub followers_rejected: u64,
     /// Followers that had diverged and needed the operator.
     pub divergences: u64,
@@ -234,6 +235,7 @@ impl Coverage {
 pub struct World {
     now: i64,
     is_tracing: bool,
+    /// Pending events by time and ID. The ID keeps simultaneous events in the order in which they were scheduled.
     event_queue: BTreeMap<(i64, u64), SimEvent>,
     last_event_id: u64,
     events_handled: u64,
@@ -241,6 +243,7 @@ pub struct World {
     network_rng: SimRng,
     io_rng: SimRng,
     producer_rng: SimRng,
+    /// The disk of each host, indexed by `Member::node`.
     disks: Vec<SimDisk>,
     /// The offset of each host's wall clock from simulated time, in milliseconds.
     clock_offsets: Vec<i64>,
