@@ -92,6 +92,8 @@ struct State {
     now_millis: i64,
     /// Writes fail with "storage full" once `used_sectors` reaches this value.
     capacity_sectors: usize,
+    /// The sectors that writes have allocated. `remove` does not lower this count, but raises `capacity_sectors`
+    /// instead.
     used_sectors: usize,
     /// The size of the disk, if it has a fixed size. Such a disk reports its real usage.
     size_sectors: Option<usize>,
@@ -190,7 +192,7 @@ impl SimDisk {
     }
 
     /// Runs `work` and fails every change to the disk after the first `changes`, as if the process or machine had
-    /// crashed at that point.
+    /// crashed at that point. Locks, file handles and unsynced data are not affected until the caller calls `crash`.
     pub fn crash_after_changes(&self, changes: u64, work: impl FnOnce(&SimDisk)) {
         self.lock_state().changes_left = Some(changes);
         work(self);
@@ -240,7 +242,7 @@ impl SimDisk {
         self.lock_state().sectors_in_named_files() * SECTOR_BYTES
     }
 
-    /// Leaves inodes for this many more files and directories.
+    /// Leaves inodes for only `more` more files and directories. `None` removes the limit.
     pub fn limit_inodes(&self, more: Option<usize>) {
         let mut state = self.lock_state();
         state.inodes_max = more.map(|more| state.used_inodes() + more);
@@ -421,6 +423,7 @@ impl State {
         self.names.len() + self.dirs.len()
     }
 
+    /// Fails with "storage full", and counts the error, if fewer than `needed` inodes are free.
     fn check_inodes(&mut self, needed: usize) -> io::Result<()> {
         let is_exhausted = needed > 0 && self.inodes_max.is_some_and(|max| self.used_inodes() + needed > max);
         self.error_count += u64::from(is_exhausted);
@@ -478,6 +481,7 @@ impl State {
         outcome
     }
 
+    /// Fsyncs one file. An injected failure marks its dirty sectors as clean without making them durable.
     fn sync(&mut self, inode: u64) -> io::Result<()> {
         self.syncs += 1;
         let fails = self.syncs_to_fail > 0;

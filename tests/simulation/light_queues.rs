@@ -93,6 +93,7 @@ fn listed_records(view: &View, restarts: Restarts) -> Result<BTreeMap<String, En
         for (name, offset) in names_and_offsets(&record)? {
             let entries = listed.entry(name.to_owned()).or_default();
             match entries.last() {
+                // A record may list the same queue twice, but gets only one entry in it.
                 Some(last) if *last == (offset, position) => continue,
                 Some(_) if offset == 0 && restarts == Restarts::Allowed => entries.clear(),
                 Some((last, _)) if last + 1 != offset => return Err(format!("{name} jumps from {last} to {offset}")),
@@ -110,6 +111,7 @@ fn listed_records(view: &View, restarts: Restarts) -> Result<BTreeMap<String, En
 /// have no offsets, and any other record that lists them must have offsets.
 fn names_and_offsets<'r>(record: &RecordView<'r>) -> Result<Vec<(&'r str, i64)>, String> {
     let is_exempt = record.topic == "SCHEDULE_TOPIC_XXXX" || record.topic.starts_with("%RETRY%");
+    // A name with `$` belongs to a lite topic, which other simulations check.
     let list = record.property("INNER_MULTI_DISPATCH").filter(|list| list.starts_with("%LMQ%") && !list.contains('$'));
     match (list, record.property("INNER_MULTI_QUEUE_OFFSET")) {
         (Some(list), Some(offsets)) if !is_exempt => {

@@ -69,6 +69,7 @@ impl Consumer {
         self.call(Command { code, ..Command::default() }, fields).await
     }
 
+    /// Sends a heartbeat that subscribes the group to all messages of `topics`.
     pub async fn subscribe(&self, client_id: &str, topics: &[&str]) {
         let subscription =
             |topic: &&str| SubscriptionData { topic: topic.to_string(), sub_string: "*".into(), ..Default::default() };
@@ -89,6 +90,7 @@ impl Consumer {
         self.request(request::UPDATE_CONSUMER_OFFSET, &fields).await;
     }
 
+    /// Pulls up to 32 messages, always starting at offset 0.
     pub async fn pull(&self, topic: &str) -> Vec<Received> {
         self.call(pull_command(topic, QueueOffset(0)), &[("consumerGroup", self.group)]).await
     }

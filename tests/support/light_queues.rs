@@ -32,12 +32,12 @@ pub fn send(topic: &str, list: &str, extra_properties: &str, body: &str) -> Comm
     send_command(topic, Some(&properties(list, extra_properties)), Bytes::copy_from_slice(body.as_bytes()))
 }
 
-/// Builds a pull that is not held.
+/// Builds a pull without long polling.
 pub fn pull(queue: &str, group: &str, from: i64) -> Command {
     with_fields(pull_command(queue, QueueOffset(from)), &[("consumerGroup", group)])
 }
 
-/// Builds a pull that is held for up to 50 s.
+/// Builds a long poll that waits for up to 50 s. `sysFlag` 6 combines the suspend (2) and subscription (4) flags.
 pub fn long_poll(queue: &str, group: &str, from: i64) -> Command {
     with_fields(pull(queue, group, from), &[("sysFlag", "6"), ("suspendTimeoutMillis", "50000")])
 }
@@ -67,6 +67,8 @@ pub fn ack(queue: &str, group: &str, popped: &Command, broker_name: &str, offset
     let field = |name| popped.ext.get(name).unwrap_or_default();
     let start = field("startOffsetInfo").rsplit(' ').next().unwrap_or_default();
     let times = format!("{} {} {}", field("popTime"), field("invisibleTime"), field("reviveQid"));
+    // The receipt handle: start offset, pop time, invisible time, revive queue, retry flag, broker name, queue ID and
+    // message offset.
     let (handle, offset) = (format!("{start} {times} 0 {broker_name} 0 {offset}"), offset.to_string());
     let query = with_fields(query_offset(queue, group), &[("extraInfo", &handle), ("offset", &offset)]);
     Command { code: request::ACK_MESSAGE, ..query }

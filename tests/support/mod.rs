@@ -388,7 +388,7 @@ pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Comma
 
 /// Builds a `PULL_MESSAGE` (11) request for up to 32 messages of queue 0, without long polling.
 pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
-    const SUBSCRIPTION: i32 = 4;
+    const FLAG_SUBSCRIPTION: i32 = 4;
     let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
     let header = PullRequest {
         consumer_group: "examples",
@@ -396,7 +396,7 @@ pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
         queue_id: QueueId(0),
         queue_offset: from,
         max_msg_nums: 32,
-        sys_flag: SUBSCRIPTION,
+        sys_flag: FLAG_SUBSCRIPTION,
         commit_offset: QueueOffset(0),
         suspend_timeout_millis: 0,
         subscription: Some("*"),

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+/// The host name for which the certificate is issued.
 const NAME: &str = "proxy.test";
 
 pub struct TestCertificate {

@@ -56,6 +56,7 @@ impl Member {
         };
         let epochs = std::fs::read_to_string(root.join("epochs"))
             .map_or_else(|_| Epochs::default(), |text| Epochs::from_file(&text).unwrap());
+        // The last argument is the random seed, which differs between the members.
         let raft =
             Raft::new(raft::Options::default(), member_id, hard_state, store.committed(), now.steady, id as u64 + 7);
         let mut log = ReplicatedLog::new(EpochLog::new(epochs, EpochSeed::default()));
@@ -81,6 +82,7 @@ impl Member {
         self.log.raft_member.as_ref().is_some_and(quorum::Member::has_leader_lease)
     }
 
+    /// Returns the leader that this member follows, which is `None` for the leader itself.
     pub fn leader(&self) -> Option<MemberId> {
         self.following.map(|(_, leader)| leader)
     }
@@ -157,7 +159,7 @@ impl Member {
         }
     }
 
-    /// Appends an entry. The member must be the leader.
+    /// Appends an entry that adds `number` to the sum. The member must be the leader.
     pub fn add(&mut self, number: i64) {
         self.append(TOPIC, number.to_string());
     }

@@ -22,7 +22,8 @@ pub struct Log {
     pub epochs: Epochs,
     /// The offset up to which the log survives a power loss.
     pub durable: i64,
-    /// The number of truncations. An fsync that began before a truncation does not cover data written after it.
+    /// The number of truncations, including power losses. An fsync that began before a truncation does not cover data
+    /// written after it.
     pub truncations: u64,
 }
 
@@ -64,8 +65,8 @@ impl Log {
         self.truncations += 1;
     }
 
-    /// Simulates a power loss and recovery. `pick_survivors` returns how many of the records that were not fsynced
-    /// survive, which must be less than its argument. Recovery fsyncs the records that it reads.
+    /// Simulates a power loss and recovery. `pick_survivors` receives an exclusive upper bound and returns how many of
+    /// the records that were not fsynced survive. Recovery fsyncs the records that it reads.
     pub fn lose_unsynced(&mut self, pick_survivors: impl FnOnce(usize) -> usize) {
         let durable_count = self.count_up_to(self.durable);
         let kept = durable_count + pick_survivors(self.records.len() - durable_count + 1);

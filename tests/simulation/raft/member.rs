@@ -51,7 +51,7 @@ pub struct Process {
     pub newest_streams: BTreeMap<usize, StreamId>,
 }
 
-/// The state of a member that outlives its process.
+/// The host of a member, with the state that outlives its process. It is unrelated to a broker's `Machine`.
 #[derive(Debug)]
 pub struct Machine {
     /// The hard state on disk.

@@ -93,7 +93,7 @@ impl Network {
         (self.lost_permille, self.duplicated_permille, self.late_permille, self.stall_permille) = (0, 0, 0, 0);
     }
 
-    /// Returns a random message delay in microseconds. A very late message arrives one or two elections later.
+    /// Returns a random message delay in microseconds.
     pub fn delay(&mut self) -> i64 {
         match self.is_late() {
             true => self.long_delay(),
@@ -106,6 +106,7 @@ impl Network {
         self.rng.permille(self.late_permille)
     }
 
+    /// Returns the delay of a very late message: up to 1.5 s, which is several election timeouts.
     pub fn long_delay(&mut self) -> i64 {
         self.rng.between(10_000, 1_500_000)
     }

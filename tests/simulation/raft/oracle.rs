@@ -54,6 +54,7 @@ struct OracleCluster {
     stores: Vec<MemStorage>,
 }
 
+/// Creates a member of the `raft` crate's group from its storage. The crate's ids start at 1.
 fn node(member: usize, store: MemStorage) -> RawNode<MemStorage> {
     let id = u64::try_from(member).unwrap() + 1;
     let applied = store.initial_commit();
@@ -61,6 +62,7 @@ fn node(member: usize, store: MemStorage) -> RawNode<MemStorage> {
     RawNode::new(&config, store, &slog::Logger::root(slog::Discard, slog::o!())).unwrap()
 }
 
+/// Reads the persisted commit index, with which a member starts.
 trait InitialCommit {
     fn initial_commit(&self) -> u64;
 }
@@ -279,6 +281,7 @@ impl Pair {
         self.oracle.status(member).is_leader
     }
 
+    /// Runs both groups until they are idle, and then lets each connected leader send heartbeats.
     fn settle(&mut self) {
         let connected_members = self.connected_members.clone();
         let has_majority = connected_members.len() * 2 > self.native.members.len();
@@ -381,7 +384,8 @@ fn random_step(rng: &mut SeededRng, count: usize) -> Step {
     }
 }
 
-/// Runs one random schedule. Returns the highest term and the number of log truncations.
+/// Runs one random schedule. Returns the highest term, and how often a follower's log was aligned with its leader's.
+/// Each alignment counts as a truncation, even if it removes nothing.
 fn run(seed: u64) -> (i32, u64) {
     let mut rng = SeededRng::new(seed);
     let count = [1, 2, 3, 3, 5, 5][rng.below(6)];

@@ -112,7 +112,7 @@ fn old_term_bytes_commit_only_with_the_current_term_marker() {
 /// A member leads two terms with no write in between. The second term gets its own marker, so no epoch is empty, and
 /// committing it also commits the marker of the first term.
 #[test]
-fn two_elections_without_a_write() {
+fn each_term_gets_a_marker_even_without_a_write() {
     let mut node = TestNode::new(0, 0);
     node.win_election();
     let first = node.raft.term();

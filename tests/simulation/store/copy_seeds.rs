@@ -22,6 +22,7 @@ fn copy_seeds() {
     seeds::run("copy_seeds", SEEDS, simulate);
 }
 
+/// A leader store and the follower store that replicates it.
 struct Pair {
     leader: World,
     follower: World,
@@ -59,6 +60,7 @@ fn simulate(seed: u64) {
     // Keeps message keys unique across the two stores.
     pair.follower.message_counter = 1_000_000;
     pair.follower.store().follow_master();
+    // An empty follower starts at the leader's newest log file, so it never receives the earlier files.
     if follower_joins_late {
         (0..20).for_each(|_| pair.append(&mut rng));
     }

@@ -1,7 +1,8 @@
 //! Tests of flipped bits and lost files. Corruption may cost the affected message, but never the messages after it.
 //!
 //! A `World` is one store on a simulated disk, with a model that lists the messages that the store must contain.
-//! `append_one` takes a topic, a queue id and a body length.
+//! `append_one` takes a topic, a queue id and a body length. A record's body starts at byte 88, so a bit flip at byte
+//! 100 corrupts the body.
 
 use std::path::PathBuf;
 

@@ -145,6 +145,7 @@ fn reported_end_offsets_are_deleted_with_their_topic() {
     catch_up(&master, &mut replica, 1_000);
     replica.run_until_idle();
     replica.store().delete_topic("quiet");
+    // Make the deletion durable, as a broker does before it responds.
     replica.store().deletion_persister()(&replica.disk.clone()).unwrap();
     replica.crash(Crash::Process);
     replica.open();

@@ -66,7 +66,7 @@ fn queue_entries_hold_offset_size_and_tags_code() {
 }
 
 #[test]
-fn a_queue_that_does_not_begin_at_zero_is_filled_with_blanks_and_survives() {
+fn a_queue_that_does_not_begin_at_zero_is_padded_with_blank_entries_and_survives_a_restart() {
     let mut world = filled_world(FlushDiskType::Async);
     world.stop();
     // Retention deleted the first commit log file, and an operator deleted the queues.

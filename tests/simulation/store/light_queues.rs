@@ -1,7 +1,7 @@
 //! Tests of the deletion, retention and loading of light message queues. The randomized tests cover their dispatch.
 //!
-//! In test names, "the keys" are the configuration keys `enableLmq` and `enableMultiDispatch`, not message keys. The
-//! store option `multi_dispatch` is true if both are set.
+//! The store option `multi_dispatch` is true if the configuration keys `enableLmq` and `enableMultiDispatch` are both
+//! set.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
@@ -20,11 +20,13 @@ fn send(world: &mut World, topic: &str, count: usize) {
     world.store().append(&[Append { messages: messages.into() }], now).remove(0).unwrap();
 }
 
+/// Returns the min and max offset of queue 0 of a topic or light queue.
 fn range(world: &World, name: &str) -> (i64, i64) {
     let range = world.view().queue_range(name, QueueId(0));
     (range.min.0, range.max.0)
 }
 
+/// Deletes a topic or light queue and makes the deletion durable.
 fn delete(world: &mut World, name: &str) {
     world.store().delete_topic(name);
     world.store().deletion_persister()(&world.disk.clone()).unwrap();
@@ -83,26 +85,27 @@ fn stop_as_earlier_release(world: &mut World) {
 }
 
 #[test]
-fn a_store_of_a_release_without_light_queues_gets_them_at_its_first_start_with_the_keys() {
-    for starts_without_keys in [0, 2] {
+fn a_store_of_an_earlier_release_builds_light_queues_at_its_first_start_with_multi_dispatch() {
+    // `disabled_starts` is the number of starts without `multi_dispatch` before the first start with it.
+    for disabled_starts in [0, 2] {
         let mut world = World::new(3, FlushDiskType::Async);
         send(&mut world, "t", 3);
         stop_as_earlier_release(&mut world);
         world.options.store.multi_dispatch = false;
-        for _ in 0..starts_without_keys {
+        for _ in 0..disabled_starts {
             assert_eq!((world.open_and_count_replayed(), range(&world, QUEUE)), (0, (0, 0)));
             send(&mut world, "t", 1);
             world.stop();
         }
         world.options.store.multi_dispatch = true;
-        assert_eq!((world.open_and_count_replayed(), range(&world, QUEUE)), (3 + starts_without_keys, (0, 3)));
+        assert_eq!((world.open_and_count_replayed(), range(&world, QUEUE)), (3 + disabled_starts, (0, 3)));
         world.stop();
         assert_eq!((world.open_and_count_replayed(), range(&world, QUEUE)), (0, (0, 3)));
     }
 }
 
 #[test]
-fn a_recovery_without_the_keys_keeps_the_messages_of_a_light_queue() {
+fn a_recovery_without_multi_dispatch_keeps_the_messages_of_a_light_queue() {
     let mut world = World::new(7, FlushDiskType::Sync);
     send(&mut world, "t", 3);
     world.stop();
@@ -118,7 +121,7 @@ fn a_recovery_without_the_keys_keeps_the_messages_of_a_light_queue() {
 }
 
 #[test]
-fn without_the_keys_offsets_from_a_producer_do_not_change_a_light_queue() {
+fn without_multi_dispatch_offsets_from_a_producer_do_not_change_a_light_queue() {
     let mut world = World::new(8, FlushDiskType::Sync);
     send(&mut world, "t", 3);
     world.stop();
@@ -132,7 +135,7 @@ fn without_the_keys_offsets_from_a_producer_do_not_change_a_light_queue() {
 }
 
 #[test]
-fn further_files_and_queues_under_an_lmq_name_are_loaded_without_a_rebuild() {
+fn an_lmq_name_with_several_files_or_queues_is_loaded_without_a_rebuild() {
     let mut world = World::new(4, FlushDiskType::Async);
     // Each queue file holds 16 entries.
     send(&mut world, "t", 16);

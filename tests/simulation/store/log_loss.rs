@@ -14,6 +14,7 @@ use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
 /// Builds a stopped group member whose messages are all committed.
 fn stopped_member(seed: u64) -> World {
+    // A new member has no saved commit offset. After its first run, the offset is in the checkpoint.
     let commit_offset_source = Some(CommitOffsetSource::Unknown);
     let mut world = World::with_options(seed, Options { commit_offset_source, ..options(FlushDiskType::Sync) });
     for index in 0..30 {
@@ -43,6 +44,7 @@ fn power_loss_is_still_detected_after_a_failed_start() {
     world.run_job(sync);
     world.crash(Crash::Power);
     let log = world.disk.open(&path("commitlog/00000000000000000000"), OpenMode::Existing).unwrap();
+    // Tear the second record by zeroing one of its sectors.
     log.zero(1_024, 512).unwrap();
     // A queue file of the wrong size fails the first start, and is then removed.
     let stray_file = path("consumequeue/t/0/00000000000000000320");

@@ -166,7 +166,7 @@ fn follower_rejects_messages_and_leader_rejects_raw_bytes() {
 }
 
 #[test]
-fn raw_append_fails_cleanly_on_a_full_or_failing_disk() {
+fn replicated_append_fails_cleanly_on_a_full_or_failing_disk() {
     let leader = filled_leader(4);
     let end = leader.view().log_range().1;
     let bytes = bytes_at(&leader, PhysicalOffset(0), 1 << 20).unwrap();
@@ -320,6 +320,7 @@ fn topic_recreated_during_a_queue_write_keeps_its_new_messages() {
     world.check();
 }
 
+/// Dispatches and runs the jobs that are due now. Unlike `run_until_idle`, it does not collect the jobs that follow.
 fn run_jobs(world: &mut World) {
     world.dispatch();
     world.collect_jobs();

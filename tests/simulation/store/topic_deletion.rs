@@ -21,6 +21,7 @@ fn delete(world: &mut World) {
     world.model.retain(|message| message.topic != "a");
 }
 
+/// Runs at most `jobs` jobs, and dispatches before each one.
 fn run_jobs(world: &mut World, jobs: u64) {
     for _ in 0..jobs {
         world.dispatch();

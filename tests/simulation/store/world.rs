@@ -122,6 +122,7 @@ pub struct World {
     pub arrivals: Vec<Arrival>,
     /// The events that completed jobs have produced.
     pub events: Vec<Event>,
+    /// The number in the body and key of the last message that `unique_message` built.
     pub message_counter: u64,
     /// Whether some of the generated messages list light message queues.
     pub uses_light_queues: bool,

@@ -60,6 +60,7 @@ pub struct Replica {
     /// The Controllers that do not receive this replica's heartbeats.
     pub unreachable_controllers: Vec<usize>,
     pub is_killed: bool,
+    /// The time at which the replica's lease as master ends.
     pub leased_until: i64,
     /// The latest heartbeat response that had a lease field.
     pub last_response: Command,
@@ -76,10 +77,11 @@ pub struct World {
     pub loss_permille: i64,
     /// The maximum random delay of a message between nodes. A disk write takes such a delay on top of `write_millis`.
     pub delay_max: i64,
+    /// The responses to the test's own requests, at the index that `submit` returned. `None` means still pending.
     pub responses: Vec<Option<Command>>,
     /// The Controllers' one-way requests to brokers, each with the broker's address.
     pub notifications: Vec<(String, Command)>,
-    /// The master that the heartbeat responses named for each epoch. All responses of one epoch must name the same.
+    /// The master that the heartbeat responses named for each epoch. All responses of one epoch must name the same one.
     pub master_by_epoch: BTreeMap<i64, Option<i64>>,
 }
 
@@ -149,6 +151,7 @@ impl World {
         world
     }
 
+    /// Registers a replica under the next broker id, and runs until it has sent a heartbeat with these extra fields.
     pub fn add_replica(&mut self, heartbeat_fields: &str) {
         let id =
             numeric_field(&self.call_leader(request::CONTROLLER_GET_NEXT_BROKER_ID, "", ""), "nextBrokerId").unwrap();
@@ -222,6 +225,7 @@ impl World {
         machine.map(|machine| machine.status(Moment(self.now)).groups).unwrap_or_default()
     }
 
+    /// Returns the broker id of the first group's master, according to the Controller leader.
     pub fn master(&self) -> Option<i64> {
         self.groups().first()?.master
     }

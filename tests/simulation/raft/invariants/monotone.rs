@@ -21,7 +21,7 @@ pub fn check_committed(member: usize, before: i64, after: i64) -> Result<(), Str
 }
 
 #[test]
-fn regression_is_detected() {
+fn regressed_hard_state_or_commit_offset_is_detected() {
     use mqcontainer::raft::{MemberId, Term};
     let hard_state = |term, voted: Option<u32>| HardState {
         term: Term(term),

@@ -5,6 +5,7 @@ use mqcontainer::raft::{HardState, MemberId, Message};
 
 /// Checks a message that `me` sends to `to`. `disk` is the term, vote and membership that `me` has persisted.
 pub fn check(me: MemberId, to: MemberId, disk: &HardState, message: &Message) -> Result<(), String> {
+    // A later term on disk is also sufficient, because the member can then never vote in `term` again.
     let voted = |term, member| disk.term > term || (disk.term == term && disk.voted_for == Some(member));
     let is_persisted = match message {
         Message::VoteAnswer { term, granted: true } => voted(*term, to),

@@ -209,12 +209,15 @@ impl World {
         });
         let (keeps_acknowledged, wipes_disk) =
             (self.sync_flush, self.wipes_disks && self.loss_rng.permille(300) && all_have_seen_a_leader);
+        // With SYNC_FLUSH, a power loss takes no acknowledged data and is always allowed, so `keeps_acknowledged` also
+        // serves as the `power_loss` argument. If the member is already down, `crash` does nothing.
         if (keeps_acknowledged && !wipes_disk) || self.running_process(member).is_none() {
             return self.crash(member, keeps_acknowledged);
         }
         if !self.may_lose_data(member) {
             return self.crash(member, PROCESS_CRASH);
         }
+        // Stop only the process here, because the code below removes the lost data.
         self.crash(member, PROCESS_CRASH)?;
         let (rng, machine) = (&mut self.loss_rng, &mut self.machines[member]);
         match wipes_disk {

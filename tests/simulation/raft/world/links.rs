@@ -57,7 +57,8 @@ impl World {
         Ok(())
     }
 
-    /// Sends a message on a stream. The stream breaks if its network path is cut.
+    /// Sends a message on a stream, to the leader if `to_leader` is true and otherwise to the follower. The stream
+    /// breaks if its network path is cut.
     fn send_on_stream(&mut self, id: StreamId, to_leader: bool, message: StreamMessage) {
         let Some(stream) = self.network.streams.get(&id).copied() else { return };
         let follower_incarnation = self.running_process(stream.follower).map_or(0, |process| process.incarnation);
@@ -124,6 +125,7 @@ impl World {
         self.machines[member].log.epochs.newest().is_some_and(|epoch| epoch.number == term)
     }
 
+    /// Returns the follower's link if it uses `stream`, that stream is still open and the follower's disk works.
     fn current_link(&self, member: usize, stream: StreamId) -> Option<Link> {
         let process = self.running_process(member).filter(|process| !process.disk_failed)?;
         process.link.filter(|link| link.stream == stream && self.network.streams.contains_key(&stream))

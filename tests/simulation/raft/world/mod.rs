@@ -128,6 +128,7 @@ pub struct World {
     bug: Option<Bug>,
     verbose: bool,
     now: i64,
+    /// Pending events by time and sequence number. The number keeps simultaneous events in scheduling order.
     queue: BTreeMap<(i64, u64), SimEvent>,
     next_sequence: u64,
     /// The random generator for faults. Each purpose has its own generator.
@@ -348,6 +349,7 @@ impl World {
         if self.bug == Some(Bug::VoteWithoutLogCheck) && is_vote_request {
             log = mqcontainer::raft::LogEnd::default();
         }
+        // The role, the term and the target of a leadership transfer, compared below to update the coverage counters.
         let before = (process.raft.role(), process.raft.term(), process.raft.transfer_target());
         let mut actions = Vec::new();
         match event {
@@ -387,6 +389,7 @@ impl World {
         }
     }
 
+    /// Converts a log offset of the simulation to the type that the Raft core uses.
     fn position(end: i64) -> PhysicalOffset {
         PhysicalOffset(end)
     }
