@@ -32,6 +32,7 @@ fn run(batch_size: usize) {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let mut store = Store::open(options(dir.path()), Arc::clone(&disk), Now::default(), &Progress::default()).unwrap();
     let (mut append_time, mut reput_time, mut jobs_time) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+    // `reput` reports here which queues have new messages. The benchmark does not use that.
     let mut arrivals = Vec::new();
     for round in 0..MESSAGES / batch_size {
         let now = Millis(1_700_000_000_000 + i64::try_from(round).unwrap() / 10);

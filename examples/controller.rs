@@ -61,7 +61,7 @@ async fn demonstrate() -> ExampleResult<()> {
 }
 
 /// Sends as a producer does: looks up the master at the NameServer and retries on failure. Every broker has the topic
-/// TBW102, so its route leads to the master.
+/// TBW102, so the route of that topic leads to the master.
 async fn send(client: &TestClient, namesrv: &str, body: &str) {
     wait_until("a master accepts the message", || async {
         let Some((_, master)) = client.route(namesrv, "TBW102").await.unwrap_or_default().pop() else { return false };

@@ -39,7 +39,7 @@ async fn main() -> ExampleResult<()> {
     let removed_at = Instant::now();
     let response = client.remove_broker_id(&running.admin, "broker-d", i64::try_from(member)?).await?;
     println!("REMOVE_BROKER DefaultCluster:broker-d:{member}: code {}", response.code);
-    let next_leader = leader_other_than(&running, &client, &first_leader).await?;
+    let next_leader = wait_for_other_leader(&running, &client, &first_leader).await?;
     wait_until("the next leader accepts messages", || async { client.send(&next_leader, TOPIC, "4").await.is_ok() })
         .await;
     println!("producers continue on {next_leader} after {} ms", removed_at.elapsed().as_millis());
@@ -53,12 +53,16 @@ async fn main() -> ExampleResult<()> {
 
 /// Returns the leader's address. The leader is the member that is registered under broker id 0.
 async fn wait_for_leader(running: &RunningContainer, client: &TestClient) -> ExampleResult<String> {
-    leader_other_than(running, client, "").await
+    wait_for_other_leader(running, client, "").await
 }
 
 /// Waits for a leader whose address is not `previous`. Every broker has the topic TBW102, so its route lists the
 /// leader.
-async fn leader_other_than(running: &RunningContainer, client: &TestClient, previous: &str) -> ExampleResult<String> {
+async fn wait_for_other_leader(
+    running: &RunningContainer,
+    client: &TestClient,
+    previous: &str,
+) -> ExampleResult<String> {
     let find_leader = || async {
         let route = client.route(&running.namesrv, "TBW102").await.unwrap_or_default();
         route.into_iter().find(|(name, address)| name == "broker-d" && address != previous).map(|(_, address)| address)

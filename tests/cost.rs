@@ -44,7 +44,7 @@ const ROUNDS: usize = 400;
 /// Number of times that each path is measured.
 const MEASUREMENTS: usize = 3;
 
-/// A kind of request and its cost budget per message.
+/// A kind of request, which exercises one code path of the broker, and its cost budget per message.
 struct RequestPath {
     name: &'static str,
     /// The request frames, which the client sends in a single write.

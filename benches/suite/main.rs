@@ -49,7 +49,8 @@ fn run(options: &Options) -> Result {
     };
     let revision = options.revision.clone().map_or_else(machine::revision, Ok)?;
     let mut results = if options.smoke { Results::default() } else { Results::load(&options.out)? };
-    // If the run ends early or a part fails, the page must not be left with two revisions either.
+    // Old results are discarded before any part runs, so that the results page does not mix two revisions even if the
+    // run ends early or a part fails.
     if !options.mix_revisions {
         results.discard_other_revisions(&revision, options.parts.is_empty())?;
     }

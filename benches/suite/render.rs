@@ -15,7 +15,8 @@ use crate::suite::PREVIOUS;
 const COLOURS: [&str; 6] =
     [chart::BLUE, chart::LIGHT_BLUE, chart::ORANGE, chart::GREEN, chart::GREY, chart::LIGHT_GREEN];
 
-/// The rows of one question, arranged with a column per server and a line per workload and metric.
+/// The results of one part of the suite, arranged with a column per server and a line per workload and metric. A
+/// `question` is the name of a part.
 struct Grid<'a> {
     rows: Vec<&'a Row>,
     servers: Vec<&'a str>,
@@ -96,7 +97,7 @@ fn headline(results: &Results) -> String {
     text
 }
 
-/// Returns the Markdown table of a question, followed by the conditions of its measurement.
+/// Returns the Markdown table of the part named `question`, followed by the conditions of its measurement.
 pub fn table(results: &Results, question: &str) -> String {
     let Some(run) = results.runs.get(question) else { return "Not measured.\n".to_owned() };
     let grid = Grid::new(results, question);
@@ -121,7 +122,7 @@ fn format_cell(samples: &[f64]) -> String {
     if samples.len() == 1 { median } else { format!("{median} ({min} to {max})") }
 }
 
-/// Formats a number with three digits, or as an integer with thousands separators.
+/// Formats a number with at most two decimals, and none from 100 on. Integers get thousands separators.
 pub fn format_number(value: f64) -> String {
     let mut text = if value.fract() == 0.0 { format!("{value}") } else { stats::format_number(value) };
     if !text.contains('.') {

@@ -22,11 +22,12 @@ pub const FAILED: &str = "failed requests";
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Results {
-    /// The conditions under which each question was measured.
+    /// The conditions under which each part was measured, by the part's name.
     pub runs: BTreeMap<String, Run>,
     pub rows: Vec<Row>,
 }
 
+/// The conditions and the failures of one run of a part.
 #[derive(Serialize, Deserialize)]
 pub struct Run {
     pub revision: String,
@@ -40,7 +41,7 @@ pub struct Run {
     pub failures: Vec<String>,
 }
 
-/// One cell of a table.
+/// One row of results.json. It holds the samples of one cell of a table on the results page.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Row {
     /// The name of the part.
@@ -83,6 +84,7 @@ impl Results {
         Ok(())
     }
 
+    /// Replaces the results of the part named `question`.
     pub fn replace(&mut self, question: &str, run: Run, rows: Vec<Row>) {
         self.runs.insert(question.to_owned(), run);
         self.rows.retain(|row| row.question != question);

@@ -1,4 +1,5 @@
-//! What the parts share: alternating rounds, the samples, and the servers that are slow to warm up.
+//! The state that all parts (the individual benchmarks) share: the rounds in which the servers are measured in turn,
+//! the samples, and the servers that are slow to warm up.
 
 use std::cell::{OnceCell, RefCell};
 
@@ -100,7 +101,8 @@ impl Suite {
         Column { suite: self, server }
     }
 
-    /// Measures each contender in each round while the others are suspended. One that fails misses the later rounds.
+    /// Measures each contender in each round while the others are suspended. A contender whose measurement fails is
+    /// left out of the later rounds.
     pub fn alternate<'a, C: Contender + ?Sized + 'a>(
         &self,
         contenders: impl IntoIterator<Item = &'a C>,
@@ -117,8 +119,8 @@ impl Suite {
         }
     }
 
-    /// Kills a broker and removes its commit log. Its queue files stay until all parts have run, because removing
-    /// 100,000 of them can take minutes.
+    /// Kills a broker and removes its commit log. Its consume queue files stay until all parts have run, because
+    /// removing 100,000 of them can take minutes.
     pub fn retire(&self, cluster: Cluster) -> Result {
         cluster.brokers.kill();
         std::fs::remove_dir_all(cluster.store(0).join("commitlog"))?;

@@ -166,13 +166,13 @@ impl TestClient {
     }
 
     /// Sends a request and returns the response, whatever its code.
-    pub async fn call_unchecked(&self, address: &str, command: Command) -> ExampleResult<Command> {
+    pub async fn call_any_code(&self, address: &str, command: Command) -> ExampleResult<Command> {
         Ok(self.client.call(address, command, DEADLINE).await?)
     }
 
     /// Sends a request and returns the response. Fails unless its code is SUCCESS (0).
     pub async fn call(&self, address: &str, command: Command) -> ExampleResult<Command> {
-        let response = self.call_unchecked(address, command).await?;
+        let response = self.call_any_code(address, command).await?;
         if response.code != response::SUCCESS {
             return Err(Box::new(Refused { code: response.code, remark: response.remark.unwrap_or_default() }));
         }
@@ -188,7 +188,7 @@ impl TestClient {
     /// Pulls up to 32 messages from queue 0 and returns their bodies.
     pub async fn pull(&self, broker: &str, topic: &str, from: QueueOffset) -> ExampleResult<Vec<String>> {
         let command = pull_command(topic, from);
-        let response = self.call_unchecked(broker, command).await?;
+        let response = self.call_any_code(broker, command).await?;
         match response.code {
             response::SUCCESS => {}
             response::PULL_NOT_FOUND | response::PULL_RETRY_IMMEDIATELY => return Ok(Vec::new()),
@@ -234,7 +234,7 @@ impl TestClient {
         Ok(json::from_java(&self.call(broker, command).await?.body.to_bytes())?)
     }
 
-    /// The addresses of the masters that serve a topic, by broker name, as a client would find them.
+    /// Returns the broker name and address of each master that serves a topic, as a client would find them.
     pub async fn route(&self, namesrv: &str, topic: &str) -> ExampleResult<Vec<(String, String)>> {
         let route = self.route_data(namesrv, topic).await?;
         let mut masters: Vec<(String, String)> = route
@@ -251,7 +251,7 @@ impl TestClient {
         let mut command = Command { code: request::ADD_BROKER, ..Command::default() };
         let conf = conf.display().to_string();
         AddBrokerRequest { config_path: Some(&conf) }.encode(&mut command.ext);
-        self.call_unchecked(admin, command).await
+        self.call_any_code(admin, command).await
     }
 
     /// Sends REMOVE_BROKER (903) for the master named `name`. Returns the response, whatever its code.
@@ -265,7 +265,7 @@ impl TestClient {
         let header =
             RemoveBrokerRequest { broker_name: name, broker_cluster_name: "DefaultCluster", broker_id: BrokerId(id) };
         header.encode(&mut command.ext);
-        self.call_unchecked(admin, command).await
+        self.call_any_code(admin, command).await
     }
 }
 

@@ -32,8 +32,7 @@ pub struct Process {
 impl Process {
     /// Runs `command`, which runs a container, and waits for its startup summary. Also returns the output so far.
     ///
-    /// "Unchecked" means that the summary need not report all brokers as serving, because a DLedger group may elect its
-    /// leader a little later.
+    /// The summary need not report all brokers as serving, because a DLedger group may elect its leader a little later.
     pub fn start_unchecked(command: &mut Command) -> ExampleResult<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take();

@@ -24,7 +24,8 @@ use crate::support;
 /// The smaller size of each scenario. The larger one is ten times this.
 const FEW: u64 = 50;
 
-/// A scenario's name, the most that its cost may grow at ten times the size, and its cost at a given size.
+/// A scenario's name, the largest factor by which its cost may grow at ten times the size, and a function that returns
+/// its cost at a given size.
 type Scenario = (&'static str, u64, fn(u64) -> u64);
 
 /// Describes each scenario whose cost grows by more than its limit.
@@ -50,12 +51,14 @@ pub fn costs_that_grow_too_fast() -> Vec<String> {
     failures
 }
 
-/// All members join within 50 ms, as after a restart of the broker, and later half of them leave as quickly.
+/// Counts the notifications that a consumer group receives. All members join within 50 ms, as after a restart of the
+/// broker, and later half of them leave as quickly.
 fn notifications_for_joining_and_leaving(members: u64) -> u64 {
     let mut broker = Broker::new();
     let mut notifications = 0;
     for (is_joining, changing, remaining) in [(true, members, 0..members), (false, members / 2, members / 2..members)] {
         for connection in 0..changing {
+            // The clock advances by 1 ms after every `members / FEW` changes, so 50 times while all members join.
             broker.now = broker.now.plus(i64::from(connection % (members / FEW) == 0));
             notifications += broker.host.notified.drain(..).count() as u64;
             match is_joining {
@@ -111,7 +114,8 @@ fn cpu_micros_for_heartbeat(subscriptions: u64) -> u64 {
     u64::try_from((0..5).map(round).min().unwrap().as_micros()).unwrap()
 }
 
-/// Measures a message to a lite topic while all members of a wildcard group, which receives every lite topic, wait.
+/// Measures the bytes allocated for a message to a lite topic while all members of a wildcard group wait in long polls.
+/// A wildcard group receives every lite topic of its parent topic.
 fn bytes_for_wildcard_message(members: u64) -> u64 {
     let mut broker = Broker::new();
     let attributes = json!({ "+message.type": "LITE" });
@@ -200,6 +204,7 @@ impl Broker {
         self.inputs.push(Input::Event(Event::Request { id: RequestId(self.next_request_id), client, command }));
     }
 
+    /// Handles a request and returns the bytes that the actor allocated for it.
     fn bytes_in_turns(&mut self, connection: u64, command: Command) -> u64 {
         self.turn_bytes = 0;
         self.call(connection, command);

@@ -33,6 +33,7 @@ const GROWTH_MAX: u64 = 2;
 /// A stand-in for the runtime. It keeps the computations that a turn leaves to other threads.
 #[derive(Default)]
 struct RecordingHost {
+    /// The metadata files that the broker asked to save, each with the computation of its content.
     writes: Vec<(MetadataFile, Computation<Vec<u8>>)>,
     responses: Vec<(RequestId, Computation<Command>)>,
 }
@@ -61,7 +62,9 @@ impl Host for RecordingHost {
 struct Broker {
     machine: Machine,
     host: RecordingHost,
+    /// The simulated time.
     seconds: u64,
+    /// The id of the latest request.
     last_id: u64,
 }
 
@@ -87,12 +90,13 @@ impl Broker {
         Event::Request { id: RequestId(self.last_id), client, command }
     }
 
+    /// Handles a request in one turn and returns the bytes that the turn allocated.
     fn request(&mut self, command: Command) -> u64 {
         let event = self.request_event(command);
         self.turn([event])
     }
 
-    /// Reports all writes as finished, including those that this starts.
+    /// Reports all writes of metadata files as finished, including the writes that these reports trigger.
     fn finish_writes(&mut self) {
         while let Some((file, _)) = self.host.writes.pop() {
             self.turn([Event::MetadataFileSaved { file, result: Ok(()) }]);
@@ -190,7 +194,7 @@ fn measure_slave(root: &Path, size: usize) -> Vec<(&'static str, u64)> {
     costs
 }
 
-/// While `topics.json` is being saved, only the sends to a topic that it does not contain yet wait for it.
+/// While `topics.json` is being saved, a send waits for the save only if its topic is not in the file yet.
 fn check_that_sends_wait_only_for_their_own_topic(root: &Path) {
     let mut broker = master_with_tables(root, 1);
     broker.request(support::create_topic_command("new", "NORMAL", 8));

@@ -19,8 +19,8 @@ use super::process::{Processes, free_port, loopback};
 use super::{Contender, Load, Measurement, Server, files, wait_for};
 use crate::Result;
 
-/// Every broker's differences from Java's defaults. Saturated sends wait instead of being rejected, and consumers that
-/// leave the choice to the broker use POP.
+/// The settings in which every broker differs from Java's defaults. Under saturation, sends wait instead of being
+/// rejected. Consumers that leave the choice between pull and POP to the broker use POP.
 const COMMON_CONF: &str = "waitTimeMillsInSendQueue=10000\ndefaultMessageRequestMode=POP\n";
 
 /// The program that runs the brokers.
@@ -39,7 +39,8 @@ pub enum Replication {
     Dledger,
 }
 
-/// The description of a cluster. As a [`Contender`], it stands for a new cluster in each round.
+/// The description of a cluster. When a plan is itself the [`Contender`] (one of the servers being compared), each
+/// round starts a new cluster from it.
 #[derive(Clone)]
 pub struct Plan {
     pub name: String,
@@ -51,8 +52,9 @@ pub struct Plan {
     pub broker_conf: String,
     /// Further tables for mqcontainer's configuration.
     pub container_toml: String,
-    /// The NameServer is mqcontainer, even for Java brokers.
+    /// The mqcontainer binary that runs the NameServer, even for Java brokers.
     pub namesrv_program: PathBuf,
+    /// The mqcontainer binary whose `bench` command generates the load.
     pub generator: PathBuf,
     /// Options for every run of the load generator, such as credentials.
     pub generator_options: Vec<&'static str>,
@@ -87,11 +89,11 @@ impl Plan {
             namesrv_process: Processes::default(),
             ports: (0..self.brokers).map(|_| free_port()).collect::<Result<_>>()?,
             start_seconds: Cell::new(0.0),
-            drains: Cell::new(0),
+            drain_count: Cell::new(0),
             dir: files::temporary_dir()?,
         };
         let toml = deployment::namesrv(free_port()?, namesrv_port, cluster.dir.path());
-        let mut command = mqcontainer(&self.namesrv_program, &cluster.write("namesrv.toml", &toml)?);
+        let mut command = mqcontainer_command(&self.namesrv_program, &cluster.write("namesrv.toml", &toml)?);
         cluster.namesrv_process.start("namesrv", cluster.dir.path(), &mut command)?;
         cluster.start_brokers()?;
         Ok(cluster)
@@ -104,17 +106,19 @@ impl Contender for Plan {
     }
 }
 
+/// The running brokers and NameServer of a `Plan`.
 pub struct Cluster {
     pub plan: Plan,
     /// The NameServer's address.
     pub namesrv: String,
     pub brokers: Processes,
     namesrv_process: Processes,
+    /// The `listenPort` of each broker.
     ports: Vec<u16>,
     /// The time from the latest start of the brokers until all were registered.
     pub start_seconds: Cell<f64>,
     /// The number of calls of `drain`, each of which uses a new consumer group.
-    drains: Cell<u32>,
+    drain_count: Cell<u32>,
     pub dir: TempDir,
 }
 
@@ -140,6 +144,7 @@ impl Cluster {
         Connection::open(&loopback(self.ports[broker]))
     }
 
+    /// Returns the store directory of the broker with this index.
     pub fn store(&self, broker: usize) -> PathBuf {
         self.dir.path().join(format!("store-{broker}"))
     }
@@ -213,7 +218,7 @@ impl Cluster {
         Ok(match (&self.plan.program, confs) {
             (Program::Mqcontainer(program), _) => {
                 let toml = deployment::container(port, &self.namesrv, confs, None) + &self.plan.container_toml;
-                mqcontainer(program, &self.write(&format!("container-{port}.toml"), &toml)?)
+                mqcontainer_command(program, &self.write(&format!("container-{port}.toml"), &toml)?)
             }
             (Program::Java { class_path }, [conf]) => {
                 deployment::java(class_path, "org.apache.rocketmq.broker.BrokerStartup", conf, home)
@@ -225,6 +230,7 @@ impl Cluster {
         })
     }
 
+    /// Writes a file in the cluster's directory and returns its path.
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf> {
         let path = self.dir.path().join(name);
         fs::write(&path, text)?;
@@ -232,7 +238,7 @@ impl Cluster {
     }
 }
 
-fn mqcontainer(program: &Path, config: &Path) -> Command {
+fn mqcontainer_command(program: &Path, config: &Path) -> Command {
     let mut command = Command::new(program);
     command.args(["run", "-c"]).arg(config).env("RUST_LOG", "warn");
     command
@@ -269,7 +275,7 @@ impl Server for Cluster {
     }
 
     fn drain(&self) -> Result<Measurement> {
-        let number = self.drains.replace(self.drains.get() + 1);
+        let number = self.drain_count.replace(self.drain_count.get() + 1);
         self.generate(&format!("consume --topic backlog --connections 1 --group drain-{number} --drain {UNTIL_DONE}"))
     }
 

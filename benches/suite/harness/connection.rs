@@ -85,17 +85,19 @@ impl Connection {
     }
 }
 
+/// Builds a request with these header fields.
 pub fn with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
     let mut command = Command { code, ..Command::default() };
     fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
     command
 }
 
+/// Builds a request with a JSON body.
 pub fn with_json(code: i32, body: &Value) -> Command {
     Command { code, body: Bytes::from(body.to_string()).into(), ..Command::default() }
 }
 
-/// Builds the send of a 16-byte message with one property to a topic's first queue.
+/// Builds a request that sends a 16-byte message with one property to a topic's first queue.
 pub fn send_request(topic: &str, property: &str, value: &str) -> Command {
     // The fields "a" to "i" are the producer group, topic, default topic, default queue count, queue ID, system flag,
     // born timestamp, flag and properties.

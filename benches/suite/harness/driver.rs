@@ -1,5 +1,5 @@
-//! Controls a driver: a program in drivers/ that applies loads with a product's own client. It lives as long as its
-//! server, so that its JVM stays warm.
+//! Control of a driver, which is a program in drivers/ that applies loads with a product's own client. A driver runs as
+//! long as its server does, so that the driver's JVM stays warm.
 //!
 //! The driver's first argument is a port of the suite, to which it connects. Each request is a line
 //! `LOAD SECONDS AMOUNT`, where the amount is a rate or a number of messages, and 0 means no limit. The response is a
@@ -43,7 +43,7 @@ impl Driver {
         Driver::start(dir, java, arguments)
     }
 
-    /// Sends a request and returns the response, without the server's CPU time.
+    /// Makes the driver run `load`, and returns its result. `cpu_seconds` is 0, because the driver does not measure it.
     pub fn request(&self, load: &str, seconds: f64, amount: u32) -> Result<Measurement> {
         (&self.socket).write_all(format!("{load} {seconds} {amount}\n").as_bytes())?;
         let mut line = String::new();
@@ -58,7 +58,8 @@ impl Driver {
         Ok(Measurement { messages, failed, seconds, cpu_seconds: 0.0, p50_millis, p99_millis })
     }
 
-    /// Runs a load and measures the CPU time of `server`. A load of some duration gets a lead-in.
+    /// Runs a load and measures the CPU time of `server`. If `seconds` is positive, the same load first runs briefly
+    /// without being measured.
     pub fn measure(&self, server: &Processes, load: &str, seconds: f64, amount: u32) -> Result<Measurement> {
         if seconds > 0.0 {
             self.request(load, LEAD_IN_SECONDS.min(seconds / 4.0), amount)?;

@@ -75,8 +75,8 @@ pub fn sequential_read_rate(mib: u32) -> Result<f64> {
     Ok(f64::from(mib) / started_at.elapsed().as_secs_f64())
 }
 
-/// Copies with `dd`, which provides the aligned buffers that direct I/O needs. It writes only whole blocks directly, so
-/// they must be smaller than a consume queue file.
+/// Copies with `dd`, which provides the aligned buffers that direct I/O needs. `dd` uses direct I/O only for whole
+/// blocks, so the block size must be smaller than a consume queue file.
 fn dd(from: &Path, to: &Path, flags: &[&str]) -> Result {
     let files = [format!("if={}", from.display()), format!("of={}", to.display())];
     output(Command::new("dd").args(files).arg("bs=1M").args(flags)).map(drop)

@@ -19,6 +19,7 @@ pub fn send_arguments(load: Load, seconds: f64) -> String {
     format!("send --connections 16 {} {}", mode(load), timing(seconds))
 }
 
+/// Returns the options that select the send mode or the rate of `load`.
 pub fn mode(load: Load) -> String {
     match load {
         Load::Synchronous => "--mode sync".to_owned(),
@@ -27,6 +28,7 @@ pub fn mode(load: Load) -> String {
     }
 }
 
+/// Returns the options for a short warm-up followed by a measurement of `seconds`.
 pub fn timing(seconds: f64) -> String {
     format!("--warmup {:.0}ms --duration {:.0}ms", LEAD_IN_SECONDS * 1e3, seconds * 1e3)
 }
@@ -70,7 +72,7 @@ impl Generator {
             failed,
             seconds: number("/result/elapsed_s")?,
             cpu_seconds: number("/server/cpu_s")?,
-            // There is no latency without a message.
+            // A load that handled no message reports no latency, so it fails here.
             p50_millis: number("/result/latency/p50_us")? / 1e3,
             p99_millis: number("/result/latency/p99_us")? / 1e3,
         })

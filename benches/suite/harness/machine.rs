@@ -47,6 +47,7 @@ impl CpuTicks {
         Ok(CpuTicks { stolen: *ticks.get(7).ok_or("/proc/stat has no steal time")?, total: ticks.iter().sum() })
     }
 
+    /// Returns the share of the CPU time since this sample that the hypervisor withheld from the machine.
     pub fn steal_percent_since(&self) -> Result<f64> {
         let now = CpuTicks::now()?;
         Ok(100.0 * (now.stolen - self.stolen) / (now.total - self.total).max(1.0))

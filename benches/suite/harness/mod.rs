@@ -43,19 +43,21 @@ pub struct Measurement {
 }
 
 impl Measurement {
+    /// Returns the server's CPU time per message, in microseconds.
     pub fn cpu_micros(&self) -> f64 {
         self.cpu_seconds * 1e6 / self.messages
     }
 }
 
-/// A column of a table: something that takes turns with others in each round.
+/// One of the servers or configurations that a benchmark compares. Each has a column in the results table, and each
+/// round measures them one after another.
 pub trait Contender {
     fn name(&self) -> &str;
 
     /// Stops its processes with SIGSTOP, so that they use no CPU while another contender is measured.
     fn suspend(&self) {}
 
-    /// Continues its processes, and waits until they serve.
+    /// Continues its processes with SIGCONT, and waits until they serve requests.
     fn resume(&self) -> Result {
         Ok(())
     }

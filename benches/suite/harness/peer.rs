@@ -1,4 +1,5 @@
-//! Kafka and NATS JetStream, each as a single server with a driver that uses its own client.
+//! The other products that the suite compares: Kafka and NATS JetStream. Each runs as a single server with a driver, a
+//! program that applies the loads through that product's own client.
 
 use std::fs;
 use std::net::TcpStream;
@@ -18,6 +19,7 @@ const STORE: &str = "store";
 const KAFKA_JVM_OPTIONS: &str =
     "-Xms1G -Xmx1G -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:MaxInlineLevel=15";
 
+/// A running Kafka or NATS server and its driver.
 pub struct Peer {
     name: &'static str,
     driver: Driver,
@@ -29,7 +31,8 @@ impl Peer {
     pub fn kafka() -> Result<Peer> {
         let (class_path, dir) = (toolchain::class_path("kafka")?, files::temporary_dir()?);
         let (address, controller) = (loopback(free_port()?), loopback(free_port()?));
-        // The last two lines delete a topic's files at once, and let the broker survive being suspended.
+        // The two `delay.ms` settings make Kafka delete a topic's files at once. The long session timeout lets the
+        // broker survive being suspended.
         let settings = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@{controller}\n\
              listeners=PLAINTEXT://{address},CONTROLLER://{controller}\ncontroller.listener.names=CONTROLLER\n\

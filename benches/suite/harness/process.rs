@@ -112,7 +112,7 @@ pub fn last_lines(text: &str) -> String {
     lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n")
 }
 
-/// Reserves a port, together with the two that a broker derives from it.
+/// Reserves a broker's port, together with its fast port (minus 2) and its HA port (plus 1).
 pub fn free_port() -> Result<u16> {
     Ok(claim_port(&[-2, 0, 1])?)
 }

@@ -14,7 +14,8 @@ const BUILDS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/suite");
 pub fn class_path(profile: &str) -> Result<String> {
     let (source, build) = (Path::new(SOURCES).join("java"), Path::new(BUILDS).join(profile));
     let jars = build.join("classpath");
-    // Maven needs several seconds even if it has nothing to do.
+    // Maven runs only if a source file is newer than the last build, because it needs several seconds even if it has
+    // nothing to do.
     let built_at = fs::metadata(&jars).and_then(|file| file.modified()).ok();
     let is_newer = |file: &PathBuf| fs::metadata(file).and_then(|file| file.modified()).ok() > built_at;
     if super::files::files_below(&source)?.iter().any(is_newer) {

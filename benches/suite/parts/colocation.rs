@@ -11,11 +11,18 @@ const BROKERS: usize = 8;
 const IDLE: &str = "Idle";
 const FIXED_RATE: &str = "500 messages/s each";
 const SATURATED: &str = "Saturated";
-const ALONE: &str = "One broker alone";
-const BESIDE: &str = "Beside a saturated neighbor";
+const BROKER_ALONE: &str = "One broker alone";
+const BESIDE_NEIGHBOR: &str = "Beside a saturated neighbor";
 
-pub const CHARTED: &[(&str, &str)] =
-    &[(IDLE, MEMORY), (FIXED_RATE, CPU), (SATURATED, CPU), (SATURATED, THROUGHPUT), (ALONE, P99), (BESIDE, P99)];
+/// The workload and metric of each panel of the chart.
+pub const CHARTED: &[(&str, &str)] = &[
+    (IDLE, MEMORY),
+    (FIXED_RATE, CPU),
+    (SATURATED, CPU),
+    (SATURATED, THROUGHPUT),
+    (BROKER_ALONE, P99),
+    (BESIDE_NEIGHBOR, P99),
+];
 
 pub fn run(suite: &Suite) -> Result {
     let shared = suite.plan("One process");
@@ -32,7 +39,7 @@ pub fn run(suite: &Suite) -> Result {
         column.record(IDLE, START_TIME, cluster.start_seconds.get());
         std::thread::sleep(std::time::Duration::from_secs(1));
         column.record(IDLE, MEMORY, cluster.brokers.memory_mib()?);
-        // Each round has a new cluster, and Java would need minutes to warm up.
+        // Java is measured only while idle, because each round has a new cluster that would need minutes to warm up.
         if plan.is_java() { Ok(()) } else { apply_loads(&cluster, column, suite.options.seconds) }
     });
     Ok(())
@@ -49,15 +56,16 @@ fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64) -> Result {
     let paced = cluster.generate(&send(Load::FixedRate(500 * BROKERS as u32), seconds, "--connections 2"))?;
     column.record_load(FIXED_RATE, &[CPU, P99], &paced);
 
+    // The probe is a light load on broker-0. It measures latency, first alone and then while broker-1 is saturated.
     let probe = send(Load::FixedRate(500), seconds, "--connections 4 --broker broker-0");
     let alone = cluster.generate(&probe)?;
-    column.record_load(ALONE, &[P99], &alone);
+    column.record_load(BROKER_ALONE, &[P99], &alone);
     // The neighbor's load outlasts the probe.
     let flood = Generator::start(cluster, &send(Load::Saturated, seconds + 0.5, "--connections 16 --broker broker-1"))?;
     let (beside, flood) = (cluster.generate(&probe), flood.finish()?);
     let beside = beside?;
-    column.record_load(BESIDE, &[P99], &beside);
-    column.record(BESIDE, "p99 as a multiple of that alone", beside.p99_millis / alone.p99_millis);
+    column.record_load(BESIDE_NEIGHBOR, &[P99], &beside);
+    column.record(BESIDE_NEIGHBOR, "p99 as a multiple of that alone", beside.p99_millis / alone.p99_millis);
     column.record_load("That neighbor", &[THROUGHPUT], &flood);
 
     let saturated = cluster.generate(&send(Load::Saturated, seconds, "--connections 2"))?;

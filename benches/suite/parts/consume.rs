@@ -9,6 +9,7 @@ const BACKLOG_MESSAGES: u32 = 1_000_000;
 pub const CACHED: &str = "Cached";
 const COLD: &str = "From disk";
 
+/// The workload and metric of each panel of the chart.
 pub const CHARTED: &[(&str, &str)] = &[(CACHED, CPU), (CACHED, THROUGHPUT), (COLD, THROUGHPUT)];
 
 pub fn run(suite: &Suite) -> Result {
@@ -30,7 +31,7 @@ pub fn run(suite: &Suite) -> Result {
     })
 }
 
-/// Drains the backlog as often as it takes to fill a round.
+/// Drains the backlog repeatedly until the drains have taken `seconds` in total, and returns their sum.
 fn drain_repeatedly(server: &dyn Server, seconds: f64) -> Result<Measurement> {
     let mut total = Measurement::default();
     while total.seconds < seconds {
@@ -43,7 +44,8 @@ fn drain_repeatedly(server: &dyn Server, seconds: f64) -> Result<Measurement> {
     Ok(total)
 }
 
-/// Also records the server's disk reads, which show whether the backlog really came from disk.
+/// Evicts the backlog from the page cache and measures one drain. Also records the server's disk reads, which show
+/// whether the backlog really came from disk.
 fn drain_from_disk(server: &dyn Server, backlog: u32, column: &Column) -> Result {
     server.evict()?;
     let bytes_before = server.disk_read_bytes()?;

@@ -1,4 +1,5 @@
-//! Do large tables and a large consumer group delay the sends of their broker, or of its neighbor?
+//! Do large tables of topics and consumer offsets, and a large consumer group, delay the sends to their broker, or to
+//! another broker in the same process (its neighbor)?
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -41,14 +42,14 @@ pub fn run(suite: &Suite) -> Result {
         let cluster = plan.start()?;
         cluster.generate(&format!("send --messages 100 {}", generator::UNTIL_DONE))?;
         if plan.name == EMPTY {
-            return probe(&cluster, column, seconds);
+            return measure_sends(&cluster, column, seconds);
         }
         fill_tables(&cluster, topics)?;
         let mut group = Group::join(&cluster, consumers, column)?;
         let is_done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let consuming = scope.spawn(|| group.consume_until(&is_done));
-            let probed = probe(&cluster, column, seconds);
+            let probed = measure_sends(&cluster, column, seconds);
             is_done.store(true, Ordering::Relaxed);
             probed.and(consuming.join().map_err(|_| "the consumers' thread panicked")?)
         })
@@ -56,8 +57,8 @@ pub fn run(suite: &Suite) -> Result {
     Ok(())
 }
 
-/// Sends small messages to both brokers at once.
-fn probe(cluster: &Cluster, column: &Column, seconds: f64) -> Result {
+/// Sends small messages to both brokers at once, and records their latency and the brokers' memory.
+fn measure_sends(cluster: &Cluster, column: &Column, seconds: f64) -> Result {
     let send = format!("send --size 128 --rate 500 --connections 4 {}", generator::timing(seconds));
     let neighbor = Generator::start(cluster, &format!("{send} --broker broker-1"))?;
     let (here, neighbor) = (cluster.generate(&format!("{send} --broker broker-0")), neighbor.finish());
@@ -75,7 +76,7 @@ fn fill_tables(cluster: &Cluster, topics: u32) -> Result {
     for name in &names {
         let commits: Vec<_> = (0..QUEUES).map(|queue| oneway(commit("other-group", name, queue))).collect();
         broker.write(&commits.concat())?;
-        // Waiting for a response keeps the broker from rejecting requests.
+        // Waiting for a response limits the one-way commits in flight, so that the broker does not reject any.
         broker.max_offset(name)?;
     }
     cluster.brokers.await_idle()
@@ -150,7 +151,7 @@ impl Group {
     }
 }
 
-/// Builds a pull that the broker holds until the member's next one.
+/// Builds a pull that the broker holds until the member sends its next pull. System flag 2 allows the broker to wait.
 fn long_poll(topic: &str, queue: u32) -> Command {
     let (queue, hold_millis) = (queue.to_string(), COMMIT_INTERVAL.as_millis().to_string());
     let position = [("consumerGroup", "group"), ("topic", topic), ("queueId", &queue), ("queueOffset", "0")];

@@ -12,7 +12,8 @@ use crate::suite::Suite;
 
 const QUEUES: u32 = 100_000;
 const QUEUES_PER_MESSAGE: usize = 4;
-/// With the last line, only a shutdown or a recovery saves a checkpoint, so each kill leaves a known state.
+/// With this long `flushConsumeQueueThoroughInterval`, only a shutdown or a recovery saves a checkpoint, so each kill
+/// leaves a known state.
 const CONF: &str = "enableLmq=true\nenableMultiDispatch=true\nflushConsumeQueueThoroughInterval=3600000\n";
 
 pub fn run(suite: &Suite) -> Result {
@@ -33,7 +34,7 @@ pub fn run(suite: &Suite) -> Result {
     let mut messages = send_to_each(&cluster, &queues)?;
     cluster.brokers.kill();
     restart("After `kill -9`, before the queues have files", messages)?;
-    // The checkpoint that follows a recovery can take longer than a shutdown may.
+    // Wait for the checkpoint that follows the recovery, because it can take longer than the time limit of a shutdown.
     wait_for("the queues' files", || Ok(cluster.store(0).join("consumequeue").join(last_queue).exists()))?;
     for _ in 0..suite.options.rounds {
         cluster.brokers.await_idle()?;
@@ -44,7 +45,8 @@ pub fn run(suite: &Suite) -> Result {
         restart("After `kill -9`, all queues idle", messages)?;
     }
 
-    // The worst case is a kill after all queue files are written, but before the checkpoint is saved.
+    // The worst case is a kill after all queue files are written, but before the checkpoint is saved. It is simulated
+    // by a shutdown, after which the earlier `checkpoint` and `abort` files are restored.
     messages = send_to_each(&cluster, &queues)?;
     let [checkpoint, abort] = ["checkpoint", "abort"].map(|name| cluster.store(0).join(name));
     let saved = [(fs::read(&checkpoint)?, checkpoint), (fs::read(&abort)?, abort)];

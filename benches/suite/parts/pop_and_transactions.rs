@@ -7,13 +7,14 @@ use crate::harness::{Contender, toolchain};
 use crate::results::{CPU, THROUGHPUT};
 use crate::suite::{MQCONTAINER, Suite};
 
-/// The Java broker is already warm from ordinary sends. These messages warm up the rest of it, and the client.
+/// The Java broker is already warm from ordinary sends. This many messages warm up its POP or transaction code, and the
+/// client.
 const WARM_UP_MESSAGES: u32 = 150_000;
 
 /// A broker and its client, which are suspended together.
-struct Pair<'a>(&'a Cluster, Driver);
+struct BrokerWithClient<'a>(&'a Cluster, Driver);
 
-impl Contender for Pair<'_> {
+impl Contender for BrokerWithClient<'_> {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -50,12 +51,12 @@ fn compare(suite: &Suite, load: &str, workload: &str) -> Result {
             let step = |seconds| driver.measure(&cluster.brokers, load, seconds, 0);
             suite.warm_up(cluster.name(), WARM_UP_MESSAGES, step)?;
             driver.process.suspend();
-            pairs.push(Pair(cluster, driver));
+            pairs.push(BrokerWithClient(cluster, driver));
             Ok(())
         });
         suite.attempt(cluster.name(), started);
     }
-    suite.alternate(&pairs, |Pair(cluster, driver), column| {
+    suite.alternate(&pairs, |BrokerWithClient(cluster, driver), column| {
         let measured = driver.measure(&cluster.brokers, load, suite.options.seconds, 0)?;
         column.record_load(workload, &[CPU, THROUGHPUT], &measured);
         Ok(())

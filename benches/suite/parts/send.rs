@@ -9,6 +9,7 @@ pub const SYNCHRONOUS: &str = "Synchronous";
 pub const SATURATED: &str = "Saturated";
 const FIXED_RATE: &str = "2,000 messages/s";
 
+/// The workload and metric of each panel of the chart.
 pub const CHARTED: &[(&str, &str)] = &[
     (SYNCHRONOUS, CPU),
     (SATURATED, CPU),

@@ -17,7 +17,8 @@ const PENDING: u32 = 1_000_000;
 const DUE_AT_ONCE: u32 = 100_000;
 /// The delays of the pending timers, from an hour to three days.
 const DELAY_SECONDS: Range<u64> = 3_600..259_200;
-/// The step between consecutive delays. It is prime, and makes neighbors in the commit log due far apart.
+/// The difference in seconds between consecutive delays. It is prime, and makes timers that are adjacent in the commit
+/// log due at very different times.
 const STRIDE: u64 = 7_919;
 /// The number of one-way sends between two synchronous sends, which provide backpressure.
 const WINDOW: usize = 500;
@@ -36,7 +37,8 @@ pub fn run(suite: &Suite) -> Result {
         if broker.max_offset(WHEEL_TIMER)? != pending {
             return Err("the broker has not stored all timers".into());
         }
-        // A timer is delivered only after all earlier ones are in the timer wheel.
+        // Wait for one short timer, which is delivered only after all earlier timers are in the timer wheel. The CPU
+        // time then includes all of that work.
         lateness_millis(&mut broker, "probe", 1, 100)?;
         column.record(&storing, CPU, cluster.brokers.cpu_seconds()? * 1e6 / f64::from(pending));
 

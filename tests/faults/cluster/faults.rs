@@ -9,8 +9,9 @@
 //!
 //! The journal records every acknowledged message. A send is unconfirmed if it got FLUSH_SLAVE_TIMEOUT.
 //!
-//! A fault lasts for a number of send responses. A blocked link also stays blocked until both brokers have noticed it.
-//! Blocking closes no connection, so they notice it only through `haHousekeepingInterval`.
+//! A fault lasts until the producers have received a random number of responses. A blocked link also stays blocked
+//! until both brokers have noticed it. Blocking closes no connection, so they notice it only through
+//! `haHousekeepingInterval`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,7 +135,7 @@ impl Scenario {
             })
             .await;
         }
-        self.kill(victim).await?;
+        self.kill_and_restart(victim).await?;
         let responses = self.rng.between(1, 20);
         self.wait_for_responses(responses).await;
         println!("  healing: {} acknowledged, {} unconfirmed", self.journal.count(), self.journal.unconfirmed());
@@ -184,7 +185,7 @@ impl Scenario {
     }
 
     /// Kills the victim with SIGKILL and restarts it while the network fault is still active.
-    async fn kill(&mut self, victim: Victim) -> TestResult<()> {
+    async fn kill_and_restart(&mut self, victim: Victim) -> TestResult<()> {
         match victim {
             Victim::Neither => {}
             Victim::Slave => {

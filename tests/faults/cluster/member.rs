@@ -146,8 +146,8 @@ pub async fn wait_for_equal_logs(one: &Member, other: &Member) {
     }
 }
 
-/// Describes the first difference between two commit logs, or reports that both are empty. A file that exists on only
-/// one side was preallocated and must contain only zeros.
+/// Describes the first difference between two commit logs, or reports that both are empty. Returns `None` if they are
+/// equal and not empty. A file that exists on only one side was preallocated and must contain only zeros.
 fn difference(one: &Path, other: &Path) -> Option<String> {
     let file_names = |dir: &Path| -> BTreeSet<String> {
         let entries = fs::read_dir(dir).into_iter().flatten();

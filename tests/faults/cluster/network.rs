@@ -36,6 +36,7 @@ impl Host {
 const PREFIX: [u8; 3] = [198, 18, 0];
 /// The last octet of the first host's address.
 const FIRST_HOST_OCTET: u8 = 1;
+/// The size of the buffer for one packet.
 const PACKET_BYTES: usize = 65_536;
 
 /// Packet loss and delay in one direction of a link.
@@ -186,7 +187,7 @@ impl PacketRelay {
             // Receiving fails at the end of the test, because the namespaces are destroyed before this task ends.
             let Ok(length) = self.interfaces[from.0].recv(&mut packet).await else { return };
             let Some(to) = Host::from_destination(&packet[..length], self.interfaces.len()) else { continue };
-            match self.delay(from, to) {
+            match self.pick_delay(from, to) {
                 None => {}
                 Some(Duration::ZERO) => self.deliver(to, &packet[..length]).await,
                 Some(delay) => {
@@ -201,7 +202,7 @@ impl PacketRelay {
     }
 
     /// Picks the delay of one packet. Returns `None` if the packet is dropped.
-    fn delay(&self, from: Host, to: Host) -> Option<Duration> {
+    fn pick_delay(&self, from: Host, to: Host) -> Option<Duration> {
         let condition = self.conditions.lock().unwrap()[from.0][to.0];
         let mut rng = self.rng.lock().unwrap();
         let lost = rng.between(0, 99) < condition.loss_percent;

@@ -207,6 +207,7 @@ async fn message_contents_survive_replication_and_kill() -> TestResult<()> {
     until("each member of the group has the same bytes", || async {
         ports[2..].iter().all(|port| {
             let log = std::fs::read(log_path(port)).unwrap_or_default();
+            // These are the stored records of the DLedger group.
             written[1].3.iter().all(|record| {
                 let position =
                     RecordView::parse(record, BodyCrc::Trust).map_or(0, |view| view.physical_offset.0 as usize);

@@ -32,17 +32,17 @@ const NON_READING_CLIENTS: usize = 8;
 const PULLS: usize = 3_000;
 
 /// Builds a frame that declares `length`, whatever the real length of `rest` is.
-fn with_length(length: u32, rest: &[u8]) -> Vec<u8> {
+fn frame_with_length(length: u32, rest: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes(), rest].concat()
 }
 
 /// Builds a frame from a header word (serialization type and header length) and the header bytes.
-fn with_header(word: u32, header: &[u8]) -> Vec<u8> {
-    with_length(4 + header.len() as u32, &[&word.to_be_bytes(), header].concat())
+fn frame_with_header(word: u32, header: &[u8]) -> Vec<u8> {
+    frame_with_length(4 + header.len() as u32, &[&word.to_be_bytes(), header].concat())
 }
 
 fn json_header(header: &str) -> Vec<u8> {
-    with_header(header.len() as u32, header.as_bytes())
+    frame_with_header(header.len() as u32, header.as_bytes())
 }
 
 /// Returns pseudo-random bytes that are the same in every run.
@@ -61,20 +61,20 @@ fn malformed_inputs() -> Vec<(&'static str, Vec<u8>)> {
         ("HTTP", b"GET /metrics HTTP/1.1\r\nHost: broker\r\n\r\n".to_vec()),
         ("noise", random_bytes(1, 4_096)),
         ("more noise", random_bytes(2, 100_000)),
-        ("length 0", with_length(0, &[])),
-        ("length 3", with_length(3, &[0, 0, 0])),
-        ("length -1", with_length(u32::MAX, &[])),
-        ("length -2^31", with_length(1 << 31, &[0; 64])),
-        ("a byte more than 16 MiB", with_length((16 << 20) + 1, &[])),
-        ("2 GiB", with_length(i32::MAX as u32, &[0; 64])),
-        ("a header longer than its frame", with_length(8, &[0, 0, 1, 0, 0, 0, 0, 0])),
-        ("an unknown header codec", with_header(0x0700_0004, b"abcd")),
+        ("length 0", frame_with_length(0, &[])),
+        ("length 3", frame_with_length(3, &[0, 0, 0])),
+        ("length -1", frame_with_length(u32::MAX, &[])),
+        ("length -2^31", frame_with_length(1 << 31, &[0; 64])),
+        ("a byte more than 16 MiB", frame_with_length((16 << 20) + 1, &[])),
+        ("2 GiB", frame_with_length(i32::MAX as u32, &[0; 64])),
+        ("a header longer than its frame", frame_with_length(8, &[0, 0, 1, 0, 0, 0, 0, 0])),
+        ("an unknown header codec", frame_with_header(0x0700_0004, b"abcd")),
         ("truncated JSON", json_header("{\"code\":10,\"opaque\":")),
         ("JSON that is not an object", json_header("[10]")),
         ("JSON, 100,000 deep", json_header(&"[".repeat(100_000))),
         ("fields, 100,000 deep", json_header(&format!("{{\"code\":10,\"extFields\":{}", "{\"a\":".repeat(100_000)))),
-        ("a header that is not UTF-8", with_header(4, b"\xff\xfe\xfd\xfc")),
-        ("a short binary header", with_header(0x0100_0003, b"abc")),
+        ("a header that is not UTF-8", frame_with_header(4, b"\xff\xfe\xfd\xfc")),
+        ("a short binary header", frame_with_header(0x0100_0003, b"abc")),
     ]
 }
 
@@ -88,7 +88,7 @@ pub async fn check_malformed_input_closes(program: &Program) -> TestResult<usize
             let mut stream = TcpStream::connect(address).await?;
             // Ignore a write error, because the server may close the connection before everything is written.
             let _ = stream.write_all(&bytes).await;
-            let closed = tokio::time::timeout(DEADLINE, is_closed(&mut stream)).await;
+            let closed = tokio::time::timeout(DEADLINE, wait_for_close(&mut stream)).await;
             assert!(closed.is_ok_and(|closed| closed), "{name}: the server responded or kept the connection open");
             count += 1;
         }
@@ -97,7 +97,7 @@ pub async fn check_malformed_input_closes(program: &Program) -> TestResult<usize
 }
 
 /// Waits for the server to close the connection. Returns `false` if data arrives instead.
-async fn is_closed(stream: &mut TcpStream) -> bool {
+async fn wait_for_close(stream: &mut TcpStream) -> bool {
     match stream.read(&mut [0; 64]).await {
         Ok(read) => read == 0,
         Err(error) => matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),
@@ -184,7 +184,7 @@ pub async fn idle_connections(program: &Program) -> TestResult<Option<Vec<TcpStr
 pub async fn wait_until_all_closed(description: &str, streams: Vec<TcpStream>) {
     let closing = async {
         for mut stream in streams {
-            assert!(is_closed(&mut stream).await, "{description}: received a response without a complete request");
+            assert!(wait_for_close(&mut stream).await, "{description}: received a response without a complete request");
         }
     };
     assert!(tokio::time::timeout(DEADLINE, closing).await.is_ok(), "{description}: still open");

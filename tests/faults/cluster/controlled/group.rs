@@ -88,7 +88,7 @@ impl Group {
     }
 
     /// Waits until all Controllers agree on a leader and all brokers are in sync. Returns the process indexes of the
-    /// master and of the Controller leader.
+    /// master and of the Controller leader. The "leader" that `leader_watcher` reports is the master broker.
     pub async fn wait_until_healthy(&self, leader_watcher: &LeaderWatcher) -> (usize, usize) {
         let started = Instant::now();
         loop {

@@ -44,6 +44,7 @@ enum FaultKind {
 /// A fault's name, what happens to the master, and whether the same happens to the Controller leader.
 type Fault = (&'static str, FaultKind, bool);
 
+/// The master's process is killed, stopped or suspended.
 #[test]
 fn processes() -> TestResult<()> {
     let faults = [
@@ -55,6 +56,7 @@ fn processes() -> TestResult<()> {
     namespaces::run_isolated("faults::cluster::controlled::processes", || faults_under_load(&faults))
 }
 
+/// The master's network links are blocked in one or both directions.
 #[test]
 fn network() -> TestResult<()> {
     let faults = [

@@ -204,6 +204,7 @@ fn now_millis() -> i64 {
 
 struct Producer {
     index: usize,
+    /// The sharding key of all messages of this producer.
     key: String,
     peer: TestClient,
     leader_watcher: LeaderWatcher,
@@ -267,6 +268,7 @@ fn outcome_from_error(error: &(dyn std::error::Error + 'static)) -> SendOutcome 
 struct Consumer {
     peer: TestClient,
     leader_watcher: LeaderWatcher,
+    /// `None` for the final reread, whose deliveries are not recorded.
     history: Option<Arc<History>>,
     /// The values received so far, per topic.
     received: Vec<Vec<String>>,

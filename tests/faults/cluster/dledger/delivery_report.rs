@@ -17,7 +17,7 @@ pub struct DeliveryReport {
     pub redelivered: usize,
     /// Values that were accepted but never received.
     pub lost: Vec<String>,
-    /// Values that were received more often than they can have been stored.
+    /// Values that were received more often than the number of send attempts that may have stored them.
     pub duplicated: Vec<String>,
     /// Values that were received before an earlier accepted value with the same key.
     pub out_of_order: Vec<String>,
