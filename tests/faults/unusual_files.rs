@@ -20,7 +20,7 @@ fn run(program: &str, arguments: &[&str]) -> TestResult<()> {
 
 /// Writes a broker's configuration to `target` and starts the broker with `conf`, a link to `target` or a bind mount of
 /// it. Then changes one key at run time and asserts that the change was written to `target`.
-fn update_through(conf: &Path, target: &Path) -> TestResult<()> {
+fn assert_update_reaches_target(conf: &Path, target: &Path) -> TestResult<()> {
     let (port, store) = (free_port(), tempfile::tempdir()?);
     let before = java_conf("a", port, store.path());
     fs::write(target, &before)?;
@@ -49,18 +49,18 @@ fn an_updated_configuration_file_keeps_its_links_owner_mode_and_mount() -> TestR
         // Give the file to another user if possible. In a user namespace, only root exists, so the owner stays 0.
         let owner = if chown(&target, Some(3000), Some(3000)).is_ok() { 3000 } else { 0 };
         symlink(&target, &symbolic)?;
-        update_through(&symbolic, &target)?;
+        assert_update_reaches_target(&symbolic, &target)?;
         let metadata = fs::metadata(&target)?;
         assert!(symbolic.is_symlink());
         assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o777), (owner, owner, 0o640));
 
         fs::write(&mounted, "")?;
         run("mount", &["--bind", target.to_str().unwrap(), mounted.to_str().unwrap()])?;
-        update_through(&mounted, &target)?;
+        assert_update_reaches_target(&mounted, &target)?;
         run("umount", &[mounted.to_str().unwrap()])?;
 
         fs::hard_link(&target, &hard)?;
-        update_through(&hard, &target)
+        assert_update_reaches_target(&hard, &target)
     })
 }
 

@@ -40,6 +40,7 @@ struct Shared {
 struct Consumer {
     peer: TestClient,
     shared: Arc<Shared>,
+    /// The bodies read so far, by broker name and in queue order.
     received: BTreeMap<String, Vec<String>>,
 }
 
@@ -145,6 +146,7 @@ impl Shared {
     }
 }
 
+/// Makes one send attempt and returns whether it was acknowledged. Returns `false` if no master is known.
 async fn send(peer: &TestClient, cached_master: &mut Option<String>, body: &str) -> bool {
     let Some(master) = cached_master else { return false };
     let is_sent = matches!(tokio::time::timeout(REQUEST_TIMEOUT, peer.send(master, TOPIC, body)).await, Ok(Ok(_)));

@@ -7,8 +7,8 @@ use crate::support::TestResult;
 /// Memory allowed for one idle connection: its task, its socket and its table entries.
 pub const CONNECTION_BYTES: usize = 8 << 10;
 
-/// Memory allowed for a connection that waits for memory for a large frame. It holds only the one socket read in which
-/// the frame began.
+/// Memory allowed for a connection whose large frame has to wait until the server has memory for it. Such a connection
+/// holds only the bytes of the socket read in which the frame began.
 pub const READ_BYTES: usize = 64 << 10;
 
 pub struct MemoryBudget<'p> {

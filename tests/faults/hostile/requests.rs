@@ -17,6 +17,7 @@ use crate::support::{TestClient, TestResult};
 struct Case {
     name: &'static str,
     command: Command,
+    /// Expected response code.
     code: i32,
     /// Expected substring of the remark.
     remark: &'static str,
@@ -236,6 +237,7 @@ fn bodies() -> Vec<Case> {
     cases
 }
 
+/// Returns cases with unknown request codes and with invalid topic changes.
 fn topics() -> Vec<Case> {
     vec![
         case("unknown code", 9999, &[], b"", 3, " request type 9999 not supported"),
@@ -251,6 +253,7 @@ fn topics() -> Vec<Case> {
     ]
 }
 
+/// Returns cases with invalid updates of a broker's configuration.
 fn settings() -> Vec<Case> {
     let set = |name, body: &[u8], code, remark| case(name, request::UPDATE_BROKER_CONFIG, &[], body, code, remark);
     vec![
@@ -278,6 +281,7 @@ fn read_only_broker() -> Vec<Case> {
     ]
 }
 
+/// Returns the cases for the container's admin port. `missing_path` names a file that does not exist.
 fn container(missing_path: &str) -> Vec<Case> {
     let add = |name, path: &str, remark| case(name, request::ADD_BROKER, &[("configPath", path)], b"", 1, remark);
     let set = |name, body: &[u8], code, remark| case(name, request::UPDATE_BROKER_CONFIG, &[], body, code, remark);

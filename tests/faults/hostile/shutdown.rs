@@ -13,7 +13,7 @@ use crate::support::{TestClient, TestResult};
 const RARE_OFFSET_FLUSH: &str = "flushConsumerOffsetInterval = \"1h\"\n";
 
 /// Sends one message and commits a consumer offset past it.
-async fn consume(peer: &TestClient, broker: &str) -> TestResult<()> {
+async fn send_and_commit(peer: &TestClient, broker: &str) -> TestResult<()> {
     peer.send(broker, "T", "x").await?;
     let mut commit = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
     for (field, value) in [("consumerGroup", "readers"), ("topic", "T"), ("queueId", "0"), ("commitOffset", "1")] {
@@ -32,7 +32,7 @@ fn start(setup: &SmallContainer, shell_prefix: &str) -> TestResult<Process> {
 async fn sighup_causes_graceful_shutdown() -> TestResult<()> {
     let setup = SmallContainer::new("", RARE_OFFSET_FLUSH)?;
     let process = start(&setup, "")?;
-    consume(&TestClient::new(), &setup.brokers[0]).await?;
+    send_and_commit(&TestClient::new(), &setup.brokers[0]).await?;
     process.signal(Signal::HUP)?;
     assert!(process.wait_for_exit()?.success());
     assert!(setup.read("first/config/consumerOffset.json")?.contains("T@readers"));
@@ -57,7 +57,7 @@ async fn ignored_sighup_and_sigquit_do_not_stop_the_process() -> TestResult<()> 
 async fn failure_to_save_one_file_does_not_prevent_saving_the_others() -> TestResult<()> {
     let setup = SmallContainer::new("", RARE_OFFSET_FLUSH)?;
     let process = start(&setup, "")?;
-    consume(&TestClient::new(), &setup.brokers[0]).await?;
+    send_and_commit(&TestClient::new(), &setup.brokers[0]).await?;
     // The broker first writes `topics.json.new`, so a directory with that name makes saving fail.
     std::fs::create_dir(setup.file("first/config/topics.json.new"))?;
     process.signal(Signal::TERM)?;

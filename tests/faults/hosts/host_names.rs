@@ -73,12 +73,12 @@ async fn check_cluster(ips: &[String; 3], topic: &str) {
             };
             until(&format!("the NameServer at {ip} lists {group}"), lists_all).await;
         }
-        let is_sent = async || {
+        let try_send = async || {
             let master = members(&ips[0], group).await.and_then(|mut listed| listed.remove(&0));
             let Some(pod) = expected.iter().position(|name| Some(name) == master.as_ref()) else { return false };
             peer.send(&format!("{}:{port}", ips[pod]), topic, "x").await.is_ok()
         };
-        until(&format!("the master of {group} accepts a message"), is_sent).await;
+        until(&format!("the master of {group} accepts a message"), try_send).await;
         for ip in ips {
             let replica = format!("{ip}:{port}");
             let has_message =

@@ -1,5 +1,6 @@
-//! A container under a cgroup memory limit delays or refuses work instead of exceeding the limit. The kernel's files
-//! are replaced, because a test may not be allowed to create cgroups, so the tests check the peak resident memory.
+//! Tests that a container under a cgroup memory limit delays or refuses work instead of exceeding the limit. A test may
+//! not be allowed to create cgroups, so the cgroup files are faked. The kernel therefore does not enforce the limit,
+//! and the tests check the peak resident memory instead.
 
 use std::fs;
 use std::path::Path;
@@ -61,7 +62,8 @@ async fn hold_polls(broker: &str) -> TestResult<RawConnection> {
     Ok(consumer)
 }
 
-/// Without their budgets, the slow readers alone and the unfinished frames alone would each exceed the limit.
+/// Without the server's memory budgets for responses and partial frames, either the slow readers or the unfinished
+/// frames would suffice to exceed the limit.
 #[test]
 fn mixed_overload_stays_within_the_limit() -> TestResult<()> {
     const LIMIT: usize = 256 << 20;

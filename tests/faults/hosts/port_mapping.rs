@@ -1,4 +1,5 @@
-//! Clients inside and outside a private network such as Docker's, at the same time.
+//! Test of a DLedger group that serves clients inside and outside a private network, such as Docker's, at the same
+//! time.
 //!
 //! ```text
 //! OUTSIDE --> port mapper on Host::TEST --> SERVER <-- INSIDE          OUTSIDE has no link to SERVER
@@ -40,6 +41,7 @@ async fn follow_a_failover() -> TestResult<()> {
     network.set_link(OUTSIDE, SERVER, LinkCondition::BLOCKED);
     let server = start_on(&network, SERVER, dir.path(), &configuration())?;
     publish(9876, 19_876).await?;
+    // Publish each member's main port and its fast (VIP channel) port.
     for port in MEMBER_PORTS.into_iter().flat_map(|port| [port, port - 2]) {
         publish(port + PUBLISHED_OFFSET, port).await?;
     }

@@ -99,6 +99,7 @@ fn threads_and_memory_budgets_follow_the_cgroup() -> TestResult<()> {
     in_sandbox("threads_and_memory_budgets_follow_the_cgroup", async |dir| {
         let text = "[container.limits]\noutbound_bytes = \"200MiB\"\n[namesrv]\n";
         fs::write(dir.join("container.toml"), text)?;
+        // Each script writes the files of one setup: cgroup v2, cgroup v1, or no limit.
         let v2 = "echo 0::/pod/app >$HOME/cgroup; mkdir -p pod/app; touch pod/app/cgroup.controllers
             echo max >pod/app/memory.max; echo 1073741824 >pod/memory.max; echo 100000 100000 >pod/app/cpu.max";
         let v1 = "printf '4:memory:/docker/id\\n1:cpu,cpuacct:/\\n' >$HOME/cgroup; mkdir memory cpu
@@ -108,7 +109,7 @@ fn threads_and_memory_budgets_follow_the_cgroup() -> TestResult<()> {
         for (files, threads, inbound_mib, partial_mib) in
             [(v2, Some(1), 128, 32), (v1, Some(1), 64, 32), (unlimited, None, 512, 128)]
         {
-            // The kernel's files are replaced, because a test may not be allowed to create cgroups.
+            // The cgroup files are faked, because a test may not be allowed to create cgroups.
             let script = format!(
                 "mount -t tmpfs none /sys/fs/cgroup; (cd /sys/fs/cgroup; {files})
                  mount --bind cgroup /proc/$$/cgroup; exec \"$MQ\""

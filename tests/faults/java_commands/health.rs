@@ -1,4 +1,5 @@
-//! `mqcontainer health`.
+//! Tests of `mqcontainer health`. `host.run` runs a shell command. `ok` requires success, and `expect(code, text)`
+//! asserts the exit code and a part of stderr. Both return stdout.
 
 use super::{boot_lines, on_new_host, stop, wait_until};
 use crate::support::TestResult;

@@ -1,5 +1,6 @@
-//! Java's commands in `deploy/bin`, `mqcontainer health` and the notifications to systemd. Each test has its own
-//! network and PID namespaces, so it can use the default ports, and `mqshutdown` and `health` see only its processes.
+//! Tests of the scripts in `deploy/bin` that replace Java's commands, of `mqcontainer health` and of the notifications
+//! to systemd. Each test has its own network and PID namespaces, so it can use the default ports, and `mqshutdown` and
+//! `health` see only its processes.
 
 mod health;
 mod scripts;
@@ -22,10 +23,10 @@ use crate::support::{DEADLINE, TestResult};
 const BINARY: &str = env!("CARGO_BIN_EXE_mqcontainer");
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/bin");
 
-/// Keys that keep a broker's files small.
+/// Configuration lines that keep a broker's files small.
 const SMALL_STORE: &str = "mappedFileSizeCommitLog=16777216\n";
 
-/// A home directory with an installation in `rocketmq-5.5.0`, as in the image.
+/// A home directory with an installation in `rocketmq-5.5.0`, laid out as in the Docker image.
 struct Host {
     home: TempDir,
 }

@@ -64,7 +64,7 @@ fn commands_print_their_configuration_or_a_clear_error() -> TestResult<()> {
 }
 
 #[test]
-fn mounts_count_for_mqadmin_but_not_in_a_directory_that_all_users_share() -> TestResult<()> {
+fn mounts_apply_to_mqadmin_and_are_ignored_in_a_world_writable_directory() -> TestResult<()> {
     on_new_host(|host| {
         host.write("rocketmq-5.5.0/conf/broker.conf", "brokerName=stock\n");
         host.write("rocketmq-5.3.1/conf/broker.conf", "brokerName=mounted\n");

@@ -1,4 +1,6 @@
-//! Servers that Java's commands start and stop.
+//! Tests of starting and stopping servers with the scripts that have Java's command names, such as `mqbroker` and
+//! `mqshutdown`. `host.run` runs a shell command. `ok` requires success, and `expect(code, text)` asserts the exit code
+//! and a part of stderr. Both return stdout.
 
 use std::net::TcpListener;
 
@@ -102,7 +104,7 @@ fn restarted_broker_is_announced_once() -> TestResult<()> {
 }
 
 #[test]
-fn shutdown_signals_only_the_role_in_this_pid_namespace() -> TestResult<()> {
+fn mqshutdown_stops_only_the_named_kind_of_server_in_its_pid_namespace() -> TestResult<()> {
     on_new_host(|host| {
         host.write("other.toml", "[container]\nbindAddress = \"127.0.0.1\"\n[namesrv]\nlistenPort = 9877\n");
         host.write("nested.conf", "listenPort=9875\n");

@@ -1,7 +1,7 @@
 //! ACL 1.0 on a running broker: its files, their reloading, and its response code.
 //!
-//! `fixture` is a container with one broker, and `fixture.operator` is a client with all rights. `hold` starts a long
-//! poll and waits until the broker has admitted it. `explain` asks the broker whether a user has a right, and why.
+//! `fixture` is a container with one broker, and `fixture.operator` is a client with all rights. `explain` asks the
+//! broker whether a user has a right, and why.
 
 use std::fs;
 use std::path::Path;

@@ -74,13 +74,13 @@ impl Certificates {
         x509_parser::pem::parse_x509_pem(&text).unwrap().1.parse_x509().unwrap().version().0 + 1
     }
 
-    /// Returns the `[tls]` keys with which `side` (server or client) presents the certificate `name`.
+    /// Returns the `[tls]` configuration lines with which `side` (server or client) presents the certificate `name`.
     pub fn keys(&self, side: &str, name: &str) -> String {
         let [certificate, key] = ["crt", "key"].map(|extension| self.path(&format!("{name}.{extension}")));
         format!("{side}.certPath = {certificate:?}\n{side}.keyPath = {key:?}\n")
     }
 
-    /// Returns the `[tls]` key with which `side` trusts the certificate `name`.
+    /// Returns the `[tls]` configuration line with which `side` trusts the certificate `name`.
     pub fn trust(&self, side: &str, name: &str) -> String {
         format!("{side}.trustCertPath = {:?}\n", self.path(&format!("{name}.crt")))
     }

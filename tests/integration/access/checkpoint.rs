@@ -1,9 +1,9 @@
-//! Tests of which requests pass the access check of a port. They cover whitelists, listed addresses, callers in the
-//! same process, brokers that are starting or were added, and clients with wrong signatures.
+//! Tests of which requests pass the access check of a port. They cover whitelists, addresses that need no signature,
+//! callers in the same process, brokers that are starting or were added, and clients with wrong signatures.
 //!
 //! A closed port requires credentials, and an open one does not. `fixture` is a container with one broker, and
-//! `fixture.operator` is a client with all rights. `CONTAINER` is that client's user name. `ask` returns any response,
-//! whereas `call` fails unless its code is `SUCCESS`.
+//! `fixture.operator` is a client with all rights. `CONTAINER` is that client's user name.
+//! `ask` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use std::fs;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ async fn a_whitelisted_request_cannot_claim_to_be_a_user() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn closed_routes_admit_the_users_of_local_brokers_and_nothing_more() -> TestResult<()> {
+async fn users_of_local_brokers_may_only_query_routes_on_a_closed_name_server() -> TestResult<()> {
     let security = "namesrv.require_credentials = true\nnamesrv.close_routes = true\n\
                     admin.require_credentials = true\nadmin.unsigned_addresses = \"127.0.0.0/8\"";
     let fixture = AccessFixture::start(ACL_V2, security).await?;

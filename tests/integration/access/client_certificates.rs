@@ -45,7 +45,7 @@ async fn is_served(connector: &TlsConnector, port: u16, request: &[u8]) -> TestR
 }
 
 #[tokio::test]
-async fn each_key_requires_a_trusted_certificate_on_its_own_port() -> TestResult<()> {
+async fn each_client_auth_setting_requires_a_trusted_certificate_only_on_its_own_port() -> TestResult<()> {
     let files = Certificates::new();
     files.authority("other");
     files.issue("trusted", "ca", P256);
@@ -64,7 +64,7 @@ async fn each_key_requires_a_trusted_certificate_on_its_own_port() -> TestResult
         let ports: [(&str, u16, &[u8]); 3] = [
             ("grpc", grpc, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
             ("http", http, b"GET /livez HTTP/1.0\r\n\r\n"),
-            // A slave reports offset 0 to the HA port, and gets a heartbeat.
+            // The `server` setting covers the HA port. There a slave reports offset 0, and gets a heartbeat.
             ("server", broker + 1, &[0; 8]),
         ];
         for (key, port, request) in ports {

@@ -59,7 +59,7 @@ fn operator() -> TestClient {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_and_an_acting_slave_work_during_a_rotation() -> TestResult<()> {
+async fn replication_and_an_acting_master_work_during_a_key_rotation() -> TestResult<()> {
     let (shared_namesrv, peer) = (free_port(), operator());
     let ports = [free_port(), free_port(), free_port()];
     let [master, slave, other] = ports.map(|port| format!("127.0.0.1:{port}"));

@@ -2,8 +2,8 @@
 //! rights.
 //!
 //! A closed port requires credentials. `own` holds the request codes that only mqcontainer has, and `Port::policy` is
-//! `Some` for the codes that a port serves. `ask` returns any response, whereas `call` fails unless its code is
-//! `SUCCESS`.
+//! `Some` for the codes that a port serves.
+//! `ask` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use std::collections::BTreeMap;
 
@@ -94,8 +94,8 @@ fn all_codes() -> Vec<i32> {
     (0..=1_000_000).filter(is_known).chain([-7]).collect()
 }
 
-/// Returns the policies that just suffice for the rights, and those that allow everything except one of them. Each
-/// comes with whether it suffices.
+/// Returns policies to test `rights` with: minimal ones that grant them, and for each right a broad one that lacks it.
+/// A policy is a list of resources and their actions, and the boolean tells whether it grants `rights`.
 fn policies(rights: Rights) -> Vec<(Vec<(&'static str, String)>, bool)> {
     let with_alternative = |choice: usize| {
         let action = |actions: &str| actions.split('|').cycle().nth(choice).unwrap().to_owned();

@@ -57,7 +57,7 @@ async fn a_super_user_or_the_user_itself_learns_the_deciding_entry() -> TestResu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_broker_says_that_it_is_open() -> TestResult<()> {
+async fn a_broker_without_access_control_reports_that_it_is_off() -> TestResult<()> {
     let fixture = AccessFixture::start("", "").await?;
     let decision = explain(&User::unsigned(&fixture.broker), "ann", ("Topic:T", "Pub"), "").await?;
     assert_eq!(decision, (true, "access control is off on this broker".to_owned()));

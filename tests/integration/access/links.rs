@@ -139,6 +139,8 @@ async fn a_closed_slave_does_not_follow_a_master_that_cannot_prove_the_credentia
     );
     let _slave = TestContainer::start_without_waiting(tempfile::tempdir()?, &tables, |env| env).await?;
     let (mut socket, _) = tokio::time::timeout(DEADLINE, impostor.accept()).await??;
+    // The slave opens the handshake with 8 bytes. The master echoes them with a nonce, and the slave responds with its
+    // own nonce and a proof that it has the credentials.
     let (mut opening, mut nonce_and_proof, mut rest) = ([0; 8], [0; 52], Vec::new());
     socket.read_exact(&mut opening).await?;
     assert!(i64::from_be_bytes(opening) < 0, "a Java master must not take it for an acknowledged offset");
@@ -164,7 +166,7 @@ async fn silent_connections_do_not_lock_slaves_out() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dledger_group_commits_while_its_members_differ_by_one_step() -> TestResult<()> {
+async fn a_dledger_group_commits_at_every_step_of_closing_and_encrypting_it() -> TestResult<()> {
     let closed = format!("{CREDENTIALS}{REQUIRE_CREDENTIALS}");
     let pairs = [
         [CREDENTIALS.to_owned(), closed.clone()],

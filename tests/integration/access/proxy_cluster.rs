@@ -51,7 +51,7 @@ impl Proxy {
         (Proxy { grpc, remoting: format!("127.0.0.1:{remoting}"), _container: None }, table)
     }
 
-    /// Connects a gRPC client. All of them have the same client id.
+    /// Connects a gRPC client. All clients that this returns have the same client id.
     pub async fn client_with(&self, credentials: Option<Credentials>) -> Client {
         const DATE: &str = "20260101T000000Z";
         let mut client = Client::connect_to(([127, 0, 0, 1], self.grpc).into(), "client").await;

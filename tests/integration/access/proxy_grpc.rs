@@ -24,7 +24,7 @@ use crate::support::{light_queues, until};
 /// A well-formed receipt handle that has expired and has no commit log offset.
 const EXPIRED_RECEIPT: &str = "0 0 1000 0 0 b0 0 0";
 
-/// A method, its encoded request, the users who may make it, and the code that they get.
+/// A gRPC method, its encoded request, the users who may call it, and the status code that those users get.
 type Case = (&'static str, Vec<u8>, &'static [&'static str], Code);
 
 fn cases() -> Vec<Case> {
@@ -137,7 +137,7 @@ async fn a_send_needs_pub_on_each_light_queue_that_it_lists() {
 }
 
 #[tokio::test]
-async fn the_methods_without_a_test_of_their_rights_are_not_served() {
+async fn every_method_missing_from_the_cases_is_unimplemented() {
     let cluster = Cluster::start(&[CLOSED], CLOSED).await;
     let client = cluster.proxy.client("admin").await;
     let definition = include_str!("../../../proto/apache/rocketmq/v2/service.proto");
@@ -151,7 +151,7 @@ async fn the_methods_without_a_test_of_their_rights_are_not_served() {
 }
 
 #[tokio::test]
-async fn each_broker_judges_by_its_own_users() {
+async fn a_request_is_checked_against_the_users_of_its_target_broker() {
     let cluster = Cluster::start(&[CLOSED, CLOSED], CLOSED).await;
     let users = [Credentials::new("ann", "first"), Credentials::new("ann", "second")];
     for (broker, (topic, user)) in [TOPIC, FOREIGN_TOPIC].into_iter().zip(&users).enumerate() {
@@ -238,6 +238,8 @@ async fn a_receipt_handle_or_transaction_id_does_not_reach_another_topic() {
     assert_eq!(cluster.admin.pull(&cluster.brokers[0], FOREIGN_TOPIC, QueueOffset(0)).await.unwrap(), ["m"]);
 }
 
+/// Revokes the reader's rights, and asserts that this ends its long poll, its telemetry stream and the renewal of its
+/// message's invisible time. `is_remote` selects a Proxy in another container than the broker.
 async fn assert_revocation_ends_everything(is_remote: bool) {
     let keys =
         format!("{CLOSED}defaultInvisibleTimeMills = 1000\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"\n");
@@ -285,7 +287,7 @@ async fn a_revoked_right_ends_polls_streams_and_renewals() {
 }
 
 #[tokio::test]
-async fn whitelists_name_grpc_requests() {
+async fn whitelists_accept_the_names_of_grpc_requests() {
     let keys = "authenticationWhitelist = \"apache.rocketmq.v2.HeartbeatRequest\"\n\
                 authorizationWhitelist = \"apache.rocketmq.v2.QueryRouteRequest\"";
     let cluster = Cluster::with_users(CLOSED, &format!("{CLOSED}{keys}")).await;
@@ -298,7 +300,7 @@ async fn whitelists_name_grpc_requests() {
 }
 
 #[tokio::test]
-async fn only_a_trusted_proxy_may_name_the_address_and_none_the_user() {
+async fn headers_set_the_address_only_from_a_trusted_proxy_and_never_set_the_user() {
     for (trusted, expected) in [("192.0.2.9", Code::Unauthorized), ("127.0.0.1", Code::Ok)] {
         let cluster =
             Cluster::with_users(CLOSED, &format!("{CLOSED}[security]\ntrusted_proxies = [\"{trusted}\"]")).await;

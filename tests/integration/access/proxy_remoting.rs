@@ -143,7 +143,7 @@ async fn no_other_code_is_forwarded_even_for_a_super_user() {
 }
 
 #[tokio::test]
-async fn a_closed_broker_judges_the_client_behind_any_proxy() {
+async fn a_closed_broker_checks_the_rights_of_the_client_behind_any_proxy() {
     for proxy_keys in [ADMIN_CREDENTIALS_CONFIG.to_owned(), format!("{CLOSED}{ADMIN_CREDENTIALS_CONFIG}")] {
         let cluster = Cluster::with_users(CLOSED, &proxy_keys).await;
         let remote = cluster.remote_proxy(&proxy_keys).await;

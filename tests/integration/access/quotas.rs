@@ -1,8 +1,8 @@
-//! Quotas on a running broker. Each request that uses up a quota overdraws it by many minutes, so that the results do
-//! not depend on the machine's speed.
+//! Quotas on a running broker. Each request that uses up a quota exceeds it by many minutes' worth, so that the results
+//! do not depend on the machine's speed.
 //!
-//! `fixture` is a container with one broker, and `fixture.operator` is a client with all rights. `ask` returns any
-//! response, whereas `call` fails unless its code is `SUCCESS`.
+//! `fixture` is a container with one broker, and `fixture.operator` is a client with all rights.
+//! `ask` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use bytes::{Bytes, BytesMut};
 use mqcontainer::protocol::batch::{self, BatchMessage};
@@ -23,7 +23,7 @@ fn batch_command(topic: &str, count: usize) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_over_its_send_quota_is_busy_and_others_are_not() -> TestResult<()> {
+async fn only_the_user_over_its_send_quota_gets_system_busy() -> TestResult<()> {
     // Each user may send one message per second. For "vip", 0 removes the limit.
     let fixture =
         AccessFixture::start(&format!("{ACL_V2}quota.user.send_messages_per_second = [\"1\", \"vip=0\"]"), "").await?;

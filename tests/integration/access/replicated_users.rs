@@ -31,8 +31,8 @@ struct Group {
 }
 
 impl Group {
-    /// Starts `size` replicas. `keys` returns the settings of one from its number and the ports of all. `extra_tables`
-    /// are added to the NameServer's container.
+    /// Starts `size` replicas. `keys` returns a replica's configuration lines, given its number and the ports of all
+    /// replicas. `extra_tables` are added to the NameServer's container.
     async fn start(size: usize, extra_tables: &str, keys: impl Fn(usize, &[u16]) -> String) -> TestResult<Group> {
         let (dir, namesrv_ports) = (TempDir::new()?, (free_port(), free_port()));
         let text = configuration(dir.path(), namesrv_ports.0, namesrv_ports.1, &format!("{extra_tables}{SECURITY}"));
@@ -86,8 +86,8 @@ impl Group {
         format!("127.0.0.1:{}", self.ports[number])
     }
 
-    /// Returns the number of the running replica that accepts changes of topics.
-    async fn master(&self) -> usize {
+    /// Waits until a running replica accepts changes of topics, and returns its number.
+    async fn wait_for_master(&self) -> usize {
         let found = Cell::new(0);
         until("there is a master", || async {
             for number in (0..self.ports.len()).filter(|number| self.running[*number].is_some()) {
@@ -104,7 +104,7 @@ impl Group {
 
     /// Creates the users `app` and `leaked`, and waits until every replica has them.
     async fn create_users(&self) {
-        let master = self.address(self.master().await);
+        let master = self.address(self.wait_for_master().await);
         for name in ["app", "leaked"] {
             self.admin.until_acknowledged(&master, create_user(name, &format!("{name}-secret"), "Normal")).await;
             self.admin.until_acknowledged(&master, grant(name, "Topic:a")).await;
@@ -249,13 +249,13 @@ async fn a_revocation_survives_a_failover_in_controller_mode() -> TestResult<()>
     until_in_sync(&group).await;
     group.create_users().await;
     group.check_changes_sent_to_all().await?;
-    let first = group.master().await;
+    let first = group.wait_for_master().await;
     let second = 1 - first;
     group.admin.call(&group.address(first), delete_user("leaked")).await?;
     assert_eq!(group.admin.users(&group.address(second)).await?, ["app:app-secret Topic:a"]);
 
     group.stop_replica(first).await;
-    assert_eq!(group.master().await, second);
+    assert_eq!(group.wait_for_master().await, second);
     group.admin.until_acknowledged(&group.address(second), revoke("app", "Topic:a")).await;
     // The former master has the revocation by the time that it can be elected again.
     group.start_replica(first).await?;
@@ -275,7 +275,7 @@ async fn a_dledger_leader_that_missed_a_revocation_never_honours_the_revoked_use
     let mut group = Group::start(3, "", keys).await?;
     group.create_users().await;
     group.check_changes_sent_to_all().await?;
-    let leader = group.master().await;
+    let leader = group.wait_for_master().await;
     let (up_to_date, outdated) = ((leader + 1) % 3, (leader + 2) % 3);
 
     // Keep a copy of the `outdated` follower's `users.json`. It is restored below, so that this follower appears to
@@ -300,7 +300,7 @@ async fn a_dledger_leader_that_missed_a_revocation_never_honours_the_revoked_use
         code == NO_PERMISSION
     })
     .await;
-    assert_eq!(group.master().await, outdated);
+    assert_eq!(group.wait_for_master().await, outdated);
     until("app can send", || async { group.send(outdated, "app").await.is_ok_and(|code| code == SUCCESS) }).await;
 
     // A member with an empty disk gets the users from the leader, since they are not in the commit log.

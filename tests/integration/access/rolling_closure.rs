@@ -1,4 +1,5 @@
-//! The procedure "Close a running cluster without downtime" of docs/security/README.md.
+//! Test of the procedure "Close a running cluster without downtime" in docs/security/README.md. To close a cluster is
+//! to make it require credentials. The step numbers are those of the procedure.
 //!
 //! The first container has the NameServer and the master of `a`. The second has the master of `b` and the slave of `a`.
 

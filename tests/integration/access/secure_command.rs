@@ -42,7 +42,8 @@ fn read_files(dir: &Path) -> TestResult<BTreeMap<String, String>> {
     Ok(files)
 }
 
-/// Adds the keys of each printed table to the same table of `config`, as the instructions say.
+/// Adds the keys of each TOML table in `printed`, the output of `mqcontainer secure`, to the same table of `config`, as
+/// that command instructs the operator to do.
 pub fn merge(config: &str, printed: &str) -> TestResult<String> {
     let mut config: Table = config.parse()?;
     for (name, keys) in printed.parse::<Table>()? {

@@ -60,7 +60,8 @@ impl AccessFixture {
         Ok(User::new(name, &self.broker))
     }
 
-    /// Allows each list of actions, such as `Pub,Sub`, on its resource. It replaces the resource's earlier entry.
+    /// Allows the user `name` each list of actions, such as `Pub,Sub`, on the resource paired with it. An earlier
+    /// policy entry for that resource is replaced.
     pub async fn set_rights(&self, name: &str, rights: &[(&str, &str)]) -> TestResult<()> {
         let entry = |(resource, actions): &(&str, &str)| json!({"resource": resource, "actions": actions.split(',').collect::<Vec<_>>(), "decision": "Allow"});
         let subject = format!("User:{name}");
@@ -88,7 +89,7 @@ impl AccessFixture {
     }
 }
 
-/// Returns the part of a [`AccessFixture`]'s configuration that follows `[defaults]`.
+/// Returns the part of an [`AccessFixture`]'s configuration that follows `[defaults]`.
 pub fn fixture_tables(dir: &Path, port: u16, broker: &str, security: &str) -> String {
     format!(
         "{NO_FAST_FAILURE}{}{broker}\n[security]\naccess_key = \"{CONTAINER}\"\nsecret_key = \"{}\"\n\
@@ -99,7 +100,7 @@ pub fn fixture_tables(dir: &Path, port: u16, broker: &str, security: &str) -> St
     )
 }
 
-/// A client of one server, with a connection of its own.
+/// A client of one server that signs as one user, or not at all. Each has a connection of its own.
 pub struct User {
     client: Client,
     server: String,

@@ -1,4 +1,5 @@
-//! The users of a single broker: the admin requests, the file, and the users from the configuration.
+//! Tests of the users of a single broker: the admin requests, the file `users.json`, and the users that the
+//! configuration creates.
 //!
 //! An expected user is written as "name:password", followed by "disabled" if it is, and by the resources on which it
 //! has rights. The password is "?" if the broker did not reveal it.
@@ -27,7 +28,7 @@ async fn start(dir: TempDir, extra: &str) -> TestResult<(TestContainer, String)>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_are_saved_privately_and_can_be_repeated() -> TestResult<()> {
+async fn changes_are_idempotent_and_saved_in_files_that_only_the_owner_can_read() -> TestResult<()> {
     let (running, broker) = start(TempDir::new()?, SECURITY).await?;
     let admin = UserAdmin::container();
     assert!(!running.file(USER_FILES[0]).exists(), "a broker without users writes no file");

@@ -36,7 +36,7 @@ async fn metric(running: &TestContainer, series: &str) -> Option<f64> {
 }
 
 /// Runs `mqcontainer check` on a configuration with these `[tls]` keys. Returns its errors, or `None` if it succeeds.
-fn check(files: &Certificates, keys: &str) -> Option<String> {
+fn check_errors(files: &Certificates, keys: &str) -> Option<String> {
     let path = files.path("container.toml");
     fs::write(&path, configuration(&files.path("data"), 10_811, 9_876, &format!("[tls]\n{keys}"))).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer")).arg("check").arg("-c").arg(path).output().unwrap();
@@ -44,7 +44,7 @@ fn check(files: &Certificates, keys: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn every_remoting_port_follows_the_mode_and_accepts_both_by_default() -> TestResult<()> {
+async fn every_remoting_port_follows_the_tls_mode_and_accepts_tls_and_plaintext_by_default() -> TestResult<()> {
     let any_server = TlsClientOptions::default();
     for (keys, accepts_plaintext, accepts_tls) in
         [("", true, true), ("server.mode = \"enforcing\"", false, true), ("server.mode = \"disabled\"", true, false)]
@@ -210,6 +210,7 @@ async fn a_certificate_is_reloaded_only_when_its_files_are_complete_and_match() 
     let (open_connection, first_expiry) = (peer(Some(&old)), metric(&running, EXPIRY).await.unwrap());
     open_connection.call_any_code(&running.namesrv, Default::default()).await?;
     let (current, renewed) = (fs::read(files.path("server.crt"))?, fs::read(files.path("next.crt"))?);
+    // A truncated certificate and one that does not match the key both fail to load. The current one loads again.
     for (content, failed) in [(&renewed[..200], 1.0), (&current[..], 0.0), (&renewed[..], 1.0)] {
         fs::write(files.path("server.crt"), content)?;
         until("the change is noticed", || async { metric(&running, FAILED).await == Some(failed) }).await;
@@ -227,7 +228,7 @@ async fn a_certificate_is_reloaded_only_when_its_files_are_complete_and_match() 
 fn check_names_the_cause_and_the_remedy_for_unusable_files() -> TestResult<()> {
     let files = Certificates::new();
     files.issue("weak", "ca", "-algorithm rsa -pkeyopt rsa_keygen_bits:1024");
-    let error = check(&files, &files.keys("server", "weak")).unwrap();
+    let error = check_errors(&files, &files.keys("server", "weak")).unwrap();
     assert!(error.contains("1024 bits") && error.contains("openssl req -newkey rsa:2048"), "{error}");
 
     files.issue("node", "ca", P256);
@@ -235,11 +236,11 @@ fn check_names_the_cause_and_the_remedy_for_unusable_files() -> TestResult<()> {
     let keys = |password: &str| format!("{}server.keyPassword = \"{password}\"", files.keys("server", "node"));
     for encrypt in ["pkcs8 -topk8 -v1 PBE-SHA1-RC4-128 -provider legacy -provider default", "ec -aes128"] {
         files.openssl(&format!("{encrypt} -passout pass:sesame -in clear.key -out node.key"));
-        let error = check(&files, &keys("sesame")).unwrap();
+        let error = check_errors(&files, &keys("sesame")).unwrap();
         let remedy = error.split("`openssl ").nth(1).and_then(|rest| rest.split('`').next()).unwrap();
         files.openssl(&format!("{remedy} -passin pass:sesame -passout pass:sesame"));
         fs::rename(files.path("new.key"), files.path("node.key"))?;
-        assert_eq!(check(&files, &keys("sesame")), None);
+        assert_eq!(check_errors(&files, &keys("sesame")), None);
     }
     for (keys, expected) in [
         (keys("guessed"), "password is wrong"),
@@ -250,10 +251,10 @@ fn check_names_the_cause_and_the_remedy_for_unusable_files() -> TestResult<()> {
         ("protocols = \"TLSv1.1\"".to_owned(), "TLSv1.2 or TLSv1.3"),
         ("ciphers = \"TLS_RSA_WITH_RC4_128_SHA\"".to_owned(), "TLS_AES_128_GCM_SHA256"),
     ] {
-        let error = check(&files, &keys).unwrap();
+        let error = check_errors(&files, &keys).unwrap();
         assert!(error.contains(expected) && !error.contains("guessed"), "{error}");
     }
-    assert_eq!(check(&files, "ciphers = \"TLS_RSA_WITH_RC4_128_SHA, ECDHE-ECDSA-AES128-GCM-SHA256\""), None);
+    assert_eq!(check_errors(&files, "ciphers = \"TLS_RSA_WITH_RC4_128_SHA, ECDHE-ECDSA-AES128-GCM-SHA256\""), None);
     Ok(())
 }
 

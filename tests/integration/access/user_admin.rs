@@ -114,6 +114,7 @@ pub fn grant(name: &str, resource: &str) -> Command {
     command(request::AUTH_CREATE_ACL, &[("subject", &subject)], &body.to_string())
 }
 
+/// Deletes the user's policy entry for `resource`, or all of the user's entries if `resource` is empty.
 pub fn revoke(name: &str, resource: &str) -> Command {
     command(request::AUTH_DELETE_ACL, &[("subject", &format!("User:{name}")), ("resource", resource)], "")
 }

@@ -16,7 +16,7 @@ fn mqcontainer(arguments: &[&str]) -> Command {
 }
 
 #[test]
-fn the_namesrv_comes_from_the_flag_the_variable_the_file_or_the_local_configuration() -> TestResult<()> {
+fn namesrv_address_precedence_is_flag_environment_connection_file_then_container_toml() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let [flag, variable, file, local] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
     std::fs::write(dir.path().join("tools.yml"), format!("namesrvAddr: {file}\naccessKey: me\nsecretKey: 12345678\n"))?;

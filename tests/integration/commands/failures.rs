@@ -188,7 +188,7 @@ async fn a_change_waits_longer_than_a_master_waits_for_its_replicas() -> TestRes
     Ok(())
 }
 
-/// Acts as a broker without users that closes the connection when it is asked to create one.
+/// Acts as a broker that has no users, and closes the connection when it is asked to create a user.
 fn serve_until_user_creation(listener: &TcpListener) -> std::io::Result<()> {
     let (mut stream, _) = listener.accept()?;
     let (mut input, mut byte) = (BytesMut::new(), [0]);

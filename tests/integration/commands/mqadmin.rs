@@ -1,4 +1,7 @@
 //! Tests of `mqadmin`. `tests/interop/built_in_mqadmin.rs` compares its output with that of Java's tool.
+//!
+//! `shell` runs the `mqcontainer` binary. `ok` and `json` require success and return stdout. `expect(code, text)`
+//! asserts the exit code and a part of stderr, and returns stdout.
 
 use std::fs;
 
@@ -152,7 +155,7 @@ async fn address_credentials_and_tls_come_from_java_s_environment() -> TestResul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_kind_of_topic_or_store_says_what_to_do() -> TestResult<()> {
+async fn errors_for_unsupported_topic_and_store_types_say_what_to_do() -> TestResult<()> {
     let (_running, shell, broker) = one_master("").await?;
     for (attribute, advice) in [
         ("+cleanup.policy=COMPACTION", "keep the topic on a Java broker"),

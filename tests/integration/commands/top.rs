@@ -58,7 +58,7 @@ impl Drop for Terminal {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn top_follows_the_cluster_the_keys_and_the_size_and_restores_the_terminal() -> TestResult<()> {
+async fn top_reacts_to_cluster_changes_key_presses_and_resizes_and_restores_the_terminal() -> TestResult<()> {
     if Command::new("tmux").arg("-V").output().is_err() {
         skip("tmux is not installed");
         return Ok(());

@@ -21,7 +21,9 @@ use mqcontainer::protocol::message_id;
 use crate::container::fleet::{Fleet, FleetSettings, SIZE, commit_offset, group_name, query_offset};
 use crate::support::{TestResult, send_command, until};
 
+/// The fleet's settings with `enableAutoInSyncReplicas` and `enableRemoteEscape`.
 const AUTO_IN_SYNC: FleetSettings = FleetSettings { auto_in_sync: true, remote_escape: true };
+/// The fleet's settings with neither of the two.
 const FIXED_IN_SYNC: FleetSettings = FleetSettings { auto_in_sync: false, remote_escape: false };
 
 /// Builds a send request with the given delay level. Levels start at 1.
@@ -226,7 +228,7 @@ async fn a_message_sent_back_to_a_slave_is_redelivered() -> TestResult<()> {
 }
 
 /// Asks the master of group 0 to lock one queue and returns the number of queues that it locked.
-async fn lock_queue_count(fleet: &Fleet) -> TestResult<usize> {
+async fn try_lock_queue(fleet: &Fleet) -> TestResult<usize> {
     let queue = MessageQueue { topic: "T".into(), broker_name: group_name(0), queue_id: 0 };
     let lock_request = LockRequest {
         client_id: "c".into(),
@@ -310,12 +312,12 @@ async fn a_slave_is_removed_and_added_again() -> TestResult<()> {
 
 /// Covers Java's `RebalanceLockOnSlaveIT` and `SendMultipleReplicasIT`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_and_sends_with_fewer_replicas() -> TestResult<()> {
+async fn locks_need_a_majority_and_sends_need_enough_in_sync_replicas() -> TestResult<()> {
     let mut fleet = Fleet::start(FIXED_IN_SYNC).await?;
     fleet.create_topic("T").await?;
     fleet.until_in_sync(0, 2).await;
     until("the lock is granted with all three replicas running", || async {
-        lock_queue_count(&fleet).await.is_ok_and(|count| count == 1)
+        try_lock_queue(&fleet).await.is_ok_and(|count| count == 1)
     })
     .await;
     fleet.peer.send(&fleet.broker(0, 0), "T", "three replicas").await?;
@@ -324,7 +326,7 @@ async fn locks_and_sends_with_fewer_replicas() -> TestResult<()> {
     fleet.stop_container(2).await?;
     fleet.until_members(0, 2).await;
     until("the lock is granted with two of three replicas running", || async {
-        lock_queue_count(&fleet).await.is_ok_and(|count| count == 1)
+        try_lock_queue(&fleet).await.is_ok_and(|count| count == 1)
     })
     .await;
     fleet.peer.send(&fleet.broker(0, 0), "T", "two replicas").await?;
@@ -333,7 +335,7 @@ async fn locks_and_sends_with_fewer_replicas() -> TestResult<()> {
     fleet.until_members(0, 1).await;
     fleet.until_in_sync(0, 0).await;
     until("the lock is refused with one of three replicas running", || async {
-        lock_queue_count(&fleet).await.is_ok_and(|count| count == 0)
+        try_lock_queue(&fleet).await.is_ok_and(|count| count == 0)
     })
     .await;
     let refused =
