@@ -59,8 +59,8 @@ pub use stream::{ReadHalf, Stream, WriteHalf, canonical_address};
 pub use system_disk::SystemDisk;
 pub use systemd::{Notification, notify_systemd, systemd_watchdog_timeout};
 pub use tasks::{
-    Computation, ComputePool, ComputeQueue, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks, let_others_run,
-    let_sockets_be_polled,
+    Computation, ComputePool, ComputeQueue, EVENT_INTERVAL, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks,
+    let_others_run, let_sockets_be_polled,
 };
 pub use tls::{
     ClientAuth, HandshakeLimiter, KeyPassword, TLS_FIRST_BYTE, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError,

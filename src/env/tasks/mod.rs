@@ -1,13 +1,15 @@
 //! Tasks of the shared runtime, each with a kind and an owner. The owner is the name of a broker or another component,
 //! for log lines.
 //!
-//! Brokers' tasks are wrapped (`fair_task.rs`) so that the brokers share the threads by weight (`cpu_shares.rs`). A
-//! hung disk stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
+//! Brokers' tasks are wrapped (`fair_task.rs`) so that the brokers share the threads by weight (`cpu_shares.rs`), and
+//! so that a saturated broker does not keep its neighbors' requests from being noticed (`socket_polling.rs`). A hung
+//! disk stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
 
 mod compute;
 mod cpu_shares;
 mod fair_task;
 mod hung_disk;
+mod socket_polling;
 mod spare_worker;
 mod yielding;
 
@@ -25,6 +27,7 @@ pub use compute::{Computation, ComputePool, ComputeQueue, INLINE_ITEMS_MAX};
 use cpu_shares::{CpuShare, CpuShares};
 use fair_task::FairTask;
 use hung_disk::DiskWatchdog;
+pub use socket_polling::EVENT_INTERVAL;
 pub use yielding::{let_others_run, let_sockets_be_polled};
 
 /// The purpose of a task. This lists every kind of task in the process. In the comments, "Cancel" is the task's
