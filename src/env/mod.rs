@@ -6,9 +6,10 @@
 //!                     tests/simulation/brokers replaces env, never the state machines
 //! ```
 //!
-//! Everything here can be replaced: [`Clock`], [`Disk`] and [`Entropy`] are traits, and a simulation runs the jobs and
-//! futures itself instead of passing them to [`IoPool`] and [`Tasks`]. Code outside this directory may not call the
-//! functions banned in clippy.toml. This module knows nothing about RocketMQ.
+//! A simulation can replace what the state machines depend on: [`Clock`], [`Disk`] and [`Entropy`] are traits, and it
+//! runs the jobs and futures itself instead of passing them to [`IoPool`] and [`Tasks`]. The plain functions here, such
+//! as `host_name`, always use the real system. Code outside this directory may not call the functions banned in
+//! clippy.toml. This module knows nothing about RocketMQ.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! A broker's NameServer registration: its content, and address changes at run time. This module also explains why a
-//! master that started with an empty store is not ready yet.
+//! A broker's NameServer registration: its content, and address changes at run time. This module also builds the status
+//! text for a master that started with an empty store and is not ready yet.
 
 use std::sync::Arc;
 

@@ -29,7 +29,7 @@ impl From<ScopeOptions> for Scope {
     }
 }
 
-/// A position in a queue as given on the command line: the first or last message, a time, or an age.
+/// A position in a queue as given on the command line: its start or end, a time, or an age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PositionOption {
     Absolute(Position),

@@ -82,12 +82,13 @@ impl Corruption {
     pub fn original_of(&self, at: usize, stored: &[u8]) -> Option<&[u8]> {
         let corrupt =
             self.corrupt.as_ref().filter(|corrupt| corrupt.range.start == at && corrupt.range.len() <= stored.len())?;
-        let flipped_bits = corrupt.original.iter().zip(stored).enumerate().map(|(index, (sent, stored))| {
-            match CORRUPTION_MARK_BYTES.contains(&index) {
+        let flipped_bits =
+            corrupt.original.iter().zip(stored).enumerate().map(|(index, (sent, stored))| match CORRUPTION_MARK_BYTES
+                .contains(&index)
+            {
                 true => 0,
                 false => (sent ^ stored).count_ones(),
-            }
-        });
+            });
         (flipped_bits.sum::<u32>() <= 1).then_some(&corrupt.original)
     }
 
