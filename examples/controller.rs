@@ -130,6 +130,6 @@ impl Node {
     fn start(&self, nodes: &[Node]) -> ExampleResult<Process> {
         let file = self.dir.with_extension("toml");
         std::fs::write(&file, self.configuration(nodes))?;
-        Ok(Process::start_unchecked(Command::new(std::env::current_exe()?).arg(file))?.0)
+        Ok(Process::start_until_summary(Command::new(std::env::current_exe()?).arg(file))?.0)
     }
 }

@@ -31,7 +31,7 @@ fn main() -> ExampleResult<()> {
 }
 
 fn start(file: &Path) -> ExampleResult<Process> {
-    Ok(Process::start_unchecked(Command::new(std::env::current_exe()?).arg(file))?.0)
+    Ok(Process::start_until_summary(Command::new(std::env::current_exe()?).arg(file))?.0)
 }
 
 async fn demonstrate() -> ExampleResult<()> {

@@ -163,7 +163,7 @@ impl RawClient {
 
 /// Returns the number of socket reads and writes on the broker's port so far.
 async fn socket_calls(running: &TestContainer) -> TestResult<(f64, f64)> {
-    let (_, metrics) = running.page("/metrics").await?;
+    let (_, metrics) = running.http_get("/metrics").await?;
     let sum = |name: &str| -> f64 {
         let is_broker_port =
             |line: &&str| line.starts_with(name) && line.contains("port=\"main\"") && line.contains("node_id=\"a\"");

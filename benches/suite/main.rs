@@ -80,7 +80,7 @@ fn run(options: &Options) -> Result {
 fn run_part(suite: &Suite, part: &Part, revision: &str) -> Result<(Run, Vec<Row>)> {
     eprintln!("== {}", part.name);
     let (started_at, ticks) = (Instant::now(), machine::CpuTicks::now()?);
-    suite.attempt(part.name, (part.run)(suite));
+    suite.ok_or_report(part.name, (part.run)(suite));
     let (rows, failures) = suite.finish_part(part.name);
     let run = Run {
         revision: revision.to_owned(),

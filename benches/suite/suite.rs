@@ -82,7 +82,7 @@ impl Suite {
     }
 
     /// Returns the value of `result`. An error is reported as a failure of `subject`, and the part goes on without it.
-    pub fn attempt<T>(&self, subject: &str, result: Result<T>) -> Option<T> {
+    pub fn ok_or_report<T>(&self, subject: &str, result: Result<T>) -> Option<T> {
         let report = |error| {
             eprintln!("FAILED: {subject}: {error}");
             let first_line = format!("{subject}: {error}").lines().next().map(str::to_owned);
@@ -103,7 +103,7 @@ impl Suite {
 
     /// Measures each contender in each round while the others are suspended. A contender whose measurement fails is
     /// left out of the later rounds.
-    pub fn alternate<'a, C: Contender + ?Sized + 'a>(
+    pub fn measure_in_rounds<'a, C: Contender + ?Sized + 'a>(
         &self,
         contenders: impl IntoIterator<Item = &'a C>,
         measure: impl Fn(&C, &Column) -> Result,
@@ -114,7 +114,7 @@ impl Suite {
             eprintln!("-- round {round} of {}", self.options.rounds);
             contenders.retain(|contender| {
                 let result = contender.while_running(&mut || measure(contender, &self.column(contender.name())));
-                self.attempt(contender.name(), result).is_some()
+                self.ok_or_report(contender.name(), result).is_some()
             });
         }
     }
@@ -176,13 +176,13 @@ impl Suite {
     pub fn releases(&self) -> Vec<Cluster> {
         let previous = self.options.previous.clone().map(Program::Mqcontainer);
         let plans = [Some(self.plan(MQCONTAINER)), previous.map(|program| Plan { program, ..self.plan(PREVIOUS) })];
-        let clusters = plans.iter().flatten().filter_map(|plan| self.attempt(&plan.name, plan.start()));
+        let clusters = plans.iter().flatten().filter_map(|plan| self.ok_or_report(&plan.name, plan.start()));
         clusters.inspect(Cluster::suspend).collect()
     }
 
     /// Returns the shared Java broker, warm and suspended.
     pub fn java(&self) -> Option<&Cluster> {
-        let start = |plan: Plan| self.attempt(JAVA, plan.start().and_then(|java| self.warm_up_with_sends(java)));
+        let start = |plan: Plan| self.ok_or_report(JAVA, plan.start().and_then(|java| self.warm_up_with_sends(java)));
         self.java.get_or_init(|| self.java_plan().and_then(start)).as_ref()
     }
 
@@ -197,6 +197,6 @@ impl Suite {
     }
 
     fn unless_left_out<T>(&self, server: OtherServer, name: &str, start: impl FnOnce() -> Result<T>) -> Option<T> {
-        if self.options.without.contains(&server) { None } else { self.attempt(name, start()) }
+        if self.options.without.contains(&server) { None } else { self.ok_or_report(name, start()) }
     }
 }

@@ -33,7 +33,7 @@ impl Process {
     /// Runs `command`, which runs a container, and waits for its startup summary. Also returns the output so far.
     ///
     /// The summary need not report all brokers as serving, because a DLedger group may elect its leader a little later.
-    pub fn start_unchecked(command: &mut Command) -> ExampleResult<(Process, String)> {
+    pub fn start_until_summary(command: &mut Command) -> ExampleResult<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take();
         let process = Process { child };

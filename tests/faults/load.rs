@@ -41,7 +41,7 @@ impl Load {
 
     /// Waits for the producers to finish, so the brokers must already be dead. Sends without a response are not
     /// recorded.
-    pub async fn stop(self) {
+    pub async fn join(self) {
         for producer in self.producers {
             producer.await.unwrap();
         }

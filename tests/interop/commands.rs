@@ -165,7 +165,7 @@ fn resend_to_a_pop_group(shell: &Shell, broker: &str) {
     shell.await_messages("pop", 1);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let consumer = Consumer::new(broker, "poppers");
-        consumer.give_up(&consumer.pop("pop", 1, 600_000).await[0]).await;
+        consumer.send_to_dead_letter_queue(&consumer.pop("pop", 1, 600_000).await[0]).await;
         shell.await_messages("%DLQ%poppers", 1);
         shell.ok("dlq resend poppers --mode pop --yes");
         shell.await_messages("%RETRY%poppers_pop", 1);

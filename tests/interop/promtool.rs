@@ -49,10 +49,13 @@ async fn promtool_reports_nothing_new_about_a_container() -> TestResult<()> {
     let expected =
         ["\nrequest_latency_microseconds_bucket{", "\nrocketmq_message_size_bucket{", "\nrocketmq_proxy_up{"];
     until("the response has every kind of series", || async {
-        running.page("/metrics").await.is_ok_and(|(_, response)| expected.iter().all(|name| response.contains(name)))
+        running
+            .http_get("/metrics")
+            .await
+            .is_ok_and(|(_, response)| expected.iter().all(|name| response.contains(name)))
     })
     .await;
-    let (_, response) = running.page("/metrics").await?;
+    let (_, response) = running.http_get("/metrics").await?;
     assert_eq!(new_findings(response.as_bytes())?, [""; 0]);
     running.stop().await;
     Ok(())

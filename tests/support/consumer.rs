@@ -106,7 +106,7 @@ impl Consumer {
     }
 
     /// Moves a message to the group's dead letter topic.
-    pub async fn give_up(&self, message: &Received) {
+    pub async fn send_to_dead_letter_queue(&self, message: &Received) {
         let fields = [
             ("group", self.group),
             ("offset", &message.commit_log_offset.to_string()),

@@ -152,7 +152,7 @@ impl TestContainer {
     }
 
     /// Sends a GET request to the container's HTTP endpoint and returns the status and body.
-    pub async fn page(&self, path: &str) -> TestResult<(u16, String)> {
+    pub async fn http_get(&self, path: &str) -> TestResult<(u16, String)> {
         get(self.container.http_address().ok_or("the configuration has no [http] table")?, path).await
     }
 

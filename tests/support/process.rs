@@ -16,7 +16,7 @@ impl Process {
     /// Runs `command`, which must start a container, and waits for its startup banner. Fails unless all brokers are
     /// serving.
     pub fn start(command: &mut Command) -> TestResult<Process> {
-        let (process, output) = Process::begin(command)?;
+        let (process, output) = Process::start_until_banner(command)?;
         // The banner's last line begins with "N of M brokers serve after".
         let last = output.lines().last().and_then(|last| last.split_once(" brokers serve after "));
         match last.and_then(|(serving, _)| serving.split_once(" of ")) {
@@ -27,7 +27,7 @@ impl Process {
 
     /// Runs `command` and waits for the startup banner, without requiring that all brokers are serving, because a
     /// DLedger group may elect its leader later. Also returns the output so far.
-    pub fn begin(command: &mut Command) -> TestResult<(Process, String)> {
+    pub fn start_until_banner(command: &mut Command) -> TestResult<(Process, String)> {
         Process::start_until_output(command, " brokers serve after ")
     }
 

@@ -13,7 +13,7 @@ use mqcontainer::protocol::ids::BrokerId;
 use mqcontainer::protocol::json;
 use tempfile::TempDir;
 
-use super::connection::{Connection, with_fields};
+use super::connection::{Connection, request_with_fields};
 use super::generator::{self, Generator, UNTIL_DONE};
 use super::process::{Processes, free_port, loopback};
 use super::{Contender, Load, Measurement, Server, files, wait_for};
@@ -150,19 +150,19 @@ impl Cluster {
     }
 
     /// Runs `mqcontainer bench` with `arguments`.
-    pub fn generate(&self, arguments: &str) -> Result<Measurement> {
+    pub fn run_generator(&self, arguments: &str) -> Result<Measurement> {
         Generator::start(self, arguments)?.finish()
     }
 
     /// Like [`Server::send`], with further `options` for the load generator.
     pub fn send_with(&self, load: Load, seconds: f64, options: &str) -> Result<Measurement> {
-        let measured = self.generate(&format!("{} {options}", generator::send_arguments(load, seconds)))?;
+        let measured = self.run_generator(&format!("{} {options}", generator::send_arguments(load, seconds)))?;
         self.discard_messages().map(|()| measured)
     }
 
     /// Waits until the NameServer has the route of `topic`.
     pub fn await_route(&self, topic: &str) -> Result {
-        let request = with_fields(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
+        let request = request_with_fields(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
         let mut namesrv = Connection::open(&self.namesrv)?;
         wait_for("the route of a new topic", || Ok(namesrv.call(&request).is_ok()))
     }
@@ -180,7 +180,7 @@ impl Cluster {
             self.namesrv_process.ensure_running()?;
             self.brokers.ensure_running()?;
             let Ok(mut namesrv) = Connection::open(&self.namesrv) else { return Ok(false) };
-            let response = namesrv.call(&with_fields(request::GET_BROKER_CLUSTER_INFO, &[]))?;
+            let response = namesrv.call(&request_with_fields(request::GET_BROKER_CLUSTER_INFO, &[]))?;
             Ok(condition(&json::from_java(&response.body.to_bytes())?))
         })
     }
@@ -270,13 +270,17 @@ impl Server for Cluster {
 
     fn fill(&self, messages: u32) -> Result {
         let mode = generator::mode(Load::Saturated);
-        self.generate(&format!("send --topic backlog --connections 16 {mode} --messages {messages} {UNTIL_DONE}"))?;
+        self.run_generator(&format!(
+            "send --topic backlog --connections 16 {mode} --messages {messages} {UNTIL_DONE}"
+        ))?;
         self.brokers.await_idle()
     }
 
     fn drain(&self) -> Result<Measurement> {
         let number = self.drain_count.replace(self.drain_count.get() + 1);
-        self.generate(&format!("consume --topic backlog --connections 1 --group drain-{number} --drain {UNTIL_DONE}"))
+        self.run_generator(&format!(
+            "consume --topic backlog --connections 1 --group drain-{number} --drain {UNTIL_DONE}"
+        ))
     }
 
     fn evict(&self) -> Result {

@@ -73,41 +73,42 @@ impl Connection {
         let config = |name| json!({ "topicName": name, "readQueueNums": queues, "writeQueueNums": queues, "perm": 6 });
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let list = json!({ "topicConfigList": names.iter().map(config).collect::<Vec<_>>() });
-            self.call(&with_json(request::UPDATE_AND_CREATE_TOPIC_LIST, &list))?;
+            self.call(&request_with_json(request::UPDATE_AND_CREATE_TOPIC_LIST, &list))?;
         }
         Ok(())
     }
 
     /// Returns the max offset of a topic's first queue.
     pub fn max_offset(&mut self, topic: &str) -> Result<u32> {
-        let response = self.call(&with_fields(request::GET_MAX_OFFSET, &[("topic", topic), ("queueId", "0")]))?;
+        let response =
+            self.call(&request_with_fields(request::GET_MAX_OFFSET, &[("topic", topic), ("queueId", "0")]))?;
         Ok(response.ext.get("offset").ok_or("the response has no offset")?.parse()?)
     }
 }
 
 /// Builds a request with these header fields.
-pub fn with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
+pub fn request_with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
     let mut command = Command { code, ..Command::default() };
     fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
     command
 }
 
 /// Builds a request with a JSON body.
-pub fn with_json(code: i32, body: &Value) -> Command {
+pub fn request_with_json(code: i32, body: &Value) -> Command {
     Command { code, body: Bytes::from(body.to_string()).into(), ..Command::default() }
 }
 
 /// Builds a request that sends a 16-byte message with one property to a topic's first queue.
-pub fn send_request(topic: &str, property: &str, value: &str) -> Command {
+pub fn send_command(topic: &str, property: &str, value: &str) -> Command {
     // The fields "a" to "i" are the producer group, topic, default topic, default queue count, queue ID, system flag,
     // born timestamp, flag and properties.
     let properties = format!("{property}\u{1}{value}");
     let values = ["bench", topic, "TBW102", "1", "0", "0", "1", "0", &properties];
     let fields: Vec<_> = ["a", "b", "c", "d", "e", "f", "g", "h", "i"].into_iter().zip(values).collect();
-    Command { body: Bytes::from_static(&[b'x'; 16]).into(), ..with_fields(request::SEND_MESSAGE_V2, &fields) }
+    Command { body: Bytes::from_static(&[b'x'; 16]).into(), ..request_with_fields(request::SEND_MESSAGE_V2, &fields) }
 }
 
 /// Encodes a request that gets no response.
-pub fn oneway(request: Command) -> Bytes {
+pub fn encode_oneway(request: Command) -> Bytes {
     frame::encode_to_bytes(&Command { flag: FLAG_ONEWAY, ..request })
 }

@@ -21,11 +21,11 @@ pub fn run(suite: &Suite) -> Result {
         let load = |seconds| java.send_with(Load::Saturated, seconds, "--tls");
         java.while_running(&mut || suite.warm_up("Java's TLS", 300_000, load))?;
     }
-    let with_acl = suite.attempt(MQCONTAINER, start_with_acl(suite.plan(MQCONTAINER))).inspect(Cluster::suspend);
-    let java_with_acl = suite
-        .java_plan()
-        .and_then(|plan| suite.attempt(JAVA, start_with_acl(plan).and_then(|java| suite.warm_up_with_sends(java))));
-    suite.alternate(releases.iter().chain(java).chain(&with_acl).chain(&java_with_acl), |cluster, column| {
+    let with_acl = suite.ok_or_report(MQCONTAINER, start_with_acl(suite.plan(MQCONTAINER))).inspect(Cluster::suspend);
+    let java_with_acl = suite.java_plan().and_then(|plan| {
+        suite.ok_or_report(JAVA, start_with_acl(plan).and_then(|java| suite.warm_up_with_sends(java)))
+    });
+    suite.measure_in_rounds(releases.iter().chain(java).chain(&with_acl).chain(&java_with_acl), |cluster, column| {
         // By default, a broker accepts both TLS and plaintext.
         let cases: &[(&str, &str)] = match cluster.name() {
             _ if cluster.plan.generator_options == AS_PRODUCER => &[("ACL", "")],

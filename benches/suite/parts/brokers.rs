@@ -14,16 +14,16 @@ pub fn run(suite: &Suite) -> Result {
         plan.brokers = brokers;
         plan
     });
-    suite.alternate(&plans, |plan, column| {
+    suite.measure_in_rounds(&plans, |plan, column| {
         let cluster = plan.start()?;
         column.record("Idle", START_TIME, cluster.start_seconds.get());
         column.record("Idle", MEMORY, cluster.brokers.memory_mib()?);
         // The first message of a broker creates its files.
         let send = "send --connections 1 --mode async --inflight 8 --queues 1";
-        cluster.generate(&format!("{send} --messages {} {}", 10 * plan.brokers, generator::UNTIL_DONE))?;
+        cluster.run_generator(&format!("{send} --messages {} {}", 10 * plan.brokers, generator::UNTIL_DONE))?;
         cluster.brokers.await_idle()?;
         let measured =
-            cluster.generate(&format!("{send} --rate {RATE} {}", generator::timing(suite.options.seconds)))?;
+            cluster.run_generator(&format!("{send} --rate {RATE} {}", generator::timing(suite.options.seconds)))?;
         column.record_load("4,000 messages/s in total", &[CPU, P99], &measured);
         column.record("4,000 messages/s in total", MEMORY, cluster.brokers.memory_mib()?);
         Ok(())

@@ -34,7 +34,7 @@ pub fn run(suite: &Suite) -> Result {
     });
     let mut plans: Vec<Plan> = [shared, separate].into_iter().chain(java).collect();
     plans.iter_mut().for_each(|plan| plan.brokers = BROKERS);
-    suite.alternate(&plans, |plan, column| {
+    suite.measure_in_rounds(&plans, |plan, column| {
         let cluster = plan.start()?;
         column.record(IDLE, START_TIME, cluster.start_seconds.get());
         std::thread::sleep(std::time::Duration::from_secs(1));
@@ -50,25 +50,25 @@ fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64) -> Result {
         format!("send {} {} {options}", generator::mode(load), generator::timing(seconds))
     };
     // The first message of a queue creates its files.
-    cluster.generate(&format!("send --messages 1000 {}", generator::UNTIL_DONE))?;
+    cluster.run_generator(&format!("send --messages 1000 {}", generator::UNTIL_DONE))?;
     cluster.brokers.await_idle()?;
     // Two connections to each broker make 16 in all, as in the other parts.
-    let paced = cluster.generate(&send(Load::FixedRate(500 * BROKERS as u32), seconds, "--connections 2"))?;
+    let paced = cluster.run_generator(&send(Load::FixedRate(500 * BROKERS as u32), seconds, "--connections 2"))?;
     column.record_load(FIXED_RATE, &[CPU, P99], &paced);
 
     // The probe is a light load on broker-0. It measures latency, first alone and then while broker-1 is saturated.
     let probe = send(Load::FixedRate(500), seconds, "--connections 4 --broker broker-0");
-    let alone = cluster.generate(&probe)?;
+    let alone = cluster.run_generator(&probe)?;
     column.record_load(BROKER_ALONE, &[P99], &alone);
     // The neighbor's load outlasts the probe.
     let flood = Generator::start(cluster, &send(Load::Saturated, seconds + 0.5, "--connections 16 --broker broker-1"))?;
-    let (beside, flood) = (cluster.generate(&probe), flood.finish()?);
+    let (beside, flood) = (cluster.run_generator(&probe), flood.finish()?);
     let beside = beside?;
     column.record_load(BESIDE_NEIGHBOR, &[P99], &beside);
     column.record(BESIDE_NEIGHBOR, "p99 as a multiple of that alone", beside.p99_millis / alone.p99_millis);
     column.record_load("That neighbor", &[THROUGHPUT], &flood);
 
-    let saturated = cluster.generate(&send(Load::Saturated, seconds, "--connections 2"))?;
+    let saturated = cluster.run_generator(&send(Load::Saturated, seconds, "--connections 2"))?;
     column.record_load(SATURATED, &[CPU, THROUGHPUT], &saturated);
     column.record(SATURATED, MEMORY, cluster.brokers.memory_mib()?);
     Ok(())

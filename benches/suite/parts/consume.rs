@@ -17,9 +17,9 @@ pub fn run(suite: &Suite) -> Result {
     suite.with_all_servers(|servers| {
         let fill = |server: &&dyn Server| {
             let filled = server.while_running(&mut || server.fill(messages));
-            suite.attempt(server.name(), filled).is_some()
+            suite.ok_or_report(server.name(), filled).is_some()
         };
-        suite.alternate(servers.iter().copied().filter(fill), |server, column| {
+        suite.measure_in_rounds(servers.iter().copied().filter(fill), |server, column| {
             // This drain warms up the JVMs, and reloads pages that the kernel evicted while the server was suspended.
             server.drain()?;
             column.record_load(CACHED, &[CPU, THROUGHPUT], &drain_repeatedly(server, suite.options.seconds)?);

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::Result;
 use crate::harness::cluster::Cluster;
-use crate::harness::connection::{Connection, oneway, with_fields, with_json};
+use crate::harness::connection::{Connection, encode_oneway, request_with_fields, request_with_json};
 use crate::harness::generator::{self, Generator};
 use crate::render::format_number;
 use crate::results::{MEMORY, P99};
@@ -38,9 +38,9 @@ pub fn run(suite: &Suite) -> Result {
     });
     // A round of twice the usual length includes a save of the consumer offsets.
     let seconds = 2.0 * suite.options.seconds;
-    suite.alternate(&plans, |plan, column| {
+    suite.measure_in_rounds(&plans, |plan, column| {
         let cluster = plan.start()?;
-        cluster.generate(&format!("send --messages 100 {}", generator::UNTIL_DONE))?;
+        cluster.run_generator(&format!("send --messages 100 {}", generator::UNTIL_DONE))?;
         if plan.name == EMPTY {
             return measure_sends(&cluster, column, seconds);
         }
@@ -61,7 +61,7 @@ pub fn run(suite: &Suite) -> Result {
 fn measure_sends(cluster: &Cluster, column: &Column, seconds: f64) -> Result {
     let send = format!("send --size 128 --rate 500 --connections 4 {}", generator::timing(seconds));
     let neighbor = Generator::start(cluster, &format!("{send} --broker broker-1"))?;
-    let (here, neighbor) = (cluster.generate(&format!("{send} --broker broker-0")), neighbor.finish());
+    let (here, neighbor) = (cluster.run_generator(&format!("{send} --broker broker-0")), neighbor.finish());
     column.record_load("Sends to that broker", &[P99], &here?);
     column.record_load("Sends to its neighbor", &[P99], &neighbor?);
     column.record("Both brokers", MEMORY, cluster.brokers.memory_mib()?);
@@ -74,7 +74,7 @@ fn fill_tables(cluster: &Cluster, topics: u32) -> Result {
     let mut broker = cluster.connect(0)?;
     broker.create_topics(&names, QUEUES)?;
     for name in &names {
-        let commits: Vec<_> = (0..QUEUES).map(|queue| oneway(commit("other-group", name, queue))).collect();
+        let commits: Vec<_> = (0..QUEUES).map(|queue| encode_oneway(commit("other-group", name, queue))).collect();
         broker.write(&commits.concat())?;
         // Waiting for a response limits the one-way commits in flight, so that the broker does not reject any.
         broker.max_offset(name)?;
@@ -84,7 +84,7 @@ fn fill_tables(cluster: &Cluster, topics: u32) -> Result {
 
 fn commit(group: &str, topic: &str, queue: u32) -> Command {
     let fields = [("consumerGroup", group), ("topic", topic), ("queueId", &queue.to_string()), ("commitOffset", "0")];
-    with_fields(request::UPDATE_CONSUMER_OFFSET, &fields)
+    request_with_fields(request::UPDATE_CONSUMER_OFFSET, &fields)
 }
 
 /// The members of one consumer group. Each has a connection to the first broker, and reads one empty queue.
@@ -125,7 +125,7 @@ impl Group {
             "consumeFromWhere": "CONSUME_FROM_FIRST_OFFSET",
             "subscriptionDataSet": self.topics.iter().map(subscription).collect::<Vec<_>>(),
         });
-        with_json(
+        request_with_json(
             request::HEART_BEAT,
             &json!({ "clientID": format!("member-{member}"), "consumerDataSet": [consumer] }),
         )
@@ -139,7 +139,7 @@ impl Group {
             let member = step % size;
             let (topic, queue) = (&self.topics[(member / GROUP_TOPIC_QUEUES) as usize], member % GROUP_TOPIC_QUEUES);
             let mut frames =
-                vec![oneway(commit("group", topic, queue)), frame::encode_to_bytes(&long_poll(topic, queue))];
+                vec![encode_oneway(commit("group", topic, queue)), frame::encode_to_bytes(&long_poll(topic, queue))];
             if (member + step / size) % COMMITS_PER_HEARTBEAT == 0 {
                 frames.push(frame::encode_to_bytes(&self.heartbeat(member)));
             }
@@ -157,5 +157,5 @@ fn long_poll(topic: &str, queue: u32) -> Command {
     let position = [("consumerGroup", "group"), ("topic", topic), ("queueId", &queue), ("queueOffset", "0")];
     let hold = [("sysFlag", "2"), ("suspendTimeoutMillis", &*hold_millis)];
     let rest = [("maxMsgNums", "32"), ("commitOffset", "0"), ("subVersion", "1"), ("expressionType", "TAG")];
-    with_fields(request::PULL_MESSAGE, &[&position[..], &hold, &rest].concat())
+    request_with_fields(request::PULL_MESSAGE, &[&position[..], &hold, &rest].concat())
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::Result;
 use crate::harness::cluster::Cluster;
-use crate::harness::connection::send_request;
+use crate::harness::connection::send_command;
 use crate::harness::wait_for;
 use crate::render::format_number;
 use crate::results::{MEMORY, START_TIME};
@@ -61,7 +61,7 @@ fn send_to_each(cluster: &Cluster, queues: &[String]) -> Result<u32> {
     let mut broker = cluster.connect(0)?;
     let before = broker.max_offset(&queues[0])?;
     for names in queues.chunks(QUEUES_PER_MESSAGE) {
-        broker.call(&send_request("devices", "INNER_MULTI_DISPATCH", &names.join(",")))?;
+        broker.call(&send_command("devices", "INNER_MULTI_DISPATCH", &names.join(",")))?;
     }
     Ok(before + 1)
 }

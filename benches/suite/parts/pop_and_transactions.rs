@@ -54,9 +54,9 @@ fn compare(suite: &Suite, load: &str, workload: &str) -> Result {
             pairs.push(BrokerWithClient(cluster, driver));
             Ok(())
         });
-        suite.attempt(cluster.name(), started);
+        suite.ok_or_report(cluster.name(), started);
     }
-    suite.alternate(&pairs, |BrokerWithClient(cluster, driver), column| {
+    suite.measure_in_rounds(&pairs, |BrokerWithClient(cluster, driver), column| {
         let measured = driver.measure(&cluster.brokers, load, suite.options.seconds, 0)?;
         column.record_load(workload, &[CPU, THROUGHPUT], &measured);
         Ok(())

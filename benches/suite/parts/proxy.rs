@@ -4,7 +4,7 @@ use mqcontainer::protocol::codes::request;
 use serde_json::json;
 
 use crate::Result;
-use crate::harness::connection::{with_fields, with_json};
+use crate::harness::connection::{request_with_fields, request_with_json};
 use crate::harness::driver::Driver;
 use crate::harness::process::{free_port, loopback};
 use crate::harness::toolchain;
@@ -21,9 +21,11 @@ pub fn run(suite: &Suite) -> Result {
     let topic = [("topic", NAME), ("defaultTopic", "TBW102"), ("attributes", "+message.type=NORMAL")];
     let queues = [("readQueueNums", "8"), ("writeQueueNums", "8"), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
     let mut broker = cluster.connect(0)?;
-    broker
-        .call(&with_fields(request::UPDATE_AND_CREATE_TOPIC, &[&topic[..], &queues, &[("order", "false")]].concat()))?;
-    broker.call(&with_json(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &json!({ "groupName": NAME })))?;
+    broker.call(&request_with_fields(
+        request::UPDATE_AND_CREATE_TOPIC,
+        &[&topic[..], &queues, &[("order", "false")]].concat(),
+    ))?;
+    broker.call(&request_with_json(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &json!({ "groupName": NAME })))?;
     cluster.await_route(NAME)?;
 
     let class_path = toolchain::class_path("grpc")?;
@@ -35,7 +37,7 @@ pub fn run(suite: &Suite) -> Result {
         measure("synchronous", 1.0, 0)?;
     }
     let seconds = suite.options.seconds;
-    suite.alternate([&plan], |_, column| {
+    suite.measure_in_rounds([&plan], |_, column| {
         column.record_load("Synchronous sends", &[CPU, THROUGHPUT], &measure("synchronous", seconds, 0)?);
         column.record_load("1,000 sends/s", &[P50, P99], &measure("synchronous", seconds, 1_000)?);
         column.record_load("Receive and acknowledge", &[CPU, THROUGHPUT], &measure("receive", seconds, 0)?);

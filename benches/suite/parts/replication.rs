@@ -20,11 +20,13 @@ pub fn run(suite: &Suite) -> Result {
         plan.has_process_per_broker = true;
         plan
     });
-    suite.alternate(&plans, |plan, column| {
+    suite.measure_in_rounds(&plans, |plan, column| {
         let cluster = plan.start()?;
         // Sends fail until the slave has connected.
-        wait_for("a successful send", || Ok(cluster.generate(&format!("send --messages 1 {UNTIL_DONE}")).is_ok()))?;
-        let send = |load| cluster.generate(&generator::send_arguments(load, suite.options.seconds));
+        wait_for("a successful send", || {
+            Ok(cluster.run_generator(&format!("send --messages 1 {UNTIL_DONE}")).is_ok())
+        })?;
+        let send = |load| cluster.run_generator(&generator::send_arguments(load, suite.options.seconds));
         column.record_load("Synchronous", &[CPU, THROUGHPUT, P99], &send(Load::Synchronous)?);
         column.record_load("Saturated", &[CPU, THROUGHPUT], &send(Load::Saturated)?);
         Ok(())

@@ -22,7 +22,7 @@ pub const CHARTED: &[(&str, &str)] = &[
 pub fn run(suite: &Suite) -> Result {
     let seconds = suite.options.seconds;
     suite.with_all_servers(|servers| {
-        suite.alternate(servers.iter().copied(), |server, column| {
+        suite.measure_in_rounds(servers.iter().copied(), |server, column| {
             column.record_load(SYNCHRONOUS, &[CPU, THROUGHPUT], &server.send(Load::Synchronous, seconds)?);
             column.record_load(SATURATED, &[CPU, THROUGHPUT], &server.send(Load::Saturated, seconds)?);
             column.record_load(FIXED_RATE, &[CPU, P50, P99], &server.send(Load::FixedRate(2_000), seconds)?);

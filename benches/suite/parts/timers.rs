@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 
 use crate::Result;
-use crate::harness::connection::{Connection, oneway, send_request};
+use crate::harness::connection::{Connection, encode_oneway, send_command};
 use crate::harness::wait_for;
 use crate::render::format_number;
 use crate::results::{CPU, MEMORY, START_TIME};
@@ -26,11 +26,11 @@ const WINDOW: usize = 500;
 pub fn run(suite: &Suite) -> Result {
     let (pending, due_at_once) = (suite.scaled(PENDING), suite.scaled(DUE_AT_ONCE));
     let delay = |number: u64| DELAY_SECONDS.start + number * STRIDE % (DELAY_SECONDS.end - DELAY_SECONDS.start);
-    let timer = |number| oneway(send_request("pending", "TIMER_DELAY_SEC", &delay(number).to_string()));
+    let timer = |number| encode_oneway(send_command("pending", "TIMER_DELAY_SEC", &delay(number).to_string()));
     let timers: Vec<Bytes> = DELAY_SECONDS.take(pending as usize).map(timer).collect();
     let storing = format!("Storing {} timers", format_number(pending.into()));
     let burst = format!("{} further timers due at once", format_number(due_at_once.into()));
-    suite.alternate([&suite.plan(MQCONTAINER)], |plan, column| {
+    suite.measure_in_rounds([&suite.plan(MQCONTAINER)], |plan, column| {
         let cluster = plan.start()?;
         let mut broker = cluster.connect(0)?;
         send_all(&mut broker, &timers, pending)?;
@@ -61,7 +61,7 @@ fn send_all(broker: &mut Connection, frames: &[Bytes], count: u32) -> Result {
     let frames: Vec<&[u8]> = frames.iter().map(|frame| &frame[..]).cycle().take(count as usize).collect();
     for window in frames.chunks(WINDOW) {
         broker.write(&window.concat())?;
-        broker.call(&send_request("ordinary", "TAGS", "tag"))?;
+        broker.call(&send_command("ordinary", "TAGS", "tag"))?;
     }
     Ok(())
 }
@@ -70,7 +70,7 @@ fn send_all(broker: &mut Connection, frames: &[Bytes], count: u32) -> Result {
 fn lateness_millis(broker: &mut Connection, topic: &str, count: u32, delay_millis: i64) -> Result<f64> {
     let now = || chrono::Utc::now().timestamp_millis();
     let (before, due) = (broker.max_offset(topic)?, now() + delay_millis);
-    send_all(broker, &[oneway(send_request(topic, "TIMER_DELIVER_MS", &due.to_string()))], count)?;
+    send_all(broker, &[encode_oneway(send_command(topic, "TIMER_DELIVER_MS", &due.to_string()))], count)?;
     let remaining = u64::try_from(due - now()).map_err(|_| "the timers were due before all of them were sent")?;
     std::thread::sleep(Duration::from_millis(remaining));
     wait_for("the delivery of timers", || Ok(broker.max_offset(topic)? == before + count))?;

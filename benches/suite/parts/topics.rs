@@ -30,9 +30,9 @@ impl Contender for Broker {
 pub fn run(suite: &Suite) -> Result {
     let counts = [10, 1_000, 10_000, 100_000].map(|count| suite.scaled(count));
     let brokers: Vec<Broker> =
-        counts.iter().filter_map(|count| suite.attempt("a broker", start(suite, *count))).collect();
+        counts.iter().filter_map(|count| suite.ok_or_report("a broker", start(suite, *count))).collect();
     // The restarts come first, because the loads discard commit log files that a recovery would read.
-    suite.alternate(&brokers, |Broker(cluster, _), column| {
+    suite.measure_in_rounds(&brokers, |Broker(cluster, _), column| {
         cluster.brokers.stop()?;
         cluster.start_brokers()?;
         column.record("After a shutdown", START_TIME, cluster.start_seconds.get());
@@ -41,7 +41,7 @@ pub fn run(suite: &Suite) -> Result {
         column.record("After `kill -9`", START_TIME, cluster.start_seconds.get());
         Ok(())
     });
-    suite.alternate(&brokers, |Broker(cluster, topics), column| {
+    suite.measure_in_rounds(&brokers, |Broker(cluster, topics), column| {
         let send = |load| cluster.send_with(load, suite.options.seconds, &format!("--topics {topics}"));
         column.record_load("Saturated", &[CPU, THROUGHPUT], &send(Load::Saturated)?);
         column.record_load("Synchronous", &[CPU, P99], &send(Load::Synchronous)?);
@@ -61,7 +61,7 @@ fn start(suite: &Suite, topics: u32) -> Result<Broker> {
     cluster.await_route(&names[names.len() - 1])?;
     suite.column(cluster.name()).record("Creating the topics", "time, s", started_at.elapsed().as_secs_f64());
     let mode = generator::mode(Load::Saturated);
-    cluster.generate(&format!("send --topics {topics} --messages {topics} {mode} {UNTIL_DONE}"))?;
+    cluster.run_generator(&format!("send --topics {topics} --messages {topics} {mode} {UNTIL_DONE}"))?;
     cluster.brokers.await_idle()?;
     cluster.suspend();
     Ok(Broker(cluster, topics))

@@ -207,7 +207,7 @@ impl Scenario {
     async fn kill_master(&mut self) -> TestResult<()> {
         self.pair.master.kill()?;
         if let Some(load) = self.load.take() {
-            load.stop().await;
+            load.join().await;
         }
         self.journal.check(&self.pair.slave.address).await?;
         Ok(())

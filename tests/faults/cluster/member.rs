@@ -62,7 +62,8 @@ impl Member {
     pub fn start(&mut self) -> TestResult<()> {
         let mut command = self.command(env!("CARGO_BIN_EXE_mqcontainer"));
         let log_level = std::env::var("FAULTS_LOG").unwrap_or_else(|_| "error".to_owned());
-        let (process, _banner) = Process::begin(command.args(["--log", &log_level, "-c"]).arg(&self.config_file))?;
+        let (process, _banner) =
+            Process::start_until_banner(command.args(["--log", &log_level, "-c"]).arg(&self.config_file))?;
         self.process = Some(process);
         Ok(())
     }

@@ -80,7 +80,7 @@ async fn kill_under_load(flush_disk_type: &str) -> TestResult<()> {
                 pair.slave.start()?;
             }
         }
-        load.stop().await;
+        load.join().await;
         journal.check(&pair.slave.address).await?;
         pair.start_master().await?;
         load = Load::start(&pair.master.address, &journal, rng.next());
@@ -88,7 +88,7 @@ async fn kill_under_load(flush_disk_type: &str) -> TestResult<()> {
     let before = journal.count();
     journal.wait_for(before + 1).await;
     pair.master.kill()?;
-    load.stop().await;
+    load.join().await;
     journal.check(&pair.slave.address).await?;
     pair.start_master().await?;
     let acknowledged = journal.check(&pair.master.address).await?;

@@ -169,7 +169,7 @@ async fn message_contents_survive_replication_and_kill() -> TestResult<()> {
     let start_program = async || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         let (process, _banner) =
-            Process::begin(command.args(["--log", "error", "-c"]).arg(&file).current_dir(dir.path()))?;
+            Process::start_until_banner(command.args(["--log", "error", "-c"]).arg(&file).current_dir(dir.path()))?;
         // The startup banner does not imply readiness, because the server waits only a few seconds for an election
         // before it prints the banner.
         until("all brokers are ready", || async { matches!(get(http, "/readyz").await, Ok((200, _))) }).await;

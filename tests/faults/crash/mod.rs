@@ -47,7 +47,7 @@ async fn kill_under_load(flush_disk_type: &str, kills: usize) -> TestResult<()> 
         let load = Load::start(&program.brokers, &journal, rng.next());
         journal.wait_for(acknowledged + rng.between(1, 400)).await;
         program.kill()?;
-        load.stop().await;
+        load.join().await;
     }
     program.start()?;
     let final_count = journal.check(&program.brokers).await?;

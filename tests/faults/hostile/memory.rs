@@ -24,7 +24,7 @@ impl<'p> MemoryBudget<'p> {
     }
 
     /// Adds `limit` to the budget and asserts that the peak memory so far is within the budget.
-    pub fn assert_within(&mut self, phase: &str, limit: usize) -> TestResult<()> {
+    pub fn raise_and_check(&mut self, phase: &str, limit: usize) -> TestResult<()> {
         self.allowed_bytes += limit;
         let (peak, allowed_bytes) = (self.program.memory_peak()?, self.allowed_bytes);
         eprintln!("{phase}: peak memory {} MiB, budget {} MiB", peak >> 20, allowed_bytes >> 20);

@@ -35,32 +35,32 @@ async fn hostile_peers_do_not_affect_healthy_clients() -> TestResult<()> {
     healthy.wait_for_progress().await;
 
     let request_count = requests::check(&program).await?;
-    memory.assert_within("invalid requests", INBOUND_BYTES)?;
+    memory.raise_and_check("invalid requests", INBOUND_BYTES)?;
 
     let closed = connections::check_malformed_input_closes(&program).await?;
     wait_for_log_line(&program, "the bytes are not RocketMQ remoting").await;
     healthy.wait_for_progress().await;
-    memory.assert_within("malformed input", 0)?;
+    memory.raise_and_check("malformed input", 0)?;
 
     connections::drip_frame(&program).await?;
     wait_for_log_line(&program, "reason=\"slow_frame\"").await;
 
     if let Some(idle) = connections::idle_connections(&program).await? {
         healthy.wait_for_progress().await;
-        memory.assert_within("idle connections", CONNECTIONS * CONNECTION_BYTES)?;
+        memory.raise_and_check("idle connections", CONNECTIONS * CONNECTION_BYTES)?;
         connections::wait_until_all_closed("idle connections", idle).await;
     }
     wait_for_log_line(&program, "reason=\"idle\"").await;
 
     let partial = connections::partial_frames(&program).await?;
     healthy.wait_for_progress().await;
-    memory.assert_within("partial frames", limits.partial_bytes + partial.len() * READ_BYTES)?;
+    memory.raise_and_check("partial frames", limits.partial_bytes + partial.len() * READ_BYTES)?;
     connections::wait_until_all_closed("partial frames", partial).await;
 
     connections::send_large_messages(&program).await?;
     let non_reading = connections::non_reading_connections(&program).await?;
     healthy.wait_for_progress().await;
-    memory.assert_within("unread responses", limits.outbound_bytes)?;
+    memory.raise_and_check("unread responses", limits.outbound_bytes)?;
     wait_for_log_line(&program, "reason=\"slow_peer\"").await;
     drop(non_reading);
 

@@ -31,7 +31,8 @@ fn start_on(network: &Network, host: Host, dir: &Path, text: &str) -> TestResult
     fs::create_dir_all(dir)?;
     fs::write(dir.join("container.toml"), text)?;
     let log = std::env::var("FAULTS_LOG").unwrap_or_else(|_| "error".to_owned());
-    Ok(Process::begin(program_on(network, host).args(["--log", &log]).current_dir(dir).env("HOME", dir))?.0)
+    Ok(Process::start_until_banner(program_on(network, host).args(["--log", &log]).current_dir(dir).env("HOME", dir))?
+        .0)
 }
 
 /// The `[defaults]` of the brokers in these tests.

@@ -9,7 +9,7 @@ use std::path::Path;
 use mqcontainer::protocol::codes::{request, response};
 
 use super::explain::explain;
-use super::revocation::hold;
+use super::revocation::start_long_poll;
 use super::setup::{AccessFixture, User, password};
 use crate::support::{TestResult, create_topic_command, until};
 
@@ -47,7 +47,7 @@ async fn files_are_reloaded_and_an_invalid_one_keeps_the_old_rules() -> TestResu
         "the ACL 1.0 account lacks Pub on Topic:T"
     );
 
-    let poll = hold(&fixture, consumer, request::PULL_MESSAGE, "G").await?;
+    let poll = start_long_poll(&fixture, consumer, request::PULL_MESSAGE, "G").await?;
     fs::write(nested_dir.join("consumer.yaml"), account("consumer", "DENY"))?;
     assert_eq!(poll.await?, None, "the poll's connection is closed");
 
@@ -68,7 +68,7 @@ async fn a_broker_without_usable_files_does_not_start() -> TestResult<()> {
         content.map(|content| fs::write(dir.path().join("plain_acl.yml"), content)).transpose()?;
         let broker_settings = settings(dir.path());
         let fixture = AccessFixture::start_in(dir, &broker_settings, "").await?;
-        let (status, body) = fixture.running.page("/readyz").await?;
+        let (status, body) = fixture.running.http_get("/readyz").await?;
         assert!(status == 503 && body.contains(reason), "{body}");
         fixture.stop().await?;
     }

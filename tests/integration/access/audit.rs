@@ -1,14 +1,14 @@
 //! Tests of the content of the audit log.
 //!
 //! `fixture` is a container with one broker. `fixture.operator` is a client that signs as the user "container", which
-//! has all rights. `ask` returns any response, whereas `call` fails unless its code is `SUCCESS`.
+//! has all rights. `call_any_code` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::{Configuration, Container, StartError};
 use serde_json::json;
 
-use super::setup::{ACL_V2, AccessFixture, with_fields};
+use super::setup::{ACL_V2, AccessFixture, request_with_fields};
 use crate::support::{TestResult, broker_table, configuration, create_topic_command, free_port};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -18,9 +18,9 @@ async fn refusals_and_admin_requests_are_logged_without_secrets() -> TestResult<
     ann.call(create_topic_command("T", "NORMAL", 1)).await?;
     ann.send("T").await;
     ann.send("Other").await;
-    ann.ask(with_fields(request::AUTH_DELETE_USER, &[("username", "bob")])).await?;
+    ann.call_any_code(request_with_fields(request::AUTH_DELETE_USER, &[("username", "bob")])).await?;
     let body = b"initAuthenticationUser=secret-of-eve".to_vec().into();
-    fixture.operator.ask(Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
+    fixture.operator.call_any_code(Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
 
     let mut lines = fixture.stop().await?;
     let common = json!({"server": "DefaultCluster_a_0", "authenticated": true, "source": "127.0.0.1"});

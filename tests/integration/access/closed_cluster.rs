@@ -43,8 +43,10 @@ async fn start(credentials: &str, (shared_namesrv, namesrv): (u16, u16), tables:
 }
 
 async fn until_ready(running: &TestContainer) {
-    until("the container is ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
-        .await;
+    until("the container is ready", || async {
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
 }
 
 /// Stops the container and asserts that its audit log has no refused request.

@@ -3,7 +3,7 @@
 //!
 //! A closed port requires credentials. `own` holds the request codes that only mqcontainer has, and `Port::policy` is
 //! `Some` for the codes that a port serves.
-//! `ask` returns any response, whereas `call` fails unless its code is `SUCCESS`.
+//! `call_any_code` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::requests::Port;
 use serde_json::json;
 
-use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, with_body, with_fields};
+use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, request_with_body, request_with_fields};
 use crate::support::{TestResult, free_port};
 
 /// Resources, each with an action that suffices for it. `|` separates alternatives.
@@ -82,9 +82,9 @@ fn sample_request(code: i32) -> Command {
         request::QUERY_ASSIGNMENT | request::SET_MESSAGE_REQUEST_MODE => json!({"consumerGroup": "G", "topic": "T"}),
         request::LITE_SUBSCRIPTION_CTL => json!({"subscriptionSet": [{"group": "G", "topic": "T"}]}),
         request::BATCH_ACK_MESSAGE => json!({"acks": [{"c": "G", "t": "T"}]}),
-        _ => return with_fields(code, &fields),
+        _ => return request_with_fields(code, &fields),
     };
-    with_body(code, &fields, &body)
+    request_with_body(code, &fields, &body)
 }
 
 /// Returns every code that Java defines or that a port serves, and one undefined code.
@@ -125,7 +125,7 @@ async fn each_broker_request_needs_exactly_its_rights() -> TestResult<()> {
                 let entries: Vec<_> = policy.iter().map(|(resource, actions)| (*resource, actions.as_str())).collect();
                 users.insert(policy.clone(), fixture.add_user(&format!("user{}", users.len()), &entries).await?);
             }
-            let response = users[&policy].ask(sample_request(code)).await?;
+            let response = users[&policy].call_any_code(sample_request(code)).await?;
             let is_refused = response.remark.as_ref().is_some_and(|it| it.contains("has no permission to access"));
             if is_refused == is_enough || (is_refused && response.code != response::NO_PERMISSION) {
                 mismatches.push(format!("{code} with {policy:?}: {} {:?}", response.code, response.remark));
@@ -167,7 +167,7 @@ async fn closed_ports_refuse_strangers_and_users_without_rights() -> TestResult<
             (User::unsigned(address), User::new("nobody", address), User::new(CONTAINER, address));
         for code in &codes {
             for (name, user) in [("stranger", &unsigned), ("nobody", &without_rights)] {
-                if user.ask(sample_request(*code)).await?.code != response::NO_PERMISSION {
+                if user.call_any_code(sample_request(*code)).await?.code != response::NO_PERMISSION {
                     admitted.push(format!("{port:?} {code} {name}"));
                 }
                 // The other ports do not know a broker's users, so this signature counts as wrong there. Close the
@@ -176,7 +176,7 @@ async fn closed_ports_refuse_strangers_and_users_without_rights() -> TestResult<
                     user.connection().await.close("the test needs a new connection");
                 }
             }
-            let response = container.ask(with_fields(*code, &[])).await?;
+            let response = container.call_any_code(request_with_fields(*code, &[])).await?;
             assert_eq!(response.code == response::REQUEST_CODE_NOT_SUPPORTED, port.policy(*code).is_none(), "{code}");
         }
     }

@@ -6,7 +6,7 @@ use mqcontainer::protocol::codes::{own, request};
 use mqcontainer::protocol::headers::access::ExplainResponse;
 use serde_json::json;
 
-use super::setup::{ACL_V2, AccessFixture, User, with_body, with_fields};
+use super::setup::{ACL_V2, AccessFixture, User, request_with_body, request_with_fields};
 use crate::support::TestResult;
 
 /// Queries as `caller` whether `user` may perform the action on the resource from `source_ip`, which may be empty.
@@ -18,7 +18,7 @@ pub(super) async fn explain(
     source_ip: &str,
 ) -> TestResult<(bool, String)> {
     let fields = [("username", user), ("resource", resource), ("action", action), ("sourceIp", source_ip)];
-    let response = caller.call(with_fields(own::EXPLAIN_ACCESS, &fields)).await?;
+    let response = caller.call(request_with_fields(own::EXPLAIN_ACCESS, &fields)).await?;
     let ExplainResponse { is_allowed, reason, .. } = ExplainResponse::decode(&response.ext)?;
     Ok((is_allowed, reason.to_owned()))
 }
@@ -30,7 +30,7 @@ async fn a_super_user_or_the_user_itself_learns_the_deciding_entry() -> TestResu
     let bob = fixture.add_user("bob", &[("*", "All")]).await?;
     let deny = json!({"resource": "Topic:orders", "actions": ["Pub"], "decision": "Deny", "sourceIps": ["10.0.0.0/8"]});
     let acl = json!({"subject": "User:ann", "policies": [{"entries": [deny]}]});
-    fixture.operator.call(with_body(request::AUTH_UPDATE_ACL, &[("subject", "User:ann")], &acl)).await?;
+    fixture.operator.call(request_with_body(request::AUTH_UPDATE_ACL, &[("subject", "User:ann")], &acl)).await?;
     let cases = [
         (("Topic:orders", "Pub"), "", true, "Topic:orders*"),
         (("Topic:orders", "Pub"), "10.1.2.3", false, "10.0.0.0/8"),

@@ -42,7 +42,7 @@ async fn a_closed_port_needs_a_password_except_for_the_probes() -> TestResult<()
     let running = start("http.unsigned_addresses = \"10.0.0.0/8\"").await?;
     let wrong = ["monitor:node-secret", "monitor:", "typed-password:pass:word", "monitor", ":"].map(basic);
     for path in ["/", "/metrics", "/brokers", "/unknown"] {
-        assert_eq!(running.page(path).await?.0, 401, "{path}");
+        assert_eq!(running.http_get(path).await?.0, 401, "{path}");
         for authorization in wrong.iter().map(String::as_str).chain(["Basic !", "Bearer pass:word"]) {
             let text = get(&running, path, authorization).await?;
             assert!(text.starts_with("HTTP/1.0 401") && text.contains("www-authenticate: Basic "), "{text}");
@@ -55,8 +55,8 @@ async fn a_closed_port_needs_a_password_except_for_the_probes() -> TestResult<()
             assert!(!text.contains("node-secret") && !text.contains("pass:word"), "{path}");
         }
     }
-    assert_eq!(running.page("/livez").await?, (200, "alive\n".to_owned()));
-    assert_eq!(running.page("/readyz").await?, (200, "ready\n".to_owned()));
+    assert_eq!(running.http_get("/livez").await?, (200, "alive\n".to_owned()));
+    assert_eq!(running.http_get("/readyz").await?, (200, "ready\n".to_owned()));
 
     let monitor = TestClient::new().signing_as("monitor", "pass:word");
     let refusal = monitor
@@ -75,7 +75,7 @@ async fn a_closed_port_needs_a_password_except_for_the_probes() -> TestResult<()
 #[tokio::test]
 async fn a_listed_address_needs_no_password() -> TestResult<()> {
     let running = start("http.unsigned_addresses = \"127.0.0.1\"").await?;
-    assert_eq!(running.page("/brokers").await?.0, 200);
+    assert_eq!(running.http_get("/brokers").await?.0, 200);
     running.stop().await;
     Ok(())
 }

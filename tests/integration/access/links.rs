@@ -213,7 +213,7 @@ async fn controllers_follow_a_leader_while_only_some_are_closed() -> TestResult<
     }
     for running in &controllers {
         until("the Controller has a leader", || async {
-            running.page("/readyz").await.is_ok_and(|(_, text)| text.contains("in term"))
+            running.http_get("/readyz").await.is_ok_and(|(_, text)| text.contains("in term"))
         })
         .await;
     }

@@ -1,9 +1,9 @@
 //! Access control and TLS.
 
+mod access_check;
 mod acl_v1;
 mod audit;
 mod certificates;
-mod checkpoint;
 mod client_certificates;
 mod closed_cluster;
 mod every_request;

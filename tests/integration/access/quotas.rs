@@ -2,7 +2,7 @@
 //! do not depend on the machine's speed.
 //!
 //! `fixture` is a container with one broker, and `fixture.operator` is a client with all rights.
-//! `ask` returns any response, whereas `call` fails unless its code is `SUCCESS`.
+//! `call_any_code` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use bytes::{Bytes, BytesMut};
 use mqcontainer::protocol::batch::{self, BatchMessage};
@@ -33,7 +33,7 @@ async fn only_the_user_over_its_send_quota_gets_system_busy() -> TestResult<()> 
     for user in [&ann, &vip, &fixture.operator] {
         user.call(batch_command("T", 1_000)).await?;
     }
-    let refusal = ann.ask(send_command("U", None, "body".into())).await?;
+    let refusal = ann.call_any_code(send_command("U", None, "body".into())).await?;
     let remark = "[QUOTA]start flow control for a while: the send quota of user ann is 1 messages per second";
     assert_eq!((refusal.code, refusal.remark.as_deref()), (response::SYSTEM_BUSY, Some(remark)));
     assert_eq!([bob.send("T").await, vip.send("T").await, fixture.operator.send("T").await], [response::SUCCESS; 3]);
@@ -55,13 +55,13 @@ async fn topic_quotas_work_without_access_control() -> TestResult<()> {
     }
     assert_eq!([client.send("T").await, client.send("U").await], [response::SYSTEM_BUSY, response::SUCCESS]);
 
-    let pull = |topic| client.ask(pull_command(topic, QueueOffset(0)));
+    let pull = |topic| client.call_any_code(pull_command(topic, QueueOffset(0)));
     for topic in ["T", "U"] {
         until("the message is pulled", || async { pull(topic).await.unwrap().code == response::SUCCESS }).await;
         assert_eq!(pull(topic).await?.code, response::FLOW_CONTROL);
     }
     let pop = Command { code: request::POP_MESSAGE, ..pull_command("T", QueueOffset(0)) };
-    assert_eq!(client.ask(pop).await?.code, response::FLOW_CONTROL);
+    assert_eq!(client.call_any_code(pop).await?.code, response::FLOW_CONTROL);
     let labels = ["direction=\"receive\"", "name=\"T\""];
     assert_eq!(fixture.metric("mqcontainer_quota_messages_total", &labels).await, 1);
     assert!(fixture.metric("mqcontainer_quota_bytes_total", &labels).await > 100_000);

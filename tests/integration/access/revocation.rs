@@ -14,7 +14,7 @@ use mqcontainer::remoting::{Connection, Request, Service};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use super::setup::{ACL_V2, AccessFixture, User, password, with_body, with_fields};
+use super::setup::{ACL_V2, AccessFixture, User, password, request_with_body, request_with_fields};
 use crate::support::{TestResult, create_topic_command, pull_command, send_command, until};
 
 const CONSUMER_RIGHTS: &[(&str, &str)] = &[("Topic:T", "Sub"), ("Topic:Lite", "Sub"), ("Group:*", "Sub")];
@@ -32,7 +32,7 @@ const POLL_CODES: [i32; 5] = [
 pub(super) type Poll = JoinHandle<Option<i32>>;
 
 /// Starts a poll for the first message of `T`, or of a lite topic, and waits until the broker has admitted it.
-pub(super) async fn hold(fixture: &AccessFixture, user: User, code: i32, group: &str) -> TestResult<Poll> {
+pub(super) async fn start_long_poll(fixture: &AccessFixture, user: User, code: i32, group: &str) -> TestResult<Poll> {
     let topic = if code == request::POP_LITE_MESSAGE { "Lite" } else { "T" };
     let mut command = Command { code, ..pull_command(topic, QueueOffset(0)) };
     // System flag 6 lets a pull wait (2) and carry its own subscription (4).
@@ -41,19 +41,20 @@ pub(super) async fn hold(fixture: &AccessFixture, user: User, code: i32, group: 
     fields.iter().chain(&names).for_each(|(name, value)| command.ext.set_text(name, value));
     let attributes = if code == request::POP_LITE_MESSAGE { json!({"+lite.bind.topic": topic}) } else { json!({}) };
     let config = json!({"groupName": group, "attributes": attributes});
-    fixture.operator.call(with_body(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &config)).await?;
+    fixture.operator.call(request_with_body(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &config)).await?;
     if code == request::POP_LITE_MESSAGE {
         let subscription = json!({"clientId": group, "group": group, "topic": topic, "liteTopicSet": ["one"]});
-        user.call(with_body(request::LITE_SUBSCRIPTION_CTL, &[], &json!({"subscriptionSet": [subscription]}))).await?;
+        user.call(request_with_body(request::LITE_SUBSCRIPTION_CTL, &[], &json!({"subscriptionSet": [subscription]})))
+            .await?;
     }
     let waiting = fixture.metric("mqcontainer_lane_requests", &["fetch"]).await;
-    let poll = tokio::spawn(async move { user.ask(command).await.ok().map(|response| response.code) });
+    let poll = tokio::spawn(async move { user.call_any_code(command).await.ok().map(|response| response.code) });
     fixture.until_metric_is("mqcontainer_lane_requests", &["fetch"], waiting + 1).await;
     Ok(poll)
 }
 
 fn update_user(name: &str, field: &str, value: &str) -> Command {
-    with_body(request::AUTH_UPDATE_USER, &[("username", name)], &json!({"username": name, field: value}))
+    request_with_body(request::AUTH_UPDATE_USER, &[("username", name)], &json!({"username": name, field: value}))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,7 +66,9 @@ async fn a_revoked_right_ends_every_kind_of_poll_and_spares_other_users() -> Tes
     for name in ["revoked", "spared"] {
         fixture.add_user(name, CONSUMER_RIGHTS).await?;
         for code in POLL_CODES {
-            polls.push(hold(&fixture, User::new(name, &fixture.broker), code, &format!("{name}{code}")).await?);
+            polls.push(
+                start_long_poll(&fixture, User::new(name, &fixture.broker), code, &format!("{name}{code}")).await?,
+            );
         }
     }
     fixture.set_rights("spared", &[("Topic:Other", "Pub")]).await?;
@@ -88,7 +91,7 @@ async fn changing_a_user_ends_its_polls_and_registrations_without_further_traffi
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.operator.call(create_topic_command("T", "NORMAL", 1)).await?;
     let changes = [
-        ("deleted", with_fields(request::AUTH_DELETE_USER, &[("username", "deleted")])),
+        ("deleted", request_with_fields(request::AUTH_DELETE_USER, &[("username", "deleted")])),
         ("disabled", update_user("disabled", "userStatus", "disable")),
         ("rotated", update_user("rotated", "password", "another password")),
         ("demoted", update_user("demoted", "userType", "Normal")),
@@ -101,7 +104,7 @@ async fn changing_a_user_ends_its_polls_and_registrations_without_further_traffi
         registered.call(producer_heartbeat(name)).await?;
         let (connection, poll) = (
             registered.connection().await,
-            hold(&fixture, User::new(name, &fixture.broker), POLL_CODES[0], name).await?,
+            start_long_poll(&fixture, User::new(name, &fixture.broker), POLL_CODES[0], name).await?,
         );
         fixture.operator.call(change).await?;
         assert_eq!(poll.await?, None, "{name}");
@@ -112,7 +115,11 @@ async fn changing_a_user_ends_its_polls_and_registrations_without_further_traffi
 }
 
 fn producer_heartbeat(client: &str) -> Command {
-    with_body(request::HEART_BEAT, &[], &json!({"clientID": client, "producerDataSet": [{"groupName": "examples"}]}))
+    request_with_body(
+        request::HEART_BEAT,
+        &[],
+        &json!({"clientID": client, "producerDataSet": [{"groupName": "examples"}]}),
+    )
 }
 
 /// Records the codes of the requests that a broker sends to a client.
@@ -190,7 +197,7 @@ async fn a_requester_gets_no_reply_after_losing_its_right() -> TestResult<()> {
     assert_eq!(replies.count(), 1);
 
     fixture.set_rights("ann", &[("Topic:T", "Get")]).await?;
-    assert_ne!(fixture.operator.ask(reply).await?.code, response::SUCCESS);
+    assert_ne!(fixture.operator.call_any_code(reply).await?.code, response::SUCCESS);
     assert_eq!(replies.count(), 1);
     fixture.stop().await.map(drop)
 }
@@ -207,7 +214,7 @@ async fn a_user_gets_no_replies_by_registering_the_client_id_of_another() -> Tes
     let reply = Command { code: request::SEND_REPLY_MESSAGE_V2, ..reply };
 
     bob.call(producer_heartbeat("ann")).await?;
-    let remark = fixture.operator.ask(reply.clone()).await?.remark.unwrap_or_default();
+    let remark = fixture.operator.call_any_code(reply.clone()).await?.remark.unwrap_or_default();
     assert!(remark.contains("several users"), "{remark}");
     assert_eq!([to_ann.count(), to_bob.count()], [0, 0]);
 

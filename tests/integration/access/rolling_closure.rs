@@ -10,7 +10,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::remoting::TlsClientOptions;
 use tempfile::TempDir;
 
-use super::certificates::{peer, responds};
+use super::certificates::{responds, test_client};
 use super::secure_command::{merge, run};
 use super::user_admin::{UserAdmin, create_user, grant};
 use crate::support::{
@@ -122,14 +122,14 @@ async fn a_cluster_serves_and_replicates_at_every_step_from_open_to_closed() -> 
     }
     let mut tls = TlsClientOptions::default();
     tls.trusted = Some(dir.path().join("secrets/ca.crt"));
-    let app = peer(Some(&tls)).signing_as("app", "app-secret");
+    let app = test_client(Some(&tls)).signing_as("app", "app-secret");
 
     for step in 4..=6 {
         cluster.apply_step(step, &printed, &app).await?;
     }
     for broker in cluster.masters.iter().chain([&cluster.slave]) {
         assert!(!responds(broker, None).await, "{broker} accepts plaintext");
-        let unsigned = peer(Some(&tls)).call_any_code(broker, send_command(TOPIC, None, "body".into())).await?;
+        let unsigned = test_client(Some(&tls)).call_any_code(broker, send_command(TOPIC, None, "body".into())).await?;
         assert_eq!(unsigned.code, response::NO_PERMISSION, "{broker}");
     }
     for running in cluster.containers.into_iter().rev() {

@@ -53,7 +53,7 @@ impl AccessFixture {
     /// Creates a user with these actions on these resources, and returns its client.
     pub async fn add_user(&self, name: &str, rights: &[(&str, &str)]) -> TestResult<User> {
         let user = json!({"username": name, "password": password(name)});
-        self.operator.call(with_body(request::AUTH_CREATE_USER, &[("username", name)], &user)).await?;
+        self.operator.call(request_with_body(request::AUTH_CREATE_USER, &[("username", name)], &user)).await?;
         if !rights.is_empty() {
             self.set_rights(name, rights).await?;
         }
@@ -66,12 +66,12 @@ impl AccessFixture {
         let entry = |(resource, actions): &(&str, &str)| json!({"resource": resource, "actions": actions.split(',').collect::<Vec<_>>(), "decision": "Allow"});
         let subject = format!("User:{name}");
         let acl = json!({"subject": subject, "policies": [{"entries": rights.iter().map(entry).collect::<Vec<_>>()}]});
-        self.operator.call(with_body(request::AUTH_UPDATE_ACL, &[("subject", &subject)], &acl)).await.map(drop)
+        self.operator.call(request_with_body(request::AUTH_UPDATE_ACL, &[("subject", &subject)], &acl)).await.map(drop)
     }
 
     /// Returns the sum of the series of a metric that have all these labels.
     pub async fn metric(&self, name: &str, labels: &[&str]) -> u64 {
-        let (_, metrics) = self.running.page("/metrics").await.unwrap();
+        let (_, metrics) = self.running.http_get("/metrics").await.unwrap();
         let series = metrics.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.rsplit_once("} "));
         let selected = series.filter(|(series_labels, _)| labels.iter().all(|label| series_labels.contains(label)));
         selected.map(|(_, value)| value.parse::<u64>().unwrap()).sum()
@@ -128,13 +128,13 @@ impl User {
     }
 
     /// Returns the response, whatever its code.
-    pub async fn ask(&self, command: Command) -> Result<Command, CallError> {
+    pub async fn call_any_code(&self, command: Command) -> Result<Command, CallError> {
         self.client.call(&self.server, command, DEADLINE).await
     }
 
     /// Returns the response if its code is `SUCCESS`.
     pub async fn call(&self, command: Command) -> TestResult<Command> {
-        let (code, response) = (command.code, self.ask(command).await?);
+        let (code, response) = (command.code, self.call_any_code(command).await?);
         if response.code != response::SUCCESS {
             return Err(format!("request {code} got code {}: {:?}", response.code, response.remark).into());
         }
@@ -143,18 +143,18 @@ impl User {
 
     /// Sends a message and returns the response code.
     pub async fn send(&self, topic: &str) -> i32 {
-        self.ask(send_command(topic, None, "body".into())).await.unwrap().code
+        self.call_any_code(send_command(topic, None, "body".into())).await.unwrap().code
     }
 }
 
 /// Builds a request with these header fields.
-pub fn with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
+pub fn request_with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
     let mut command = Command { code, ..Command::default() };
     fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
     command
 }
 
 /// Builds a request with these header fields and a JSON body.
-pub fn with_body(code: i32, fields: &[(&str, &str)], body: &Value) -> Command {
-    Command { body: body.to_string().into_bytes().into(), ..with_fields(code, fields) }
+pub fn request_with_body(code: i32, fields: &[(&str, &str)], body: &Value) -> Command {
+    Command { body: body.to_string().into_bytes().into(), ..request_with_fields(code, fields) }
 }

@@ -134,7 +134,7 @@ async fn a_corrupt_file_is_restored_from_its_copy_or_stops_the_start() -> TestRe
 
     paths.iter().try_for_each(|path| fs::write(path, &altered))?;
     let (running, _) = start(dir, SECURITY).await?;
-    let (status, text) = running.page("/readyz").await?;
+    let (status, text) = running.http_get("/readyz").await?;
     assert_eq!(status, 503);
     assert!(text.contains("users.json cannot be read") && !text.contains("hunter2"), "{text}");
     let _dir = running.stop().await;
@@ -190,7 +190,7 @@ async fn users_of_the_configuration_are_created_once() -> TestResult<()> {
 
     fs::write(&file, "accounts: [")?;
     let (running, _) = start(running.stop().await, &keys("first")).await?;
-    assert!(running.page("/readyz").await?.1.contains("the ACL 1.0 files cannot be read"));
+    assert!(running.http_get("/readyz").await?.1.contains("the ACL 1.0 files cannot be read"));
     running.stop().await;
     Ok(())
 }

@@ -12,7 +12,7 @@ use mqcontainer::remoting::TlsClientOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::certificates::{Certificates, P256, RSA, peer, responds};
+use super::certificates::{Certificates, P256, RSA, responds, test_client};
 use crate::support::tls::TestCertificate;
 use crate::support::{
     DEADLINE, NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, free_port, until,
@@ -31,7 +31,7 @@ fn with_version(version: &str, mut options: TlsClientOptions) -> TlsClientOption
 }
 
 async fn metric(running: &TestContainer, series: &str) -> Option<f64> {
-    let (_, metrics) = running.page("/metrics").await.unwrap();
+    let (_, metrics) = running.http_get("/metrics").await.unwrap();
     metrics.lines().find(|line| line.starts_with(series))?.rsplit(' ').next()?.parse().ok()
 }
 
@@ -75,7 +75,7 @@ async fn the_http_endpoint_can_require_tls() -> TestResult<()> {
     let [chain, key] = ["proxy.crt", "proxy.key"].map(|file| dir.path().join(file));
     let keys = format!("[tls]\nhttp.mode = \"enforcing\"\nserver.certPath = {chain:?}\nserver.keyPath = {key:?}");
     let running = TestContainer::start(&keys).await?;
-    assert!(running.page("/livez").await.is_err());
+    assert!(running.http_get("/livez").await.is_err());
     let socket = TcpStream::connect(running.container.http_address().unwrap()).await?;
     let (mut socket, mut response) = (certificate.handshake(socket).await?, String::new());
     socket.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await?;
@@ -89,7 +89,7 @@ async fn the_http_endpoint_can_require_tls() -> TestResult<()> {
 async fn large_and_small_frames_pass_in_both_directions() -> TestResult<()> {
     let port = free_port();
     let _running = TestContainer::start(&(broker_table("a", port) + NO_FAST_FAILURE)).await?;
-    let client = peer(Some(&TlsClientOptions::default()));
+    let client = test_client(Some(&TlsClientOptions::default()));
     let bodies = [3_000_000, 1, 70_000, 16_384].map(|length| "x".repeat(length));
     for body in &bodies {
         client.send(&loopback_address(port), "t", body).await?;
@@ -190,7 +190,7 @@ async fn a_broker_with_use_tls_registers_with_a_name_server_that_requires_certif
     let (config, _) = mqcontainer::config::Config::load(&files.path("broker.conf"), conf.as_bytes(), &host)?;
     let env = mqcontainer::container::environment(&config.container)?;
     let broker = mqcontainer::container::Container::start(config, host, &env).await?;
-    let client = peer(Some(&files.client("ca", Some("node"))));
+    let client = test_client(Some(&files.client("ca", Some("node"))));
     until("the broker has registered", || async { client.route(&name_server.namesrv, "secure").await.is_ok() }).await;
     broker.stop().await;
     Ok(())
@@ -207,7 +207,7 @@ async fn a_certificate_is_reloaded_only_when_its_files_are_complete_and_match() 
     let running =
         TestContainer::start(&format!("[tls]\nreload_interval = 10\n{}", files.keys("server", "server"))).await?;
     let (old, new) = (files.client("ca", None), files.client("next", None));
-    let (open_connection, first_expiry) = (peer(Some(&old)), metric(&running, EXPIRY).await.unwrap());
+    let (open_connection, first_expiry) = (test_client(Some(&old)), metric(&running, EXPIRY).await.unwrap());
     open_connection.call_any_code(&running.namesrv, Default::default()).await?;
     let (current, renewed) = (fs::read(files.path("server.crt"))?, fs::read(files.path("next.crt"))?);
     // A truncated certificate and one that does not match the key both fail to load. The current one loads again.
@@ -264,7 +264,7 @@ async fn stalled_handshakes_are_evicted_and_delay_neither_clients_nor_the_shutdo
     mqcontainer::env::raise_file_limit();
     let running = TestContainer::start("").await?;
     let (options, mut stalled) = (TlsClientOptions::default(), Vec::new());
-    let established = peer(Some(&options));
+    let established = test_client(Some(&options));
     established.call_any_code(&running.namesrv, Default::default()).await?;
     for _ in 0..HANDSHAKES_MAX + 50 {
         let socket = TcpSocket::new_v4()?;

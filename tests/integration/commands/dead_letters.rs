@@ -1,4 +1,4 @@
-//! Tests of `mqcontainer dlq`. `Consumer::give_up` moves a message to the group's dead letter topic.
+//! Tests of `mqcontainer dlq`. `Consumer::send_to_dead_letter_queue` moves a message to the group's dead letter topic.
 //!
 //! `shell` runs the `mqcontainer` binary. `ok` and `json` require success and return stdout. `expect(code, text)`
 //! asserts the exit code and a part of stderr, and returns stdout. `column` returns one field of each JSON row.
@@ -26,7 +26,7 @@ async fn dead_letters_of_an_ordered_pull_group_are_resent_once_at_the_given_rate
     shell.await_messages("t", 4);
     let consumer = Consumer::new(&broker, "g");
     for message in consumer.pull("t").await {
-        consumer.give_up(&message).await;
+        consumer.send_to_dead_letter_queue(&message).await;
     }
     shell.await_messages("%DLQ%g", 4);
     let pending = || column(&shell.json("dlq list"), "pending");
@@ -70,7 +70,7 @@ async fn a_pop_group_receives_its_dead_letters_with_a_new_retry_count() -> TestR
     consumer.pop("t", 1, 1_000).await;
     let retry = consumer.pop("t", 1, 600_000).await;
     assert_eq!(retry[0].retries, 1);
-    consumer.give_up(&retry[0]).await;
+    consumer.send_to_dead_letter_queue(&retry[0]).await;
     shell.await_messages("%DLQ%g", 1);
 
     let resent = shell.json("dlq resend g --yes");

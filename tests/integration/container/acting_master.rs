@@ -192,7 +192,7 @@ async fn timers_continue_on_an_acting_master_and_then_on_the_returning_master() 
     fleet.peer.call(&master, timer(1, "3 at the master again")).await?;
     until("the third timer message is delivered", || async { delivered_bodies(&fleet).await.len() >= 3 }).await;
     assert_eq!(delivered_bodies(&fleet).await, ["1 at the master", "2 at the slave", "3 at the master again"]);
-    let (_, metrics) = fleet.container(1).page("/metrics").await?;
+    let (_, metrics) = fleet.container(1).http_get("/metrics").await?;
     assert!(
         metrics.lines().any(|line| line.starts_with("rocketmq_timer_dequeue_total{") && line.contains(r#"topic="T""#)),
         "{metrics}"

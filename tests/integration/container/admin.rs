@@ -150,7 +150,7 @@ async fn the_configuration_is_shown_and_changed() -> TestResult<()> {
     let changed = peer.call(&running.admin, command(request::UPDATE_BROKER_CONFIG, "namesrvAddr=127.0.0.1:1")).await?;
     assert!(changed.ext.get("version").is_some_and(|version| version.contains("\"counter\":1")));
     until("/readyz lists the new NameServer", || async {
-        running.page("/readyz").await.is_ok_and(|(_, ready)| ready.contains("NameServer 127.0.0.1:1 "))
+        running.http_get("/readyz").await.is_ok_and(|(_, ready)| ready.contains("NameServer 127.0.0.1:1 "))
     })
     .await;
     running.stop().await;

@@ -71,7 +71,7 @@ async fn the_remark_reflects_the_current_config_file() -> TestResult<()> {
 /// Returns the name, member number and client-visible broker id of each DLedger member in a container. Clients see the
 /// leader under id 0, and a follower under its member number plus one.
 async fn members(running: &TestContainer) -> TestResult<Vec<(String, i64, i64)>> {
-    let body: Value = serde_json::from_str(&running.page("/brokers").await?.1)?;
+    let body: Value = serde_json::from_str(&running.http_get("/brokers").await?.1)?;
     let member = |broker: &Value| {
         let dledger = &broker["dledger"];
         Some((dledger["member"].as_str()?.to_owned(), broker["id"].as_i64()?, dledger["id_for_clients"].as_i64()?))
@@ -112,7 +112,7 @@ async fn a_sole_dledger_member_is_removed_by_member_number_or_client_visible_id(
     listed.sort_by_key(|((_, _, id), _)| std::cmp::Reverse(*id));
     let ((name, number, id), container) = &listed[0];
     assert_eq!((name.as_str(), *id), (format!("n{number}").as_str(), number + 1));
-    let metrics = container.page("/metrics").await?.1;
+    let metrics = container.http_get("/metrics").await?.1;
     assert!(
         metrics
             .lines()

@@ -31,7 +31,7 @@ impl<'a> AlertWatcher<'a> {
     async fn until_alert(&mut self, alert: &str, fires: bool, label: &str) -> TestResult<()> {
         let polling = async {
             loop {
-                self.history.record_scrape(self.running.page("/metrics").await.ok().map(|(_, metrics)| metrics));
+                self.history.record_scrape(self.running.http_get("/metrics").await.ok().map(|(_, metrics)| metrics));
                 if self.history.alerts(alert).iter().any(|labels| labels.contains(label)) == fires {
                     return;
                 }
@@ -56,7 +56,7 @@ async fn alerts_fire_for_down_missing_and_unreplicated_brokers() -> TestResult<(
     let (peer, mut watcher) = (TestClient::new(), AlertWatcher::new(&running));
     watcher.until_alert("BrokerDown", true, "node_id=\"b\"").await?;
     watcher.until_alert("BrokerDown", false, "node_id=\"a\"").await?;
-    let (_, metrics) = running.page("/metrics").await?;
+    let (_, metrics) = running.http_get("/metrics").await?;
     let mut writable = metrics.lines().filter(|line| line.starts_with("mqcontainer_broker_writable{"));
     assert!(writable.any(|line| line.contains("node_id=\"b\"") && line.ends_with(" 0")), "{metrics}");
     drop(occupied_port);

@@ -79,8 +79,10 @@ async fn start_faulty(count: usize, extra_config: &str) -> TestResult<(TestConta
 }
 
 async fn until_ready(running: &TestContainer) {
-    until("all brokers are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
-        .await;
+    until("all brokers are ready", || async {
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
 }
 
 /// A replica's number (the `brokerId` in its configuration), its address and its status. The id in the status is the
@@ -274,14 +276,14 @@ async fn elections_without_writes_keep_their_epochs_and_http_endpoints_show_them
 
     let (id, leader) = (status.id.unwrap(), status.controller.unwrap());
     let line = format!("replica {id} is master in epoch 3, SyncStateSet [1, 2], Controller {leader}");
-    until(&line, || async { running.page("/readyz").await.is_ok_and(|(_, body)| body.contains(&line)) }).await;
-    let body: Value = serde_json::from_str(&running.page("/brokers").await?.1)?;
+    until(&line, || async { running.http_get("/readyz").await.is_ok_and(|(_, body)| body.contains(&line)) }).await;
+    let body: Value = serde_json::from_str(&running.http_get("/brokers").await?.1)?;
     let controller_status = &body["brokers"][usize::try_from(first)?]["controller"];
     assert_eq!(
         (&controller_status["role"], &controller_status["epoch"], &controller_status["master"]),
         (&"master".into(), &3.into(), &id.0.into())
     );
-    let (_, metrics) = running.page("/metrics").await?;
+    let (_, metrics) = running.http_get("/metrics").await?;
     assert!(
         metrics.lines().any(|line| line.starts_with("mqcontainer_master_epoch{") && line.ends_with(" 3")),
         "{metrics}"
@@ -479,7 +481,7 @@ async fn a_master_without_a_controller_accepts_sends_until_it_loses_its_slave() 
     // A fenced master has stopped accepting writes, because another master may have been elected.
     let (_, address, _) = find_in_role(&running, ReplicaRole::Fenced).await;
     let refusal = peer.call_any_code(&address, send_command(TOPIC, None, "refused".into())).await?;
-    assert_eq!((refusal.code, running.page("/readyz").await?.0), (response::SERVICE_NOT_AVAILABLE, 503));
+    assert_eq!((refusal.code, running.http_get("/readyz").await?.0), (response::SERVICE_NOT_AVAILABLE, 503));
 
     let controller = start(dir, |dir| controller_table(dir, port)).await?;
     send(&running, "alone").await;

@@ -34,7 +34,7 @@ pub async fn start(dir: TempDir, addresses: &[String], number: usize) -> TestRes
 /// Waits until an HTTP GET of `path` returns `status` and a body that contains `text`.
 async fn until_endpoint_contains(running: &TestContainer, path: &str, status: u16, text: &str) {
     until(text, || async {
-        running.page(path).await.is_ok_and(|response| response.0 == status && response.1.contains(text))
+        running.http_get(path).await.is_ok_and(|response| response.0 == status && response.1.contains(text))
     })
     .await;
 }

@@ -67,7 +67,7 @@ impl Producer<'_> {
 /// Returns the `dledger` object from the container's `/brokers` response for each member of the group. The key is the
 /// member's id, which in these tests is the number in its `dLegerSelfId` and does not depend on its role.
 async fn member_statuses(running: &TestContainer) -> TestResult<BTreeMap<i64, Value>> {
-    let (_, body) = running.page("/brokers").await?;
+    let (_, body) = running.http_get("/brokers").await?;
     let body: Value = serde_json::from_str(&body)?;
     let brokers = body["brokers"].as_array().ok_or("/brokers has no list of brokers")?.iter();
     let members = brokers.filter(|broker| broker["name"] == "g");
@@ -125,10 +125,10 @@ async fn a_group_in_one_container_survives_removing_and_adding_its_leader() -> T
     })
     .await;
     until("all members have caught up", || async {
-        running.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
-    let metrics = running.page("/metrics").await?.1;
+    let metrics = running.http_get("/metrics").await?.1;
     for line in ["mqcontainer_raft_term{", "mqcontainer_raft_role{", "mqcontainer_members_streams 0"] {
         assert!(metrics.contains(line), "{line}\n{metrics}");
     }
@@ -204,13 +204,13 @@ async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container
         // Wait until every member has caught up. Before that, a new member's vote counts only in a unanimous election.
         for member_container in &all {
             until("the member has caught up", || async {
-                member_container.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+                member_container.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
             })
             .await;
         }
         let leader = usize::try_from(agreed_leader(&all, 3).await)?;
         until("the container has one stream to each of the other two", || async {
-            let metrics = all[0].page("/metrics").await;
+            let metrics = all[0].http_get("/metrics").await;
             metrics.is_ok_and(|(_, body)| body.contains("mqcontainer_members_streams 2"))
         })
         .await;

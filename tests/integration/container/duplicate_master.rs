@@ -60,7 +60,7 @@ fn ascending_ports() -> [u16; 2] {
 }
 
 async fn readyz(running: &TestContainer) -> (u16, String) {
-    running.page("/readyz").await.unwrap_or_default()
+    running.http_get("/readyz").await.unwrap_or_default()
 }
 
 /// Returns whether the NameServer routes clients to the master at `address`.

@@ -15,7 +15,7 @@ use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_p
 
 /// Returns the status code of `/readyz` and its line for the broker `name`.
 async fn ready_line(running: &TestContainer, name: &str) -> TestResult<(u16, String)> {
-    let (status, body) = running.page("/readyz").await?;
+    let (status, body) = running.http_get("/readyz").await?;
     let line = body.lines().find(|line| line.starts_with(&format!("DefaultCluster_{name}_0 ")));
     Ok((status, line.unwrap_or_default().to_owned()))
 }
@@ -52,7 +52,7 @@ async fn a_port_in_use_or_a_locked_store_does_not_affect_other_brokers() -> Test
     // Failed brokers are restarted repeatedly, so a single check might catch one in the starting state.
     until_unready(&running, "b", &[" failed: ", &(b - 2).to_string(), "next start in"]).await;
     until_unready(&running, "c", &[" failed: ", "lock"]).await;
-    assert_eq!(running.page("/livez").await?.0, 200);
+    assert_eq!(running.http_get("/livez").await?.0, 200);
     // Only brokers that serve are registered.
     assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 1);
 
@@ -111,7 +111,7 @@ async fn a_failed_fsync_restarts_only_the_affected_broker() -> TestResult<()> {
         peer.route(&running.namesrv, "TBW102").await.is_ok_and(|masters| masters.len() == 2)
     })
     .await;
-    let (_, metrics) = running.page("/metrics").await?;
+    let (_, metrics) = running.http_get("/metrics").await?;
     let restarts = |name: &str| {
         metrics
             .lines()
@@ -181,7 +181,7 @@ async fn a_long_recovery_is_reported_and_does_not_block_other_brokers() -> TestR
     until("the recovery of broker a is blocked on the disk", || async { faults.blocked_calls() > 0 }).await;
     let (status, line) = ready_line(&running, "a").await?;
     assert_eq!((status, line.as_str()), (503, "DefaultCluster_a_0 starting: loading queues and index"));
-    assert_eq!(running.page("/livez").await?.0, 200);
+    assert_eq!(running.http_get("/livez").await?.0, 200);
 
     // A client that still has the broker's address gets an error saying that the broker is starting.
     let refused = peer.send(&format!("127.0.0.1:{a}"), "T", "too early").await.unwrap_err().to_string();

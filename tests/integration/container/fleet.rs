@@ -203,7 +203,7 @@ impl Fleet {
 
     /// Returns whether a slave is the acting master, according to its container's metrics.
     pub async fn is_acting_master(&self, group: usize, id: usize) -> TestResult<bool> {
-        let (_, metrics) = self.container((group + id) % SIZE).page("/metrics").await?;
+        let (_, metrics) = self.container((group + id) % SIZE).http_get("/metrics").await?;
         let (node, broker) = (format!("node_id=\"{}\"", group_name(group)), format!("broker_id=\"{id}\""));
         let is_match =
             |line: &&str| line.starts_with("mqcontainer_acting{") && line.contains(&node) && line.contains(&broker);

@@ -7,14 +7,14 @@ use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_p
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endpoints_report_a_healthy_container() -> TestResult<()> {
     let running = TestContainer::start(&(broker_table("a", free_port()) + &broker_table("b", free_port()))).await?;
-    assert_eq!(running.page("/livez").await?, (200, "alive\n".to_owned()));
-    let (status, ready) = running.page("/readyz").await?;
+    assert_eq!(running.http_get("/livez").await?, (200, "alive\n".to_owned()));
+    let (status, ready) = running.http_get("/readyz").await?;
     let namesrv = &running.namesrv;
     let expected = format!(
         "DefaultCluster_a_0 serving\nDefaultCluster_b_0 serving\nNameServer {namesrv} reachable, 2 brokers registered\n"
     );
     assert_eq!((status, ready), (200, expected));
-    let (status, brokers) = running.page("/brokers").await?;
+    let (status, brokers) = running.http_get("/brokers").await?;
     let brokers: serde_json::Value = serde_json::from_str(&brokers)?;
     let states: Vec<_> = brokers["brokers"]
         .as_array()
@@ -23,7 +23,7 @@ async fn endpoints_report_a_healthy_container() -> TestResult<()> {
         .map(|broker| broker["state"].as_str())
         .collect();
     assert_eq!((status, states), (200, vec![Some("serving"), Some("serving")]));
-    assert_eq!(running.page("/nothing").await?.0, 404);
+    assert_eq!(running.http_get("/nothing").await?.0, 404);
     running.stop().await;
     Ok(())
 }
@@ -38,7 +38,7 @@ async fn metrics_of_brokers_of_one_process_do_not_collide() -> TestResult<()> {
             peer.send(&format!("127.0.0.1:{port}"), "T", "m").await?;
         }
     }
-    let (_, metrics) = running.page("/metrics").await?;
+    let (_, metrics) = running.http_get("/metrics").await?;
     let messages_in_lines: Vec<&str> = metrics
         .lines()
         .filter(|line| line.starts_with("rocketmq_messages_in_total{") && line.contains("topic=\"T\""))

@@ -101,7 +101,7 @@ async fn a_registration_beyond_a_size_limit_fails_readiness_and_keeps_the_routes
         .replace("[container]\n", &format!("[container]\nnamesrvAddr = \"{address}\"\n"));
     let running = TestContainer::from_text(dir, &text, ports, |env| env).await?;
     let (client, broker) = (TestClient::new(), format!("127.0.0.1:{port}"));
-    let readiness = || async { running.page("/readyz").await.unwrap() };
+    let readiness = || async { running.http_get("/readyz").await.unwrap() };
     until("the broker is ready", || async { readiness().await.0 == 200 }).await;
 
     client.call(&broker, create_topics()).await?;

@@ -190,7 +190,7 @@ async fn clients_at_the_connection_limit_do_not_cut_off_servers() -> TestResult<
     send.ext.set("n", "a");
     let response = proxy_client.call(&send).await?;
     assert_eq!(response.code, response::SUCCESS, "{:?}", response.remark);
-    until("the container is ready", || async { full.page("/readyz").await.is_ok_and(|page| page.0 == 200) }).await;
+    until("the container is ready", || async { full.http_get("/readyz").await.is_ok_and(|page| page.0 == 200) }).await;
     // The Controller must accept the request that a broker sends to it first.
     peer.call(&controller, Command { code: request::CONTROLLER_GET_METADATA_INFO, ..Command::default() }).await?;
 

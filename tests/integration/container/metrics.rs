@@ -30,7 +30,11 @@ fn series_values(exposition: &str, name: &str, labels: &str) -> Vec<f64> {
 }
 
 async fn scrape_values(running: &TestContainer, name: &str, labels: &str) -> Vec<f64> {
-    running.page("/metrics").await.map(|(_, exposition)| series_values(&exposition, name, labels)).unwrap_or_default()
+    running
+        .http_get("/metrics")
+        .await
+        .map(|(_, exposition)| series_values(&exposition, name, labels))
+        .unwrap_or_default()
 }
 
 /// Waits until the series of the metric `name` whose label text contains `labels` have exactly the values `expected`.
@@ -79,7 +83,7 @@ async fn lag_is_reported_once_even_without_consumers_or_a_master() -> TestResult
     }
     let (lag_metric, group_labels) = ("rocketmq_consumer_lag_messages", "consumer_group=\"g\",topic=\"T\"");
     until("the slave has caught up with the master", || async {
-        running.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
     until_metric_is(&running, lag_metric, group_labels, &[3.0]).await;
@@ -154,7 +158,7 @@ async fn a_broker_with_a_hung_disk_reports_its_last_known_metrics() -> TestResul
     let checks_while_hung = async {
         until_metric_is(&running, "mqcontainer_broker_up", "node_id=\"a\"", &[0.0]).await;
         until_metric_is(&running, "mqcontainer_broker_writable", "node_id=\"a\"", &[0.0]).await;
-        let (_, exposition) = running.page("/metrics").await?;
+        let (_, exposition) = running.http_get("/metrics").await?;
         assert_eq!(
             (
                 series_values(&exposition, name, labels),
@@ -181,7 +185,7 @@ async fn dledger_members_have_consistent_labels_and_are_up_while_there_is_a_lead
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     until_metric_is(&running, "mqcontainer_broker_up", "node_id=\"d\"", &[1.0; 3]).await;
     until_metric_is(&running, "mqcontainer_replicas_expected", "node_id=\"d\"", &[2.0]).await;
-    let (_, exposition) = running.page("/metrics").await?;
+    let (_, exposition) = running.http_get("/metrics").await?;
     let label = |line: &str, name: &str| {
         line.split_once(&format!("{name}=\""))?.1.split_once('"').map(|(value, _)| value.to_owned())
     };

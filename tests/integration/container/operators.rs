@@ -90,7 +90,7 @@ async fn no_message_is_lost_when_brokers_are_added_moved_and_restarted() -> Test
     source_host.stop(source).await;
     let source = source_host.start().await?;
     application.wait_for_acks("added", 50).await;
-    let (status, body) = source.page("/readyz").await?;
+    let (status, body) = source.http_get("/readyz").await?;
     let duplicate_master_text = format!("already has a live master at 127.0.0.1:{port}");
     assert!(status == 503 && body.contains("moves_0 failed") && body.contains(&duplicate_master_text), "{body}");
     application.wait_for_acks("moves", 50).await;
@@ -118,7 +118,7 @@ async fn a_master_and_its_slave_swap_roles_by_configuration() -> TestResult<()> 
     for _ in 0..2 {
         application.wait_for_acks("a", 100).await;
         until("the slave has caught up", || async {
-            running_slave.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+            running_slave.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
         })
         .await;
         master.stop(running_master).await;
@@ -143,7 +143,7 @@ async fn a_broker_that_every_name_server_refuses_is_not_ready() -> TestResult<()
     let mut host = Host::new(&namesrv.namesrv, &broker_table("a", free_port()))?;
     let running = host.start().await?;
     until("the refusal is reported", || async {
-        let page = running.page("/readyz").await;
+        let page = running.http_get("/readyz").await;
         page.is_ok_and(|(status, text)| status == 503 && text.contains("every NameServer refuses the registration"))
     })
     .await;

@@ -100,7 +100,7 @@ async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> TestResult
     ] {
         let is_match = |line: &str| line.starts_with(name) && line.contains(label) && line.ends_with(value);
         until(name, || async {
-            running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match))
+            running.http_get("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match))
         })
         .await;
     }
@@ -220,7 +220,8 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> TestR
     let is_released = |(_, metrics): (u16, String)| {
         metrics.lines().any(|line| line.starts_with("mqcontainer_outbound_bytes") && line.ends_with(" 0"))
     };
-    until("all outbound bytes are released", || async { running.page("/metrics").await.is_ok_and(is_released) }).await;
+    until("all outbound bytes are released", || async { running.http_get("/metrics").await.is_ok_and(is_released) })
+        .await;
     running.stop().await;
     Ok(())
 }

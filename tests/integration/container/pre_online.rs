@@ -20,7 +20,7 @@ async fn a_group_in_one_container_completes_pre_online_and_registers() -> TestRe
         + &format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\nstorePathRootDir = \"{store}\"\n");
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     until("both brokers are serving", || async {
-        running.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
     until("both brokers are registered", || async {

@@ -44,7 +44,7 @@ async fn add_replica_and_await_ready(
     assert_eq!(added.code, 0, "{:?}", added.remark);
     let path = format!("/readyz?broker={name}");
     until("the replica is ready", || async {
-        let Ok((status, text)) = running.page(&path).await else { return false };
+        let Ok((status, text)) = running.http_get(&path).await else { return false };
         let has_caught_up = replication_status(running, name)
             .await
             .is_some_and(|replica| replica["end"].as_i64() >= Some(master_max_offset));
@@ -52,16 +52,18 @@ async fn add_replica_and_await_ready(
         status == 200
     })
     .await;
-    let line = running.page(&path).await?.1.lines().next().unwrap_or_default().to_owned();
-    until("all brokers are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
-        .await;
+    let line = running.http_get(&path).await?.1.lines().next().unwrap_or_default().to_owned();
+    until("all brokers are ready", || async {
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
     Ok(line)
 }
 
 /// Returns the replication status of the broker `name`, which is its `copy` field in `/brokers`. In that object, `of`
 /// is the master's address and `end` is the max offset of the replica's commit log.
 async fn replication_status(running: &TestContainer, name: &str) -> Option<Value> {
-    let body: Value = serde_json::from_str(&running.page("/brokers").await.ok()?.1).ok()?;
+    let body: Value = serde_json::from_str(&running.http_get("/brokers").await.ok()?.1).ok()?;
     let is_match =
         |broker: &&Value| format!("{}_{}_{}", broker["cluster"], broker["name"], broker["id"]).replace('"', "") == name;
     body["brokers"].as_array()?.iter().find(is_match).map(|broker| broker["copy"].clone())
@@ -95,13 +97,16 @@ async fn a_slave_is_ready_when_caught_up_or_when_its_master_is_offline() -> Test
     peer.remove_broker(&running.admin, "a").await?;
     let master_offline_line = format!("DefaultCluster_a_1 serving: its master 127.0.0.1:{master} is unreachable\n");
     until("/readyz reports that the slave is ready and its master is offline", || async {
-        running.page("/readyz").await.is_ok_and(|(status, text)| status == 200 && text.contains(&master_offline_line))
+        running
+            .http_get("/readyz")
+            .await
+            .is_ok_and(|(status, text)| status == 200 && text.contains(&master_offline_line))
     })
     .await;
     // The `broker` parameter is either a broker name, which selects all brokers with that name, or one broker's full
     // identity.
-    assert_eq!(running.page("/readyz?broker=b").await?.1.lines().next(), Some("DefaultCluster_b_0 serving"));
-    assert_eq!(running.page("/readyz?broker=c").await?, (404, "no broker c here; /readyz lists all\n".to_owned()));
+    assert_eq!(running.http_get("/readyz?broker=b").await?.1.lines().next(), Some("DefaultCluster_b_0 serving"));
+    assert_eq!(running.http_get("/readyz?broker=c").await?, (404, "no broker c here; /readyz lists all\n".to_owned()));
     running.stop().await;
     Ok(())
 }
@@ -112,7 +117,7 @@ async fn a_dledger_member_with_a_new_disk_is_ready_once_caught_up() -> TestResul
     let tables: Vec<String> =
         member_tables("g", &ports, dir.path()).iter().map(|table| format!("{table}{THROTTLED_REPLICATION}")).collect();
     let running = TestContainer::start_in(dir, &tables.concat(), |env| env).await?;
-    until("the group is ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
+    until("the group is ready", || async { running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200) })
         .await;
     let peer = TestClient::new();
     let leader = send_messages(&peer, &running.namesrv).await;

@@ -74,7 +74,7 @@ impl ColocatedPair {
     async fn until_readyz(&self, status: u16, expected_text: &str) {
         until("/readyz", || async {
             self.running
-                .page("/readyz")
+                .http_get("/readyz")
                 .await
                 .is_ok_and(|(actual_status, body)| actual_status == status && body.contains(expected_text))
         })
@@ -123,7 +123,8 @@ impl SeparatePair {
             master_config,
         };
         until("both containers are ready", || async {
-            let responses = (pair.master_container().page("/readyz").await, pair.slave_container.page("/readyz").await);
+            let responses =
+                (pair.master_container().http_get("/readyz").await, pair.slave_container.http_get("/readyz").await);
             matches!(responses, (Ok((200, _)), Ok((200, _))))
         })
         .await;
@@ -180,7 +181,7 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     pair.add_master().await?;
     pair.until_readyz(503, "a_1 serving: diverged").await;
     pair.until_readyz(503, "broker 1 does not replicate from this master").await;
-    let (_, body) = pair.running.page("/readyz").await?;
+    let (_, body) = pair.running.http_get("/readyz").await?;
     assert_eq!(
         body.lines().filter(|line| line.contains("give-way")).count(),
         2,
@@ -280,7 +281,7 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
     let original_store = backup_dir.path().join("a");
     pair.restart_master(async |_, dir| Ok(fs::rename(dir.join("a"), &original_store)?)).await?;
     until("the master reports that its slave has diverged", || async {
-        let (status, body) = pair.master_container().page("/readyz").await.unwrap();
+        let (status, body) = pair.master_container().http_get("/readyz").await.unwrap();
         assert_eq!(status, 503, "{body}");
         body.contains("broker 1 does not replicate from this master")
     })
@@ -291,7 +292,8 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
     })
     .await?;
     until("the slave replicates again", || async {
-        let responses = (pair.master_container().page("/readyz").await, pair.slave_container.page("/readyz").await);
+        let responses =
+            (pair.master_container().http_get("/readyz").await, pair.slave_container.http_get("/readyz").await);
         matches!(responses, (Ok((200, _)), Ok((200, _))))
     })
     .await;
@@ -336,7 +338,7 @@ async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() 
     })
     .await?;
     until("the master serves", || async {
-        pair.master_container().page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+        pair.master_container().http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
     let offset = query_offset(&pair.peer, &master, request::QUERY_CONSUMER_OFFSET, "T", "g").await?;

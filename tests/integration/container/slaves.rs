@@ -28,7 +28,7 @@ pub fn slave_table(name: &str, id: i64, port: u16, dir: &Path) -> String {
 
 /// Returns one field of the `/brokers` entry of the broker with the given id.
 async fn broker_field(running: &TestContainer, id: i64, field: &str) -> TestResult<Value> {
-    let (_, body) = running.page("/brokers").await?;
+    let (_, body) = running.http_get("/brokers").await?;
     let body: Value = serde_json::from_str(&body)?;
     let brokers = body["brokers"].as_array().ok_or("/brokers has no list of brokers")?;
     let broker = brokers.iter().find(|broker| broker["id"] == id).ok_or("no such broker")?;
@@ -179,7 +179,7 @@ async fn consumers_read_from_a_slave_and_are_redirected_to_its_master() -> TestR
     .await;
     assert_eq!(pull_summary(&peer, &readable_slave, "T", 0).await?, (response::SUCCESS, 0, 3));
 
-    let (_, body) = running.page("/metrics").await?;
+    let (_, body) = running.http_get("/metrics").await?;
     let broker_ids: BTreeSet<&str> = body
         .lines()
         .filter(|line| line.contains("node_id=\"a\""))

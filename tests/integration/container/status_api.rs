@@ -25,7 +25,7 @@ const ENDPOINTS: [&str; 7] = ["overview", "brokers", "replication", "topics", "g
 
 /// Returns the JSON response of `/api/v1/<path>`. Panics unless the status is 200.
 async fn api(running: &TestContainer, path: &str) -> TestResult<Value> {
-    let (status, body) = running.page(&format!("/api/v1/{path}")).await?;
+    let (status, body) = running.http_get(&format!("/api/v1/{path}")).await?;
     assert_eq!(status, 200, "{path}: {body}");
     Ok(serde_json::from_str(&body)?)
 }
@@ -237,11 +237,11 @@ async fn only_browsers_are_redirected_and_bad_requests_are_explained() -> TestRe
     assert!(page.contains("content-security-policy: default-src 'none'; ") && !page.contains("unsafe"), "{page}");
 
     for path in ["/ui/mod.rs", "/uix", "/api/v1", "/api/v1/nothing", "/api/v1/config?component=nothing"] {
-        assert_eq!(running.page(path).await?.0, 404, "{path}");
+        assert_eq!(running.http_get(path).await?.0, 404, "{path}");
     }
     let error = "{\"error\":\"limit must be a number from 0 to 500\"}\n".to_owned();
-    assert_eq!(running.page("/api/v1/topics?limit=501").await?, (400, error));
-    assert!(running.page("/api/v1/groups/billing").await?.1.starts_with(r#"{"error":"#));
+    assert_eq!(running.http_get("/api/v1/topics?limit=501").await?, (400, error));
+    assert!(running.http_get("/api/v1/groups/billing").await?.1.starts_with(r#"{"error":"#));
     running.stop().await;
     Ok(())
 }

@@ -115,7 +115,7 @@ async fn a_promoted_slave_checks_back_open_transactions() -> TestResult<()> {
     for (series, value) in [("rocketmq_commit_messages_total{", " 1"), ("rocketmq_half_messages{", " 0")] {
         let is_match = |line: &str| line.starts_with(series) && line.contains("topic=\"T\"") && line.ends_with(value);
         until(series, || async {
-            running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match))
+            running.http_get("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match))
         })
         .await;
     }

@@ -80,8 +80,10 @@ impl Members {
 }
 
 async fn wait_until_ready(running: &TestContainer) {
-    until("all members are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
-        .await;
+    until("all members are ready", || async {
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
 }
 
 fn raft_state_file(running: &TestContainer, member: usize) -> std::path::PathBuf {

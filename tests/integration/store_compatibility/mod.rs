@@ -116,7 +116,7 @@ async fn broker_and_controller_stores_open_intact() -> TestResult<()> {
         // The Controller runs alone at first, so its state can only come from its own store.
         let server = Server::open(StoreDirs::copy(&version)?, &["controller"], AGE_NOTHING_DUE).await?;
         until("the Controller knows the SyncStateSet", || async {
-            let Ok((_, body)) = server.running.page("/brokers").await else { return false };
+            let Ok((_, body)) = server.running.http_get("/brokers").await else { return false };
             let group = &serde_json::from_str::<serde_json::Value>(&body).unwrap()["controller"]["brokers"][0];
             group["name"] == "controlled" && group["sync_state_set"] == serde_json::json!([1])
         })

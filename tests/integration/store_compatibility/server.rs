@@ -141,7 +141,7 @@ impl Server {
         if !matches!(names, ["slave" | "controller"]) {
             let is_writable = |line: &str| line.starts_with("mqcontainer_broker_writable{") && line.ends_with(" 1");
             until("a broker accepts writes", || async {
-                running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_writable))
+                running.http_get("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_writable))
             })
             .await;
         }
@@ -173,7 +173,8 @@ impl Writer {
         let file = dir.join("container.toml");
         fs::write(&file, configuration(dir, admin, namesrv, &config_tables))?;
         let program = std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned());
-        let (process, _banner) = Process::begin(Command::new(program).args(["--log", "warn", "-c"]).arg(&file))?;
+        let (process, _banner) =
+            Process::start_until_banner(Command::new(program).args(["--log", "warn", "-c"]).arg(&file))?;
         let [admin, namesrv] = [admin, namesrv].map(|port| format!("127.0.0.1:{port}"));
         Ok(Writer { process, admin, namesrv, addresses })
     }

@@ -12,7 +12,7 @@ pub enum Bug {
     /// A follower reports a log offset that it has not flushed yet.
     ReportBeforeFlush,
     /// Two replication links of one follower count as two replicas.
-    CountLinks,
+    CountLinksAsReplicas,
     /// A follower does not truncate its log where it diverges from the leader's.
     SkipTruncation,
     /// The leader trusts a reported offset that is beyond what it has sent.
@@ -50,7 +50,7 @@ pub enum Bug {
     /// Every broker reports that it is ready immediately, without catching up.
     ReadyAtOnce,
     /// A queue whose messages have all expired restarts at queue offset 0.
-    CountFromZero,
+    RestartQueueAtZero,
 }
 
 impl Bug {
@@ -62,7 +62,7 @@ impl Bug {
     pub const ALL: [Bug; 22] = [
         Bug::RespondBeforeFlush,
         Bug::ReportBeforeFlush,
-        Bug::CountLinks,
+        Bug::CountLinksAsReplicas,
         Bug::SkipTruncation,
         Bug::TrustInflatedReports,
         Bug::LyingDisk,
@@ -81,6 +81,6 @@ impl Bug {
         Bug::SkipQueueEndsQuery,
         Bug::OpenForeignStore,
         Bug::ReadyAtOnce,
-        Bug::CountFromZero,
+        Bug::RestartQueueAtZero,
     ];
 }

@@ -244,7 +244,7 @@ impl RunningBroker {
     }
 
     /// Handles the `Machine`'s request to follow `upstream`. A default `upstream` means to follow no broker.
-    pub fn on_follow_action(&mut self, upstream: &MasterAddresses, config: &Broker) {
+    pub fn on_set_upstream(&mut self, upstream: &MasterAddresses, config: &Broker) {
         if config.identity.id == BrokerId::MASTER && *upstream == MasterAddresses::default() {
             self.members_at_promotion = self.listed_members.clone();
         }
@@ -311,9 +311,9 @@ impl RunningBroker {
     /// Handles a follower's report that its log reaches `end`. The first report on a link (`is_first`) gives the
     /// follower's start offset.
     pub fn on_report(&mut self, now: Now, (link, broker): (LinkId, BrokerId), (is_first, end): (bool, PhysicalOffset)) {
-        // With `Bug::CountLinks`, each link gets its own broker id and so counts as a separate replica.
+        // With `Bug::CountLinksAsReplicas`, each link gets its own broker id and so counts as a separate replica.
         let counted_as =
-            if self.bug == Some(Bug::CountLinks) { BrokerId(1_000 + link.0.cast_signed()) } else { broker };
+            if self.bug == Some(Bug::CountLinksAsReplicas) { BrokerId(1_000 + link.0.cast_signed()) } else { broker };
         let session = SessionId(link.0);
         let link_event = if is_first {
             let replica = FollowerIdentity::Broker(counted_as);

@@ -78,7 +78,7 @@ impl Network {
     }
 
     /// Starts a one-way partition, which holds back all messages from host `from` to host `to`.
-    pub fn partitioned(&mut self, from: usize, to: usize) {
+    pub fn start_partition(&mut self, from: usize, to: usize) {
         if from != to {
             self.partitioned.insert((from, to));
         }

@@ -14,7 +14,7 @@ const BUG_SEEDS: u64 = 100;
 
 /// Bugs that only few seeds expose, each with the first such seed. The search for the bug starts there.
 const FIRST_EXPOSING_SEEDS: [(Bug, u64); 3] =
-    [(Bug::CountLinks, 140), (Bug::SkipTruncation, 591), (Bug::CountFromZero, 342)];
+    [(Bug::CountLinksAsReplicas, 140), (Bug::SkipTruncation, 591), (Bug::RestartQueueAtZero, 342)];
 
 /// Seeds that exposed a bug that has since been fixed. Pre-online is the startup phase in which a broker catches up
 /// with its group before it serves requests.

@@ -46,7 +46,7 @@ impl Bug {
     /// Returns a seed that catches the bug, if one is known. The test runs only this seed, because searching tens of
     /// thousands of seeds takes minutes in a debug build. Seeds above 100 belong to bugs that need a rare order of
     /// events.
-    pub fn first_seed(self) -> Option<u64> {
+    pub fn exposing_seed(self) -> Option<u64> {
         match self {
             Bug::VoteBeforeSave | Bug::ReportBeforeFlush => Some(0),
             Bug::CountLearner | Bug::ReportFalseExit => Some(23),

@@ -53,7 +53,7 @@ impl Log {
     }
 
     /// Returns the record that ends exactly at `end`.
-    pub fn record_at(&self, end: i64) -> Option<&Record> {
+    pub fn record_ending_at(&self, end: i64) -> Option<&Record> {
         self.count_up_to(end).checked_sub(1).map(|index| &self.records[index]).filter(|record| record.end == end)
     }
 

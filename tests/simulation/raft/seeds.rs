@@ -74,7 +74,7 @@ fn planted_bugs_are_caught() {
     let selected_bug = std::env::var("RAFT_BUG").ok();
     let mut missed = Vec::new();
     for bug in Bug::ALL {
-        let seeds = match (&selected_bug, bug.first_seed()) {
+        let seeds = match (&selected_bug, bug.exposing_seed()) {
             (Some(selected_bug), _) if format!("{bug:?}") == *selected_bug => {
                 0..env_number("RAFT_SEEDS").unwrap_or(BUG_SEEDS)
             }

@@ -131,7 +131,7 @@ async fn the_lag_of_a_group_is_that_of_its_lite_topics() {
     for (series, messages) in [("lag", 3.0), ("inflight", 1.0), ("ready", 2.0)] {
         cluster.until_metric(&format!("rocketmq_consumer_{series}_messages"), messages).await;
     }
-    let (_, metrics) = cluster.running.page("/metrics").await.unwrap();
+    let (_, metrics) = cluster.running.http_get("/metrics").await.unwrap();
     let lags =
         metrics.lines().filter(|line| line.starts_with("rocketmq_consumer_lag_messages") && line.contains(TOPIC));
     assert_eq!((lags.count(), metrics.contains("%LMQ%")), (1, false));

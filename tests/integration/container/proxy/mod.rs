@@ -122,7 +122,7 @@ impl Cluster {
 
     /// Returns the sum of all series whose line in `/metrics` contains every one of `parts`.
     async fn metric(&self, parts: &[&str]) -> f64 {
-        let (_, metrics) = self.running.page("/metrics").await.unwrap();
+        let (_, metrics) = self.running.http_get("/metrics").await.unwrap();
         let lines =
             metrics.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
         lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()

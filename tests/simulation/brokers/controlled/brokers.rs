@@ -150,7 +150,7 @@ impl World {
 
     pub fn push_broker_input(&mut self, broker: usize, input: Input) {
         self.running_broker(broker).inputs.push(input);
-        let delay_millis = self.random_below(self.scenario.turn_pause);
+        let delay_millis = self.random_below(self.scenario.max_turn_delay_millis);
         self.wake(broker, delay_millis);
     }
 
@@ -242,7 +242,7 @@ impl World {
             let response = response.ok_or_else(|| "no response".to_owned());
             world.push_broker_input(broker, Input::Event(Event::CallCompleted { then, response }));
         };
-        match self.tamper(address, &mut command) {
+        match self.inject_bug_into_request(address, &mut command) {
             None => self.call(broker, (address, command, timeout), on_result),
             forged => on_result(self, forged),
         }
@@ -266,13 +266,13 @@ impl World {
     /// Simulates a job on the I/O pool. The power may fail during the job, most likely during a log truncation.
     fn run_disk_job(&mut self, broker: usize, work: impl FnOnce(&SimDisk) -> Input + 'static) {
         let latency =
-            (self.brokers[broker].hangs_until - self.now).max(1) + self.random_below(self.scenario.write_millis);
+            (self.brokers[broker].hangs_until - self.now).max(1) + self.random_below(self.scenario.max_write_millis);
         let step = move |world: &mut World| {
             let (disk, is_truncating) =
                 (world.brokers[broker].disk.clone(), world.running_broker(broker).links.is_truncating());
             let is_crash_chosen =
                 world.is_fault_phase() && world.random_below(if is_truncating { 5 } else { 1_000 }) == 0;
-            if is_crash_chosen && world.crashes_in_disk_jobs {
+            if is_crash_chosen && world.may_crash_in_disk_jobs {
                 disk.crash_after_changes(world.rng.below(6), |disk| drop(work(disk)));
                 world.record_coverage(if is_truncating {
                     "crashes during log truncation"

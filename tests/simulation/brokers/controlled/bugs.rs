@@ -31,7 +31,7 @@ pub enum Bug {
 impl World {
     /// Applies the injected bug to a broker's request. Returns a forged response, or `None` if the request, which may
     /// have been modified, is to be sent.
-    pub fn tamper(&mut self, address: &str, command: &mut Command) -> Option<Command> {
+    pub fn inject_bug_into_request(&mut self, address: &str, command: &mut Command) -> Option<Command> {
         let mut response = Command::default();
         match (self.bug?, command.code) {
             (Bug::HideLogLoss, request::BROKER_HEARTBEAT) => {

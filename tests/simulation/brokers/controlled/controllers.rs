@@ -121,7 +121,7 @@ impl World {
     /// Saves the Controller's state file after a delay. The process may crash before the file is written, or before it
     /// learns that the write has completed.
     fn save(&mut self, process: usize, content: Vec<u8>) {
-        let (process_ref, latency) = (self.process_ref(process), 1 + self.random_below(self.scenario.write_millis));
+        let (process_ref, latency) = (self.process_ref(process), 1 + self.random_below(self.scenario.max_write_millis));
         if self.bug != Some(Bug::ControllerSkipsSave) {
             self.schedule_for_process(
                 process_ref,

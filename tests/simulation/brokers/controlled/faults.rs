@@ -78,13 +78,13 @@ pub struct Scenario {
     /// Percentage of requests and responses that are lost or delayed.
     pub lost_or_late_percent: u64,
     /// Maximum duration of a disk job, in milliseconds.
-    pub write_millis: u64,
+    pub max_write_millis: u64,
     /// Maximum time that an input waits until its broker runs a turn (handles a batch of inputs), in milliseconds.
-    pub turn_pause: u64,
+    pub max_turn_delay_millis: u64,
     /// Maximum interval between two faults, in milliseconds.
-    fault_pause: u64,
+    max_fault_interval_millis: u64,
     /// Maximum interval between two sends, in milliseconds.
-    pub send_pause: u64,
+    pub max_send_interval_millis: u64,
     faults: Vec<Fault>,
 }
 
@@ -110,7 +110,7 @@ impl Scenario {
             shares_hosts: false,
             all_ack: true,
             min_in_sync: 1,
-            send_pause: 150,
+            max_send_interval_millis: 150,
             ..self
         }
     }
@@ -126,10 +126,10 @@ impl Scenario {
             min_in_sync: pick(rng, &[1, 1, 2]),
             heartbeat_timeout: pick(rng, &[1_000, 2_000]),
             lost_or_late_percent: pick(rng, &[0, 0, 3, 12]),
-            write_millis: pick(rng, &[3, 15, 80]),
-            turn_pause: pick(rng, &[1, 4, 20]),
-            fault_pause: pick(rng, &[800, 2_000, 4_000]),
-            send_pause: pick(rng, &[100, 300, 300, 4_000]),
+            max_write_millis: pick(rng, &[3, 15, 80]),
+            max_turn_delay_millis: pick(rng, &[1, 4, 20]),
+            max_fault_interval_millis: pick(rng, &[800, 2_000, 4_000]),
+            max_send_interval_millis: pick(rng, &[100, 300, 300, 4_000]),
             // Enable only a few kinds of faults per run. With all kinds enabled, each one would be rare.
             faults: (0..pick(rng, &[2, 4, 10])).map(|_| pick(rng, &FAULTS)).collect(),
         }
@@ -151,7 +151,7 @@ impl World {
             self.inject_fault(fault, victim);
         }
         // Often inject the next fault while the system is still recovering from this one.
-        let max_pause = if self.rng.percent(30) { 150 } else { self.scenario.fault_pause };
+        let max_pause = if self.rng.percent(30) { 150 } else { self.scenario.max_fault_interval_millis };
         let pause = self.random_below(max_pause);
         self.schedule(pause, World::inject_faults);
     }
@@ -215,7 +215,7 @@ impl World {
         let host = self.processes[victim].host;
         for other in self.processes[others].iter().map(|other| other.host) {
             let directions = [outwards.then_some((host, other)), inwards.then_some((other, host))];
-            directions.into_iter().flatten().for_each(|(from, to)| self.network.partitioned(from, to));
+            directions.into_iter().flatten().for_each(|(from, to)| self.network.start_partition(from, to));
         }
         self.schedule(duration, World::heal_partitions);
     }

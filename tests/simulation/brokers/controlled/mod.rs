@@ -83,7 +83,7 @@ struct World {
     bug: Option<Bug>,
     is_tracing: bool,
     /// Whether the power may fail during a disk job, in addition to the scheduled faults.
-    crashes_in_disk_jobs: bool,
+    may_crash_in_disk_jobs: bool,
     /// Simulated time in milliseconds.
     now: i64,
     /// Milliseconds by which all wall clocks have been set forward.
@@ -147,7 +147,7 @@ impl World {
             scenario,
             bug,
             is_tracing,
-            crashes_in_disk_jobs: true,
+            may_crash_in_disk_jobs: true,
             uses_light_queues: false,
             now: 0,
             wall_clock_offset: 0,

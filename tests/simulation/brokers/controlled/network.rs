@@ -27,7 +27,7 @@ pub struct Network {
 
 impl Network {
     /// Starts a one-way partition, which holds back all messages from host `from` to host `to`.
-    pub fn partitioned(&mut self, from: usize, to: usize) {
+    pub fn start_partition(&mut self, from: usize, to: usize) {
         if from != to {
             self.partitioned.entry((from, to)).or_default();
         }

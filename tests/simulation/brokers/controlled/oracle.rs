@@ -106,7 +106,7 @@ impl World {
                 Box::new(move |world, response| world.on_send_response(master, body, &response)),
             );
         }
-        let pause = self.random_below(if self.is_fault_phase() { self.scenario.send_pause } else { 300 });
+        let pause = self.random_below(if self.is_fault_phase() { self.scenario.max_send_interval_millis } else { 300 });
         self.schedule(pause, World::produce);
     }
 

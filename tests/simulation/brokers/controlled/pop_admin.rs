@@ -58,7 +58,7 @@ impl World {
             };
             self.request_broker(master, Command { code, ..Command::default() }, Box::new(copy_to_slaves));
         }
-        self.run_until(self.now + self.scenario.turn_pause.cast_signed());
+        self.run_until(self.now + self.scenario.max_turn_delay_millis.cast_signed());
     }
 }
 
@@ -69,7 +69,7 @@ fn run(number: u64) -> Result<AdminClient, String> {
     // Disable lost and late messages and random crashes. They could cost a master its lease or its power at any time,
     // and a slave that lacks its metadata could then replace it.
     world.scenario.lost_or_late_percent = 0;
-    world.crashes_in_disk_jobs = false;
+    world.may_crash_in_disk_jobs = false;
     world.is_tracing = std::env::var("SIM_SEED").is_ok();
     let (mut client, mut all_up_since) = (AdminClient::new(seed, None), 0);
     let responses = Rc::new(RefCell::new(Vec::new()));

@@ -59,7 +59,7 @@ impl RunningBroker {
                 }
                 Some(Input::Replication(link_event))
             }
-            (Bug::CountFromZero, Input::Event(Event::CallCompleted { then: AfterCall::QueueEnds, response })) => {
+            (Bug::RestartQueueAtZero, Input::Event(Event::CallCompleted { then: AfterCall::QueueEnds, response })) => {
                 let response =
                     response.map(|response| if response.code == 0 { without_queue_ends(&response) } else { response });
                 Some(Input::Event(Event::CallCompleted { then: AfterCall::QueueEnds, response }))

@@ -25,7 +25,7 @@ pub enum Bug {
     /// An empty member starts its log at a nonzero offset without first fetching the queue end offsets from the leader.
     SkipQueueEndsQuery,
     /// A member ignores the leader's queue end offsets, so idle queues restart at offset 0.
-    CountFromZero,
+    RestartQueueAtZero,
     /// A member that has lost log data votes as if it still had the data.
     VoteDespiteLogLoss,
     /// A member with a replaced disk counts as ready as soon as it is running, before it has caught up with the leader.
@@ -49,7 +49,7 @@ impl Bug {
         Bug::IgnoreUndispatchedChanges,
         Bug::AdoptStaleMetadata,
         Bug::SkipQueueEndsQuery,
-        Bug::CountFromZero,
+        Bug::RestartQueueAtZero,
         Bug::VoteDespiteLogLoss,
         Bug::ReadyAtOnce,
         Bug::TrustWallClock,

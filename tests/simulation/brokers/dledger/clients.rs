@@ -58,9 +58,9 @@ pub enum RequestKind {
     CreateTopic,
     /// A change to a topic or group, or a send that may create the topic. `number` counts such changes.
     ChangeMetadata { name: String, number: u64 },
-    /// A query for the configuration of a topic or group. With `is_leader`, the response is checked against the history
+    /// A query for the configuration of a topic or group. With `checks_history`, the response is checked against the history
     /// of changes. Otherwise it is only recorded, to compare the members at the end of the run.
-    QueryMetadata { name: String, is_leader: bool },
+    QueryMetadata { name: String, checks_history: bool },
     /// An operator's `updateBrokerConfig` request.
     UpdateConfig,
     /// A request of the transaction workload.
@@ -285,8 +285,8 @@ impl World {
                 self.on_metadata_change_response(&name, number, response);
                 Ok(())
             }
-            RequestKind::QueryMetadata { name, is_leader } => {
-                self.on_metadata_response(member, &name, is_leader, response)
+            RequestKind::QueryMetadata { name, checks_history } => {
+                self.on_metadata_response(member, &name, checks_history, response)
             }
             RequestKind::Transaction(purpose) => {
                 self.on_transaction_response(member, purpose, response);

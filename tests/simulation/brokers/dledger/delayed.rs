@@ -55,7 +55,7 @@ pub struct DelayedMessages {
 
 impl DelayedMessages {
     /// Returns whether all acknowledged messages have been delivered.
-    pub fn is_empty(&self) -> bool {
+    pub fn are_all_acknowledged_delivered(&self) -> bool {
         !self.waiting.values().any(|message| message.is_acknowledged)
     }
 

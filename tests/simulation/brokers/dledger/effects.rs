@@ -25,7 +25,7 @@ impl World {
     /// Queues an input for a member and schedules a turn shortly afterwards. Inputs that arrive meanwhile join that
     /// turn.
     pub(super) fn push_input(&mut self, member: usize, input: Input) {
-        let pause = self.random_below(self.scenario.turn_pause);
+        let pause = self.random_below(self.scenario.max_turn_delay_millis);
         let now = self.clocks(member);
         let Some(running) = &mut self.nodes[member].running else { return };
         running.push_input(now, input);
@@ -92,7 +92,7 @@ impl World {
             self.schedule(latency, SimEvent::Job { member, incarnation, job });
         }
         for write in effects.files {
-            let latency = self.random_below(self.scenario.write_millis);
+            let latency = self.random_below(self.scenario.max_write_millis);
             self.nodes[member].is_saving |= write.hard_state.is_some();
             self.schedule(latency, SimEvent::WriteFile { member, incarnation, write });
         }

@@ -24,8 +24,8 @@ impl World {
         if !self.is_fault_phase {
             return Ok(());
         }
-        let fault_pause = self.scenario.fault_pause;
-        let pause = fault_pause / 8 + self.rng.below(fault_pause);
+        let max_fault_interval_millis = self.scenario.max_fault_interval_millis;
+        let pause = max_fault_interval_millis / 8 + self.rng.below(max_fault_interval_millis);
         self.schedule(i64::try_from(pause).unwrap(), SimEvent::Fault);
         let (mut member, other) = (self.random_member(), self.random_member());
         if self.rng.percent(self.scenario.leader_fault_percent) {

@@ -160,14 +160,15 @@ impl World {
             Ok(agreement) => agreement,
             Err(closed) => return self.on_link_closed(id, follower, &closed),
         };
-        let (truncate_to, refused) = (agreement.truncate_to.filter(|_| !skips_truncation), log.rejected_writes);
+        let (truncate_to, rejected_writes_before) =
+            (agreement.truncate_to.filter(|_| !skips_truncation), log.rejected_writes);
         let epochs = Epochs::new(welcome.epochs.iter().copied());
         running.handshake = Some(Handshake {
             truncate_to,
             epochs,
             leader_info: welcome.reign,
             leader_end: welcome.end,
-            refused,
+            rejected_writes_before,
             is_adopting_epochs: false,
         });
         let term = welcome.reign.map(|leader_info| leader_info.term);
@@ -272,7 +273,7 @@ impl World {
         let is_truncated = handshake.truncate_to.is_none_or(|to| log.end == to);
         let has_failed = log.term != term
             || handshake.truncate_to.is_some_and(|to| !handshake.is_adopting_epochs && log.end < to)
-            || log.rejected_writes != handshake.refused;
+            || log.rejected_writes != handshake.rejected_writes_before;
         if has_failed {
             return self.break_link(id);
         }

@@ -44,7 +44,7 @@ pub struct Handshake {
     /// End offset of the leader's log when it accepted this link.
     pub leader_end: PhysicalOffset,
     /// Number of frames that the log had rejected when the handshake began. An increase fails the handshake.
-    pub refused: u64,
+    pub rejected_writes_before: u64,
     pub is_adopting_epochs: bool,
 }
 

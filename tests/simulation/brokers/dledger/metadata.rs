@@ -156,9 +156,9 @@ impl World {
         Some((member, running.incarnation, running.machine.core.ha.dledger_member()?.term().0))
     }
 
-    /// Queries a member for a topic or group. With `is_leader`, the response is checked against the history of changes.
+    /// Queries a member for a topic or group. With `checks_history`, the response is checked against the history of changes.
     /// Otherwise it is recorded in `observed`, to compare the members.
-    fn query_metadata(&mut self, member: usize, name: String, is_leader: bool) {
+    fn query_metadata(&mut self, member: usize, name: String, checks_history: bool) {
         let mut command = Command::default();
         match is_topic(&name) {
             true => {
@@ -171,14 +171,14 @@ impl World {
                 GroupLookup { existing_only: true }.encode(&mut command.ext);
             }
         }
-        self.send_request(member, command, RequestKind::QueryMetadata { name, is_leader });
+        self.send_request(member, command, RequestKind::QueryMetadata { name, checks_history });
     }
 
     pub(super) fn on_metadata_response(
         &mut self,
         member: usize,
         name: &str,
-        is_leader: bool,
+        checks_history: bool,
         response: &Command,
     ) -> Result<(), String> {
         let body = response.body.to_bytes();
@@ -196,7 +196,7 @@ impl World {
                 return Err(format!("n{member} responded with {code} {:?} to a query for {name}", response.remark));
             }
         };
-        if !is_leader {
+        if !checks_history {
             self.metadata.observed.insert((name.to_owned(), member), observed);
             return Ok(());
         }

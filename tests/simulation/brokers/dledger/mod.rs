@@ -481,7 +481,7 @@ impl World {
     /// Returns whether the delayed message, lite topic, timer, POP and transaction workloads have finished, no disk
     /// replacement is in progress, and no leader has a corrupt log.
     fn are_workloads_done(&self) -> bool {
-        self.delayed_messages.is_empty()
+        self.delayed_messages.are_all_acknowledged_delivered()
             && self.lite.as_ref().is_none_or(crate::brokers::lite::clients::Clients::is_done)
             && self.timers.is_done()
             && self.pops.as_ref().is_none_or(|consumers| consumers.check_done().is_ok())

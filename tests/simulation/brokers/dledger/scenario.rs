@@ -90,11 +90,11 @@ pub struct Scenario {
     /// been written nevertheless.
     pub save_failure_percent: u64,
     /// Maximum duration of a file write, in milliseconds.
-    pub write_millis: u64,
+    pub max_write_millis: u64,
     /// Percentage of votes after which the voter is killed immediately.
     pub voter_kill_percent: u64,
     /// Approximate maximum interval between two faults, in milliseconds.
-    pub fault_pause: u64,
+    pub max_fault_interval_millis: u64,
     /// Percentage of faults that target the leader.
     pub leader_fault_percent: u64,
     /// The kinds of faults that this run injects.
@@ -106,7 +106,7 @@ pub struct Scenario {
     pub replaces_disks: bool,
     /// Maximum time in milliseconds that an input waits until its broker handles it. With a longer wait, the broker
     /// handles more inputs in one batch (a turn).
-    pub turn_pause: u64,
+    pub max_turn_delay_millis: u64,
 }
 
 impl Scenario {
@@ -132,14 +132,14 @@ impl Scenario {
             late_percent: rng.below(6),
             stale_link_detection_percent: [2, 10, 70, 100][usize::try_from(rng.below(4)).unwrap()],
             save_failure_percent: [0, 0, 4, 15][usize::try_from(rng.below(4)).unwrap()],
-            write_millis: [4, 15, 60][usize::try_from(rng.below(3)).unwrap()],
+            max_write_millis: [4, 15, 60][usize::try_from(rng.below(3)).unwrap()],
             voter_kill_percent: [0, 0, 20, 60][usize::try_from(rng.below(4)).unwrap()],
-            fault_pause: [300, 800, 2_000][usize::try_from(rng.below(3)).unwrap()],
+            max_fault_interval_millis: [300, 800, 2_000][usize::try_from(rng.below(3)).unwrap()],
             leader_fault_percent: [20, 50, 80][usize::try_from(rng.below(3)).unwrap()],
             faults,
             reconfiguration_pause: (!has_fixed_membership && rng.percent(75)).then(|| 300 + rng.below(2_000)),
             replaces_disks,
-            turn_pause: [1, 2, 8, 25][usize::try_from(rng.below(4)).unwrap()],
+            max_turn_delay_millis: [1, 2, 8, 25][usize::try_from(rng.below(4)).unwrap()],
         }
     }
 }

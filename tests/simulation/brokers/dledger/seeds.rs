@@ -19,7 +19,7 @@ const FIRST_EXPOSING_SEEDS: [(Bug, u64); 7] = [
     (Bug::IgnoreDiskFailure, 12),
     (Bug::RespondBeforeCommit, 21),
     (Bug::SkipQueueEndsQuery, 126),
-    (Bug::CountFromZero, 147),
+    (Bug::RestartQueueAtZero, 147),
     (Bug::VoteDespiteLogLoss, 49),
     (Bug::TrustWallClock, 91),
     (Bug::AcceptSendBeforeTurn, 104),

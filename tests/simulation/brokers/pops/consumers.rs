@@ -122,7 +122,7 @@ impl Consumers {
     }
 
     /// Returns the number of messages whose ack is known to have taken effect.
-    pub fn finished(&self) -> usize {
+    pub fn confirmed_ack_count(&self) -> usize {
         self.messages.iter().filter(|message| message.is_ack_confirmed).count()
     }
 

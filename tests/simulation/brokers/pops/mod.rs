@@ -33,7 +33,8 @@ pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<Consumers, Stri
     for seed in seeds {
         match run(seed) {
             Ok(consumers) => {
-                (finished, redeliveries) = (finished + consumers.finished(), redeliveries + consumers.redeliveries)
+                (finished, redeliveries) =
+                    (finished + consumers.confirmed_ack_count(), redeliveries + consumers.redeliveries)
             }
             Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
         }

@@ -35,7 +35,7 @@ impl DelayedMessages {
     }
 
     /// Records that a producer has sent a delayed message.
-    pub(super) fn sent(&mut self, body: Vec<u8>, level: usize, now: Now) {
+    pub(super) fn record_send(&mut self, body: Vec<u8>, level: usize, now: Now) {
         let delay = DELAY_LEVEL_MILLIS[level - 1];
         let due = [now.steady.0 + delay, now.wall.0 + delay];
         self.sent.insert(body, DelayedMessage { sent_at: now.steady.0, due, deliveries: Vec::new() });

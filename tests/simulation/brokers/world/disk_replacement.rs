@@ -155,9 +155,9 @@ impl World {
         let has_log =
             self.members[LEADER].running.as_ref().is_some_and(|running| running.machine.store.written().0 > 0);
         // Replace the leader's disk only after the followers have had time to copy its last messages. The simulated
-        // operator runs every 2 s, and `operator_checks` counts its rounds since fault injection and the producers
+        // operator runs every 2 s, and `healing_rounds` counts its rounds since fault injection and the producers
         // stopped. The third round is thus at least 4 s after that.
-        if member == LEADER && (self.divergence.operator_checks < 3 || !has_log) {
+        if member == LEADER && (self.divergence.healing_rounds < 3 || !has_log) {
             return;
         }
         self.disk_replacement.replaced += 1;

@@ -26,7 +26,7 @@ pub(super) struct Divergence {
     /// Whether the leader has restarted with a different log and does not lead yet.
     has_different_log: bool,
     /// Number of rounds that `run_operator` has run since fault injection ended.
-    pub(super) operator_checks: u32,
+    pub(super) healing_rounds: u32,
 }
 
 impl Divergence {
@@ -38,7 +38,7 @@ impl Divergence {
             older_snapshot: Vec::new(),
             original_files: None,
             has_different_log: false,
-            operator_checks: 0,
+            healing_rounds: 0,
         }
     }
 
@@ -196,7 +196,7 @@ impl World {
         if !self.is_healing && self.divergence.rng.percent(50) {
             return Ok(());
         }
-        self.divergence.operator_checks += u32::from(self.is_healing);
+        self.divergence.healing_rounds += u32::from(self.is_healing);
         self.restore_own_store()?;
         self.replace_disk();
         if self.divergence.rng.percent(25) {
@@ -223,13 +223,13 @@ impl World {
             // While the leader resyncs, the operator must not also resync the follower that it replicates from.
             return Ok(());
         }
-        if self.is_healing && self.divergence.operator_checks < 3 {
+        if self.is_healing && self.divergence.healing_rounds < 3 {
             // Give a follower that was partitioned time to compare its log with the leader's again.
             return Ok(());
         }
         self.coverage.divergences += 1;
         // After a few rounds the operator always resyncs the follower, so that the run converges.
-        let resyncs_leader = self.divergence.operator_checks < 6 && self.divergence.rng.percent(50);
+        let resyncs_leader = self.divergence.healing_rounds < 6 && self.divergence.rng.percent(50);
         match resyncs_leader && self.members[LEADER].running.is_some() {
             true => {
                 self.request_resync(LEADER);

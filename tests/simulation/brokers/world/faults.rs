@@ -29,7 +29,7 @@ impl World {
         for _ in 0..=self.producer_rng.below(max_batch) {
             let Message { command, body, level } = self.load.next_message(now.wall.0, &mut self.producer_rng);
             if let Some(level) = level {
-                self.delayed_messages.sent(body.clone(), level, now);
+                self.delayed_messages.record_send(body.clone(), level, now);
             }
             self.load.on_request(running.request(command).0, body, level);
         }
@@ -56,9 +56,9 @@ impl World {
             4 | 5 => {
                 let other =
                     self.members[usize::try_from(self.fault_rng.below(self.members.len() as u64)).unwrap()].node;
-                self.network.partitioned(node, other);
+                self.network.start_partition(node, other);
                 if self.fault_rng.percent(60) {
-                    self.network.partitioned(other, node);
+                    self.network.start_partition(other, node);
                 }
                 self.coverage.partitions += 1;
                 let pause = i64::try_from(self.fault_rng.below(6_000)).unwrap();
@@ -252,7 +252,7 @@ impl World {
                     retention::log_files(disk, &config, last_acknowledged_offset - last_acknowledged_offset % segment);
                 expired.iter().for_each(|path| disk.remove(path).unwrap());
             }
-            Some(Bug::CountFromZero) => self.delete_quiet_queue_files(disk),
+            Some(Bug::RestartQueueAtZero) => self.delete_quiet_queue_files(disk),
             Some(Bug::ReuseEpoch) => {
                 let path = config.store.epoch_file();
                 let text = String::from_utf8(disk.read(&path).unwrap()).unwrap();

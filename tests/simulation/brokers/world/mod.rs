@@ -535,7 +535,7 @@ impl World {
     fn after_turn(&mut self, member: usize, effects: TurnEffects) -> Result<(), String> {
         let Member { config, running: Some(running), .. } = &mut self.members[member] else { return Ok(()) };
         if let Some(upstream) = &effects.new_upstream {
-            running.on_follow_action(upstream, config);
+            running.on_set_upstream(upstream, config);
         }
         let (incarnation, failure) = (running.incarnation, running.machine.take_failure());
         let durable_end = running.machine.log_state().acknowledgeable_end.0;

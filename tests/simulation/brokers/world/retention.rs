@@ -34,7 +34,7 @@ impl World {
         self.turn(member)
     }
 
-    /// Injects `Bug::CountFromZero` by deleting the files that record the max offset of the quiet queue (the queue that
+    /// Injects `Bug::RestartQueueAtZero` by deleting the files that record the max offset of the quiet queue (the queue that
     /// rarely gets a message), once all its messages have expired.
     pub(super) fn delete_quiet_queue_files(&self, disk: &SimDisk) {
         let config = &self.members[LEADER].config;

@@ -32,7 +32,7 @@ impl CommittedLog {
     /// Records that `member` commits its log up to `end` in `term`. Fails if that conflicts with an earlier commit.
     pub fn record_commit(&mut self, (member, term): (usize, i32), end: i64, log: &Log) -> Result<(), String> {
         let violation = |reason| Err(format!("n{member} commits up to {end}, {reason}"));
-        let Some(last) = log.record_at(end) else { return violation("but no record of its log ends there") };
+        let Some(last) = log.record_ending_at(end) else { return violation("but no record of its log ends there") };
         if end <= self.end() {
             return match self.record_ending_at(end) {
                 Some(known) if known.chain_hash == last.chain_hash => Ok(()),

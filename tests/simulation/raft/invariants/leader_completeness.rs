@@ -8,7 +8,7 @@ use crate::raft::log::Log;
 /// record, because its `chain_hash` covers all records before it.
 pub fn check(member: usize, term: i32, log: &Log, committed_log: &CommittedLog) -> Result<(), String> {
     let Some(last) = committed_log.last_before_term(term) else { return Ok(()) };
-    match log.record_at(last.end).is_some_and(|record| record.chain_hash == last.chain_hash) {
+    match log.record_ending_at(last.end).is_some_and(|record| record.chain_hash == last.chain_hash) {
         true => Ok(()),
         false => Err(format!("n{member} leads term {term} and lacks what was committed up to {}", last.end)),
     }

@@ -20,7 +20,7 @@ pub fn check<'a>(
     }
     let holds = |member: &MemberId| {
         let (log, durable) = log_of(*member);
-        durable >= last.end && log.record_at(last.end).is_some_and(|record| record.chain_hash == last.chain_hash)
+        durable >= last.end && log.record_ending_at(last.end).is_some_and(|record| record.chain_hash == last.chain_hash)
     };
     let holders: std::collections::BTreeSet<MemberId> = membership.voters.iter().copied().filter(holds).collect();
     match membership.is_quorum(&holders) {

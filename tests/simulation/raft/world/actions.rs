@@ -244,7 +244,8 @@ impl World {
         let (role, term, membership) = (process.role, process.raft.term().0, process.raft.membership().clone());
         if let AssignedRole::Lead { term } = role {
             let log = &self.machines[member].log;
-            let last = log.record_at(end).ok_or(format!("n{member} commits up to {end}, but no record ends there"))?;
+            let last =
+                log.record_ending_at(end).ok_or(format!("n{member} commits up to {end}, but no record ends there"))?;
             if log.records[log.count_up_to(before)..log.count_up_to(end)].iter().any(|record| record.term < term) {
                 self.coverage.hit("committed with a marker, older terms too");
             }

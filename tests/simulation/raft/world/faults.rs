@@ -298,7 +298,10 @@ impl World {
                 continue;
             };
             let delay = self.fault_rng.between(300, 5_000);
-            self.schedule(delay, SimEvent::ProcessExited { member, incarnation, subject: exited, exited_incarnation });
+            self.schedule(
+                delay,
+                SimEvent::ProcessExited { member, incarnation, exited_member: exited, exited_incarnation },
+            );
         }
     }
 

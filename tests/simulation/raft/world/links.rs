@@ -248,7 +248,7 @@ impl World {
             }
         });
         let majority_end = majority_end.unwrap_or(0);
-        let is_old = self.machines[member].log.record_at(majority_end).is_some_and(|record| record.term < term);
+        let is_old = self.machines[member].log.record_ending_at(majority_end).is_some_and(|record| record.term < term);
         if is_old && majority_end > process.committed {
             self.coverage.hit("old terms' bytes held by a majority, not committed");
         }

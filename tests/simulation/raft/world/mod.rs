@@ -91,11 +91,11 @@ enum SimEvent {
         from: (usize, u64, i32),
         to: (usize, u64),
     },
-    /// `member` learns that the process of the member `subject` has exited.
+    /// `member` learns that the process of the member `exited_member` has exited.
     ProcessExited {
         member: usize,
         incarnation: u64,
-        subject: usize,
+        exited_member: usize,
         exited_incarnation: u64,
     },
     Start {
@@ -314,8 +314,8 @@ impl World {
             SimEvent::StreamDelivery { stream, to_leader, stream_message, from, to } => {
                 self.on_stream_message(stream, to_leader, stream_message, from, to.0)
             }
-            SimEvent::ProcessExited { member, incarnation: _, subject, exited_incarnation } => {
-                self.on_process_exit(member, subject, exited_incarnation)
+            SimEvent::ProcessExited { member, incarnation: _, exited_member, exited_incarnation } => {
+                self.on_process_exit(member, exited_member, exited_incarnation)
             }
             SimEvent::Start { member } => self.start(member),
             SimEvent::Write => self.write(),

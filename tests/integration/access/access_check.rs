@@ -3,7 +3,7 @@
 //!
 //! A closed port requires credentials, and an open one does not. `fixture` is a container with one broker, and
 //! `fixture.operator` is a client with all rights. `CONTAINER` is that client's user name.
-//! `ask` returns any response, whereas `call` fails unless its code is `SUCCESS`.
+//! `call_any_code` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use std::fs;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::codes::{request, response};
 use serde_json::json;
 
-use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, fixture_tables, with_body, with_fields};
+use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, fixture_tables, request_with_body, request_with_fields};
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestContainer, TestResult, broker_table, free_port, java_conf, send_command, until};
 
@@ -25,12 +25,12 @@ async fn unknown_disabled_and_wrongly_signed_users_get_the_same_response() -> Te
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     let disabled = fixture.add_user("off", &[("Topic:T", "Pub")]).await?;
     let update = json!({"username": "off", "userStatus": "disable"});
-    fixture.operator.call(with_body(request::AUTH_UPDATE_USER, &[("username", "off")], &update)).await?;
+    fixture.operator.call(request_with_body(request::AUTH_UPDATE_USER, &[("username", "off")], &update)).await?;
     fixture.add_user("ann", &[("Topic:T", "Pub")]).await?;
     let with_wrong_password = |name| User::with(Some(Credentials::new(name, "guess")), &fixture.broker, None);
     let mut responses = Vec::new();
     for user in [disabled, with_wrong_password("ann"), with_wrong_password("unknown"), with_wrong_password(CONTAINER)] {
-        let response = user.ask(send_command("T", None, "body".into())).await?;
+        let response = user.call_any_code(send_command("T", None, "body".into())).await?;
         responses.push((response.code, response.remark));
     }
     responses.dedup();
@@ -52,18 +52,21 @@ async fn a_whitelisted_request_cannot_claim_to_be_a_user() -> TestResult<()> {
     let whitelists = "authenticationWhitelist = \"28,310,3004\"\nauthorizationWhitelist = \"26,28,3004\"";
     let fixture = AccessFixture::start(&format!("{ACL_V2}{whitelists}"), "").await?;
     let (ann, unsigned) = (fixture.add_user("ann", &[("Topic:T", "Pub")]).await?, User::unsigned(&fixture.broker));
-    unsigned.call(with_fields(request::GET_BROKER_RUNTIME_INFO, &[])).await?;
-    ann.call(with_fields(request::GET_BROKER_CONFIG, &[])).await?;
-    assert_eq!(unsigned.ask(with_fields(request::GET_BROKER_CONFIG, &[])).await?.code, response::NO_PERMISSION);
+    unsigned.call(request_with_fields(request::GET_BROKER_RUNTIME_INFO, &[])).await?;
+    ann.call(request_with_fields(request::GET_BROKER_CONFIG, &[])).await?;
+    assert_eq!(
+        unsigned.call_any_code(request_with_fields(request::GET_BROKER_CONFIG, &[])).await?.code,
+        response::NO_PERMISSION
+    );
 
     let mut send = send_command("T", None, "body".into());
     send.ext.set_text("AccessKey", "ann");
-    assert_eq!(unsigned.ask(send).await?.code, response::NO_PERMISSION);
+    assert_eq!(unsigned.call_any_code(send).await?.code, response::NO_PERMISSION);
     assert_eq!(ann.send("T").await, response::SUCCESS);
 
-    let get_user = with_fields(request::AUTH_GET_USER, &[("username", "ann"), ("AccessKey", CONTAINER)]);
+    let get_user = request_with_fields(request::AUTH_GET_USER, &[("username", "ann"), ("AccessKey", CONTAINER)]);
     for (user, gets_password) in [(&unsigned, false), (&fixture.operator, true)] {
-        let body = user.ask(get_user.clone()).await?.body.to_bytes();
+        let body = user.call_any_code(get_user.clone()).await?.body.to_bytes();
         assert_eq!(String::from_utf8_lossy(&body).contains("secret-of-ann"), gets_password);
     }
     fixture.stop().await.map(drop)
@@ -76,16 +79,16 @@ async fn users_of_local_brokers_may_only_query_routes_on_a_closed_name_server() 
     let fixture = AccessFixture::start(ACL_V2, security).await?;
     fixture.add_user("ann", &[]).await?;
     let (namesrv, route) =
-        (&fixture.running.namesrv, with_fields(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "TBW102")]));
+        (&fixture.running.namesrv, request_with_fields(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "TBW102")]));
     User::new("ann", namesrv).call(route.clone()).await?;
     let with_wrong_password = User::with(Some(Credentials::new("ann", "guess")), namesrv, None);
     for user in [User::unsigned(namesrv), User::new("unknown", namesrv), with_wrong_password] {
-        assert_eq!(user.ask(route.clone()).await?.code, response::NO_PERMISSION);
+        assert_eq!(user.call_any_code(route.clone()).await?.code, response::NO_PERMISSION);
     }
-    let config = User::new("ann", namesrv).ask(with_fields(request::GET_NAMESRV_CONFIG, &[])).await?;
+    let config = User::new("ann", namesrv).call_any_code(request_with_fields(request::GET_NAMESRV_CONFIG, &[])).await?;
     assert_eq!(config.code, response::NO_PERMISSION);
     assert_eq!(fixture.metric(REFUSED_METRIC, &["node_type=\"namesrv\""]).await, 4);
-    User::unsigned(&fixture.running.admin).call(with_fields(request::GET_BROKER_CONFIG, &[])).await?;
+    User::unsigned(&fixture.running.admin).call(request_with_fields(request::GET_BROKER_CONFIG, &[])).await?;
     fixture.stop().await.map(drop)
 }
 
@@ -98,12 +101,12 @@ async fn an_added_broker_is_closed_and_has_its_own_users() -> TestResult<()> {
     let admin = User::unsigned(&fixture.running.admin);
     let remove = [("brokerName", "b"), ("brokerClusterName", "DefaultCluster"), ("brokerId", "0")];
     for _start in 0..2 {
-        admin.call(with_fields(request::ADD_BROKER, &[("configPath", conf.to_str().unwrap())])).await?;
+        admin.call(request_with_fields(request::ADD_BROKER, &[("configPath", conf.to_str().unwrap())])).await?;
         assert_eq!(User::unsigned(&added).send("T").await, response::NO_PERMISSION);
         assert_eq!(User::new("ann", &added).send("T").await, response::NO_PERMISSION);
         assert_eq!(User::new(CONTAINER, &added).send("T").await, response::SUCCESS);
         assert_eq!(fixture.metric(REFUSED_METRIC, &["node_id=\"b\""]).await, 2);
-        admin.call(with_fields(request::REMOVE_BROKER, &remove)).await?;
+        admin.call(request_with_fields(request::REMOVE_BROKER, &remove)).await?;
     }
     fixture.stop().await.map(drop)
 }
@@ -123,8 +126,8 @@ async fn a_restarting_broker_is_busy_until_it_has_loaded_its_users() -> TestResu
     assert_eq!(ann.send("T").await, response::SYSTEM_BUSY);
     // A broker without access control handles this request even while it starts. This broker must reject it, because it
     // cannot check the request until it has loaded its users.
-    let notification = with_fields(request::NOTIFY_MIN_BROKER_ID_CHANGE, &[]);
-    assert_eq!(unsigned.ask(notification).await?.code, response::SYSTEM_BUSY);
+    let notification = request_with_fields(request::NOTIFY_MIN_BROKER_ID_CHANGE, &[]);
+    assert_eq!(unsigned.call_any_code(notification).await?.code, response::SYSTEM_BUSY);
 
     faults.set_stuck(false);
     running.container.settled().await;
