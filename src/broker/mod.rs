@@ -4,7 +4,7 @@
 //! routes it to a handler. The handler updates the state and returns actions, which the actor carries out. The results
 //! of reads and I/O jobs return to the actor as further events.
 //!
-//! **Features** own their state and do not depend on each other:
+//! **Features** own their state, and depend on each other only in their handlers:
 //!
 //! ```text
 //! send/          sends, batches, request-reply     pull/       pulls and long polling
@@ -28,22 +28,24 @@
 //! **Wiring modules** connect the features and shared modules: `engine/` holds all state and fixes the order of
 //! processing, `requests/` routes request codes to handlers, and `runtime/` does the I/O.
 //!
-//! Every feature and shared directory has the same shape. `mod.rs` describes it, state modules hold its data and
-//! decisions, and `handler.rs` (or `handler/`) decodes requests and connects the state to the rest of the broker. A
-//! state module returns plain values or effects (requests for side effects, in a type of its own). Only a handler names
-//! [`Action`](engine::action::Action), [`Core`](engine::core::Core) or another feature. `tests/repo/broker_features.rs`
-//! enforces this.
+//! Feature and shared directories follow one pattern. `mod.rs` describes it, state modules hold its data and decisions,
+//! and `handler.rs` (or `handler/`), where there is one, decodes requests and connects the state to the rest of the
+//! broker. A state module returns plain values or effects (requests for side effects, in a type of its own). Only a
+//! handler names [`Action`](engine::action::Action), [`Core`](engine::core::Core) or another feature.
+//! `tests/repo/broker_features.rs` enforces this.
 //!
 //! The actor drains its mailbox into one batch, called a turn: many requests share one write, one fsync and one round
 //! of responses. Pulls and lookups read the store's view in separate tasks and do not pass through the append path.
 //!
 //! Invariants:
 //! - Only the actor task changes the state.
-//! - Every request gets exactly one response, and not before its result is as durable as the flush mode promises.
+//! - Every request that is not one-way gets exactly one response. The response is not sent before the result is as
+//!   durable as the flush mode promises, unless the wait times out or the producer has set `WAIT=false`.
 //! - No message is delivered before the store has confirmed it, that is, made it readable
 //!   (`store/commit_log/flush.rs`).
 //!
-//! A broker does not know about listening ports, the other brokers of the container, or NameServers.
+//! A broker neither binds its ports nor registers with the NameServers. The container does both, and gives the broker
+//! its channels to other brokers (`PeerChannels`).
 
 mod access;
 pub mod admin;

@@ -490,7 +490,7 @@ fn source_from_broker_table(
     Some(source)
 }
 
-/// Resolves `path` relative to the file that contains it.
+/// Resolves `path` relative to the directory of the file at `location`.
 pub(super) fn resolve_relative_to(location: &SourceLocation, path: &str) -> PathBuf {
     match location.file.parent() {
         Some(dir) => dir.join(path),

@@ -318,7 +318,7 @@ pub mod version {
     pub const V3_0_7_SNAPSHOT: i32 = 28;
     /// First version whose consumers include `maxReconsumeTimes` when they send a message back for a retry.
     pub const V3_4_9: i32 = 121;
-    /// The version that every Go client sends.
+    /// The version that the Go remoting client sends.
     pub const V4_5_2: i32 = 317;
     /// Newest version that omits `_UNIQUE_KEY_QUERY` from the content that an ACL signature covers.
     pub const V4_9_3: i32 = 399;
@@ -354,8 +354,8 @@ pub mod version {
 /// The numbers by which a header names the sender's programming language (Java: `LanguageCode`).
 ///
 /// mqcontainer's requests and responses carry [`RUST`](language::RUST), or [`JAVA`](language::JAVA) if the peer is too
-/// old to know that value. A Java broker reads the language of a request only to recognize C++ clients (in
-/// INVOKE_BROKER_TO_RESET_OFFSET) and to print it in connection lists.
+/// old to know that value. A Java broker reads the language of a request to recognize C++ clients (in
+/// INVOKE_BROKER_TO_RESET_OFFSET), and to show it in connection lists and metrics.
 pub mod language {
     /// Java. This is also the default when a header has no language.
     pub const JAVA: u8 = 0;

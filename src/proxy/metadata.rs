@@ -83,8 +83,8 @@ pub(super) async fn message_types(
 }
 
 /// Returns a consumer group's configuration. A cached value is refreshed once it is `max_age` old. The value comes from
-/// a master of `route`, or from any master of the cluster if `route` is `None`. A missing group is created on behalf of
-/// `requester`.
+/// a master of `route`, or, if `route` is `None`, from any known master, preferring those of the Proxy's cluster. A
+/// missing group is created on behalf of `requester` if the broker has `autoCreateSubscriptionGroup`.
 pub(super) async fn group(
     shared: &Shared,
     requester: &Requester,

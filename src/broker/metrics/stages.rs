@@ -62,7 +62,8 @@ impl StageMetrics {
         deadline != 0 && millis(now) >= deadline
     }
 
-    /// Returns the time since the last turn began. More than a few seconds means that the broker's disk is hung.
+    /// Returns the time since the last turn began. Even an idle broker runs a turn every second, so a much longer time
+    /// means that the actor is stalled, typically on disk I/O.
     #[must_use]
     pub fn time_since_last_turn(&self, now: Duration) -> Duration {
         Duration::from_millis(millis(now).saturating_sub(self.turn_started_at.load(Ordering::Relaxed)))

@@ -4,8 +4,9 @@
 //! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. Each check-back copies
 //! the half message, and a *fingerprint* is a hash that all those copies share.
 //!
-//! A request is *parked* (queued for later) in two cases: the table of open transactions is still being loaded, or the
-//! request repeats an earlier commit or rollback whose record may not be in the commit log yet.
+//! A request is *parked* (queued for later) in two cases: the table of open transactions is incomplete (after a role
+//! change, or while a copy of a half message is being appended), or the request repeats an earlier commit or rollback
+//! whose record may not be in the commit log yet.
 
 use std::sync::Arc;
 

@@ -105,7 +105,7 @@ impl MemberSink for Handle {
 }
 
 /// Returns the reason why a member is not ready while its group has no leader, at startup or later. Returns `None` if
-/// there is a leader.
+/// there is a leader, or if `raft_status` is `None`.
 pub(crate) fn no_leader_reason(raft_status: Option<&RaftStatus>) -> Option<Arc<str>> {
     let raft_status = raft_status.filter(|raft_status| raft_status.leader.is_none())?;
     let (role, term) = (crate::container::supervisor::status::raft_role_name(raft_status.role), raft_status.term);

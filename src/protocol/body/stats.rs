@@ -1,4 +1,4 @@
-//! Bodies for broker statistics, key-value tables and HA status (request codes 28, 219, 315, 907).
+//! Bodies for broker statistics, key-value tables and HA status (request codes 28, 103, 219, 315, 907).
 
 use std::collections::BTreeMap;
 

@@ -93,7 +93,8 @@ pub struct Handle<'a> {
     pub pop_time: Millis,
     /// How long the message stays invisible, in milliseconds.
     pub invisible_time: i64,
-    /// The queue of the revive topic that has the checkpoint.
+    /// The queue of the revive topic that has the checkpoint. An ordered pop has `ORDERED_REVIVE_QUEUE` here, which is
+    /// only a marker and names no real queue.
     pub revive_queue: QueueId,
     /// Whether the message is stored in the topic itself or in a retry topic.
     pub source: Source,

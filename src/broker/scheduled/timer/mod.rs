@@ -7,7 +7,8 @@
 //! Invariants:
 //! - A timer is delivered once, even across failovers. Each batch is written between two *progress records*, commit log
 //!   records that say which timers have been delivered before and after the batch. They are replicated with the batch,
-//!   so a new master knows where to resume.
+//!   so a new master knows where to resume. The exception is an acting master, which forwards due timers to other
+//!   masters and writes no progress record, so those timers may be delivered twice.
 //! - A recall that was acknowledged stays in force, and repeating it changes nothing.
 
 pub mod dequeue_state;
