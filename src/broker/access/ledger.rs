@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     /// Returns a copy of the ledger in which `user` was put with the stamp `at`. The tests build users with `user(name,
-    /// password, topics)`, and `describe` prints each as `name:password resources`.
+    /// password, topics)`, and `describe_users` prints each as `name:password resources`.
     fn with_user(ledger: &Ledger, at: i64, user: &User) -> Ledger {
         let mut ledger = ledger.clone();
         ledger.put(Stamp(at), user);

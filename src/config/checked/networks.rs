@@ -17,7 +17,8 @@ pub struct ClientNetworks {
 }
 
 impl ClientNetworks {
-    /// Returns the network of a client at `client` that connected to `port`, or `None` if no rule matches.
+    /// Returns the network of a client at `client` that connected to `port`, or `None` if no rule matches. A rule for
+    /// the port takes precedence over a rule for the client's address.
     #[must_use]
     pub fn network_of(&self, port: u16, client: IpAddr) -> Option<&Arc<str>> {
         let by_port = self.ports.iter().find(|(_, listed)| *listed == port).map(|(name, _)| name);

@@ -4,8 +4,9 @@
 //! A body is first read as standard JSON, which nearly always succeeds. Otherwise it is rewritten once: unquoted keys
 //! are quoted, keys that are objects become strings that contain JSON, and null members are dropped (Java treats them
 //! as absent). If a member occurs twice, the last one wins. Names match in any letter case, and values whose type
-//! differs from the field's are converted as fastjson does (see `lenient`). Strings that standard JSON forbids are
-//! repaired (see `strings`).
+//! differs from the field's are converted as fastjson does (see `lenient`). Non-standard quotes and escapes are
+//! converted (see `strings`). Unescaped control characters and invalid UTF-8 are repaired only in requests
+//! (`from_request`).
 //!
 //! Output has no whitespace, because Go clients parse some bodies as plain text. Number keys are quoted, which all
 //! clients accept. Keys that are objects are written without quotes, which is the only form that Java accepts. The
@@ -59,7 +60,8 @@ pub fn from_java<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
 }
 
 /// Like [`from_java`], but also accepts strings with unescaped control characters or with bytes that are not UTF-8.
-/// Clients send such strings, whereas in a file they indicate corruption.
+/// Clients send such strings, whereas in a file they indicate corruption. A body larger than `REPAIR_BYTES_MAX` (1 MiB)
+/// is read as by `from_java`.
 ///
 /// # Errors
 /// As for [`from_java`].

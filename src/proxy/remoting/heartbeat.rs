@@ -1,7 +1,7 @@
 //! The heartbeat that the Proxy keeps for each remoting client, so that it can be replayed to brokers.
 //!
-//! A heartbeat can be megabytes of JSON, so a large one is decoded on the compute pool. Only its body and the names of
-//! its groups and topics are kept, and they count against a memory budget.
+//! A heartbeat can be megabytes of JSON, so a large one is decoded on the compute pool. Of the decoded data, only the
+//! names of its consumer groups and topics are kept. These names and the undecoded body count against a memory budget.
 
 use std::collections::HashMap;
 use std::sync::Arc;

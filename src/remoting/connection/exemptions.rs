@@ -33,8 +33,8 @@ impl Connection {
         self.shared.transport.request_budget.acquire(overhead_bytes);
     }
 
-    /// Reverses `begin_long_poll`. Call it only once the request no longer counts as in flight. Otherwise the request would
-    /// briefly count against `Limits::inflight_per_connection`.
+    /// Reverses `begin_long_poll`. Call it only once the request no longer counts as in flight. Otherwise the request
+    /// would briefly count against `Limits::inflight_per_connection`.
     pub(in crate::remoting) fn end_long_poll(&self, overhead_bytes: usize) {
         self.shared.exemptions.long_polls.fetch_sub(1, Ordering::SeqCst);
         self.shared.transport.request_budget.release(overhead_bytes);

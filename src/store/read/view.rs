@@ -279,8 +279,9 @@ impl View {
 
     /// Returns the newest records that have the queried key, at most 64.
     ///
-    /// Java returns every record whose key has the same hash. This returns only records that have the key itself. It
-    /// may block, so call it on the I/O pool.
+    /// Java returns every record whose key has the same hash. This method returns only records that have the key
+    /// itself. It applies the limit before it compares the keys, so hash collisions can make the result shorter. It may
+    /// block, so call it on the I/O pool.
     ///
     /// # Errors
     /// The error of a failed read.
@@ -327,8 +328,8 @@ impl View {
         topics
     }
 
-    /// Returns the max offset ("end") of every queue that ever had a message. These offsets account for at least all
-    /// records before the commit log `position` in the result.
+    /// Returns the max offset ("end") of every existing queue that has had a message, even if all its messages have
+    /// expired. These offsets account for at least all records before the commit log `position` in the result.
     #[must_use]
     pub fn queue_ends(&self) -> QueueEnds {
         // Read the position first, so that the offsets cover at least all records before it.

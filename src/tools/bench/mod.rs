@@ -6,13 +6,13 @@
 //!      workers (one per connection to a broker): send | consume ---pipeline---> brokers
 //!                          |      schedule: when the next request is due
 //!                          v
-//!        recorders, one per connection --every second--> progress --> report: table, JSON
+//!  recorders, at least one per broker --every second--> progress --> report: table, JSON
 //!                                        env::ProcessUsage of the server processes
 //! ```
 //!
 //! A worker is a task that owns one connection (called its pipeline) and handles all requests on it. The connection has
-//! a fixed number of slots, each for one request in flight. A recorder collects the counts and latencies of its
-//! workers.
+//! a fixed number of slots, each for one request in flight. A recorder collects the counts and latencies of one or more
+//! workers of the same broker.
 //!
 //! Invariants:
 //! - In an open loop (a fixed request rate), latency is measured from the time a request was due, however long it
@@ -26,8 +26,8 @@
 //! The module `colocated` starts its own brokers. It uses the send and consume workloads to compare brokers that share
 //! a process with brokers that each have their own.
 //!
-//! The modules `schedule`, `interval`, `steady_state`, `message` and `report` do no I/O. This module must not depend on
-//! broker internals, stores or the container.
+//! The modules `schedule`, `interval`, `steady_state`, `message` and `report` do no I/O. Nothing in `bench` may depend
+//! on broker internals, stores or the container.
 
 mod arguments;
 #[doc(hidden)]

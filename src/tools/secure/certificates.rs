@@ -29,7 +29,8 @@ impl Authority {
         Ok((Authority(Issuer::new(params, key)), certificate, key_pem))
     }
 
-    /// Loads an authority that `generate` created. Any other certificate or key yields `Error::ForeignAuthority`.
+    /// Loads an authority that `generate` created. Fails with `Error::ForeignAuthority` if the PEM cannot be parsed,
+    /// the certificate's subject is not `AUTHORITY_NAME`, or the key does not belong to the certificate.
     pub(super) fn load(certificate_pem: &str, key_pem: &str) -> Result<Authority, Error> {
         let key = KeyPair::from_pem(key_pem).map_err(|_| Error::ForeignAuthority)?;
         let (_, pem) =

@@ -368,7 +368,8 @@ impl Stats {
     }
 
     /// Finds a counter by its Java name and key. Returns `None` if the name is unsupported or nothing was counted for
-    /// the key.
+    /// the key. The `BROKER_` counters ignore `key`, and `BROKER_PUT_NUMS` and `BROKER_GET_NUMS` are returned even if
+    /// they have counted nothing.
     #[must_use]
     pub fn find(&self, counter_name: &str, key: &str) -> Option<&WindowedCounter> {
         let topic = || self.topics.get(key).map(|stats| &**stats);

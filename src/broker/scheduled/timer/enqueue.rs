@@ -9,7 +9,8 @@ use crate::store::NewMessage;
 
 /// Moves a message with a delivery time to the timer topic and returns its timer wheel slot, identified by the slot's
 /// start time. Returns `None` and leaves the message unchanged if it has no delivery time or that time has passed. The
-/// same applies to a message that has already waited as a timer and that a consumer is resending.
+/// same applies to a message with a delay level, and to one that has already waited as a timer and that a consumer is
+/// resending.
 ///
 /// A congested slot, one that exceeds its limit of timers, takes no more messages. A recall, which is a message
 /// that cancels another timer, is converted like any timer message. However, a recall is accepted even in a congested

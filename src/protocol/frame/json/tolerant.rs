@@ -1,7 +1,7 @@
-//! Fallback parser that accepts every JSON header that Java accepts. Keys match in any letter case, unknown keys are
-//! skipped, nulls count as absent, numbers may be quoted, field values may be numbers or booleans, and the language may
-//! be a name or a number. A header that is not standard JSON is first rewritten as standard JSON, in the same way as a
-//! request body. No document tree is built; serde_json limits nesting to 128.
+//! Fallback parser for JSON headers, which follows the lenient rules of Java's fastjson. Keys match in any letter case,
+//! unknown keys are skipped, nulls count as absent, numbers may be quoted, field values may be numbers or booleans, and
+//! the language may be a name or a number. A header that is not standard JSON is first rewritten as standard JSON, in
+//! the same way as a request body. No document tree is built; serde_json limits nesting to 128.
 
 use std::fmt;
 

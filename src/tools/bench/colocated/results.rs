@@ -177,8 +177,8 @@ impl Report {
         samples.filter_map(|sample| sample.metrics.get(&BenchMetric::FailedRequests)).sum()
     }
 
-    /// Returns the largest number of brokers that was hosted in every round, and whether a larger number was tried and
-    /// failed.
+    /// Returns the largest number of brokers that was hosted in every round, as were all smaller numbers that were
+    /// tried. Also returns whether a larger number was tried and failed.
     pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
         let samples_of =
             |scenario| self.samples.iter().filter(move |sample| (sample.kind, sample.scenario) == (kind, scenario));

@@ -46,7 +46,8 @@ impl Core {
         Ok(())
     }
 
-    /// Responds to the watches whose tables have changed, and releases the responses that waited for slaves.
+    /// Responds to the watches whose tables have changed or whose deadline has passed, and releases the responses that
+    /// waited for slaves.
     pub(in crate::broker) fn notify_table_watchers(&mut self, actions: &mut Vec<Action>) {
         let current = self.revisions();
         for to in self.responses.slave_sync.take_due_watches(self.context.time.steady, current) {
