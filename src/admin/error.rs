@@ -142,7 +142,8 @@ impl<T> Partial<T> {
     }
 }
 
-/// Like [`split_off_errors`], but fails if every result is an error, so that a total failure is not an empty list.
+/// Like [`split_off_errors`], but fails with the last of `errors` if no result is a success and `errors` is not empty,
+/// so that a total failure is not an empty list.
 pub(super) fn successes_or_error<T>(results: Vec<Result<T, Error>>, errors: &mut Vec<Error>) -> Result<Vec<T>, Error> {
     let values = split_off_errors(results, errors);
     match errors.last() {

@@ -128,7 +128,8 @@ impl AdminClient {
         self.call(broker, command(request::DELETE_SUBSCRIPTIONGROUP, |ext| header.encode(ext))).await.map(drop)
     }
 
-    /// Deletes a group with its consumer offsets and its retry topic from all masters. Its dead letters are kept.
+    /// Deletes a group with its consumer offsets and its retry topic from all masters. Its dead letters are kept. If
+    /// the deletion fails on any master, the retry topic is kept too.
     ///
     /// # Errors
     /// The group does not exist or is built in, or no NameServer responds.

@@ -27,7 +27,7 @@ pub(super) struct BrokerDeclarations {
     file: Arc<Path>,
     /// Location of `brokerConfigPaths`, if it is set.
     config_paths_location: Option<SourceLocation>,
-    /// Whether the file is a Java container's properties file rather than TOML.
+    /// Whether the file is a Java container's properties file rather than TOML, or `java_options` is set.
     is_java_file: bool,
     /// Set if the process was started by one of Java's start commands, such as `mqbroker`.
     java_options: Option<JavaOptions>,

@@ -145,7 +145,8 @@ impl Brokers {
             .any(|(address, until)| *address == master.address && self.clock.monotonic() < *until)
     }
 
-    /// Returns whether the Proxy has called a broker with this name.
+    /// Returns whether the Proxy has called a broker with this name. Once `BROKER_NAMES_MAX` names are recorded, the
+    /// brokers without a call in progress are forgotten.
     pub(super) fn was_contacted(&self, name: &str) -> bool {
         locked(&self.permits).contains_key(name)
     }
@@ -191,8 +192,8 @@ impl Brokers {
         self.record_outcome(master, result.map_err(Error::from).and_then(ensure_success))
     }
 
-    /// Returns `outcome` unchanged. If it shows that the broker is unreachable or no longer the master, marks the
-    /// broker as failed and makes routes refresh sooner.
+    /// Returns `outcome` unchanged. If it is a connection failure, a timeout, or a response code that may mean that the
+    /// broker is no longer the master, marks the broker as failed and makes routes refresh sooner.
     fn record_outcome<T>(&self, master: &Master, outcome: Result<T, Error>) -> Result<T, Error> {
         use response::{NO_PERMISSION, SERVICE_NOT_AVAILABLE, SLAVE_NOT_AVAILABLE};
         let has_failed = matches!(

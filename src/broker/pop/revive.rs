@@ -1,6 +1,7 @@
 //! Copying of in-flight messages. A message is copied to its group's retry topic when its invisible time ends (Java:
 //! `PopReviveService`). If retention is about to delete the message's commit log file before then, the message is
-//! copied to the internal topic `POP_KEPT`.
+//! copied to the internal topic `POP_KEPT`. A message is redelivered from its own queue instead of a retry topic if it
+//! was popped in order, if the broker is an acting master, or if the copy to the retry topic fails.
 //!
 //! A *lease* is the record of one in-flight message, and a *checkpoint* is a set of leases in one queue that share an
 //! invisible time. A *scan* is a store read that runs outside the actor's turn.

@@ -90,7 +90,8 @@ pub struct Transactions {
     checker: Checker,
     checkpoints: Checkpoints,
     record_builder: RecordBuilder,
-    /// Requests that wait until `table` contains every open transaction.
+    /// Requests that wait until `table` contains every open transaction, and repeated commits or rollbacks that wait
+    /// until the first one is in the commit log.
     parked: Vec<Request>,
     recently_ended: RecentlyEnded,
     /// The number of half message copies that are being appended.

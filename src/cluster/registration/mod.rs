@@ -38,9 +38,9 @@ pub struct Registration {
     pub identity: BrokerIdentity,
     /// The broker id to register. For a DLedger member it follows the role and is 0 for the leader.
     pub id: BrokerId,
-    /// The `ip:port` to which clients connect.
+    /// The `host:port` to which clients connect.
     pub address: String,
-    /// The `ip:port` to which slaves connect for replication.
+    /// The `host:port` to which slaves connect for replication.
     pub ha_address: String,
     /// The `host:port` to which the clients of each named network connect (`networks.addresses`).
     pub network_addresses: NetworkAddresses,
@@ -59,7 +59,7 @@ pub struct Registration {
     pub force_register: bool,
     /// The credentials that sign the requests to NameServers.
     pub credentials: Option<Credentials>,
-    /// All topics with their version.
+    /// All topics with their version. In a `RegistrationUpdate` that has `topics`, it holds only the version.
     pub body: RegisterBrokerBody,
 }
 

@@ -9,10 +9,12 @@
 //!
 //! A container is one mqcontainer process, and one connection carries the messages of all groups between two
 //! containers. The roster lists the members that the sender hosts. An envelope is one message with its group, sender
-//! and recipient. A batch holds all envelopes of one round of sending. `GREETING` is a magic number.
+//! and recipient. A batch holds the envelopes that were waiting to be sent, up to `ENVELOPES_MAX` and
+//! `FRAME_BYTES_MAX`. `GREETING` is a magic number.
 //!
 //! The types are defined here because they are sent over the wire; the top-level `raft` module documents the algorithm.
-//! Invariants: `decode(encode(x)) == x`; no input causes a panic or an allocation larger than the input.
+//! Invariants: `decode(encode(x)) == x`; no input causes a panic or an allocation out of proportion to the input's
+//! size.
 
 mod codec;
 mod envelopes;

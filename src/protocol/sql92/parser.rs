@@ -4,9 +4,10 @@
 //! or           and (OR and)*
 //! and          equality (AND equality)*
 //! equality     comparison (= comparison | <> comparison | IS [NOT] NULL)*
-//! comparison   operand (< > <= >= operand | [NOT] (BETWEEN operand AND operand | IN (strings)
-//!                       | CONTAINS | STARTSWITH | ENDSWITH string))*
-//! operand      + operand | - operand | NOT operand | literal | property | ( or )
+//! comparison   operand ((< | > | <= | >=) operand | [NOT] predicate)*
+//! predicate    BETWEEN operand AND operand | IN '(' string (, string)* ')'
+//!              | (CONTAINS | STARTSWITH | ENDSWITH) string
+//! operand      + operand | - operand | NOT operand | literal | property | '(' or ')'
 //! ```
 
 use hashbrown::HashMap;

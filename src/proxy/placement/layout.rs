@@ -68,8 +68,8 @@ impl QueueLayout {
         self.brokers.iter().filter(|(_, entry)| entry.away_since.is_some()).map(|(name, _)| name.as_str())
     }
 
-    /// Returns the broker and queue for `key`. The Java Proxy makes the same choice, so both kinds of Proxy can serve
-    /// one topic.
+    /// Returns the broker and queue for `key`. While no broker is absent, the Java Proxy makes the same choice, so both
+    /// kinds of Proxy can serve one topic.
     pub fn queue_of(&self, key: &str) -> Option<(&str, QueueId)> {
         let total = self.brokers.values().map(|entry| usize::from(entry.queues)).sum();
         let queues = self.brokers.iter().flat_map(|(name, entry)| (0..entry.queues).map(move |id| (name, id)));

@@ -16,7 +16,8 @@ use crate::store::error::Error;
 use crate::store::shared::Shared;
 use crate::store::{Arrival, Event, Store, View};
 
-/// New records accumulate for this long before they are indexed.
+/// New records trigger a step no sooner than this long after the previous step began, so that they are indexed in
+/// batches.
 const INDEXING_DELAY_MILLIS: i64 = 50;
 /// The pause after a step that found the disk full.
 const DISK_FULL_RETRY_MILLIS: i64 = 1_000;
@@ -24,7 +25,8 @@ const DISK_FULL_RETRY_MILLIS: i64 = 1_000;
 /// The store's view of the timer wheel between steps.
 #[derive(Default)]
 pub(in crate::store) struct TimerScheduler {
-    /// Whether the commit log has timer records. No steps run until it has some.
+    /// Whether timers are enabled and the commit log has had timer or progress records since the store was opened. No
+    /// steps run until then.
     is_active: bool,
     /// Whether a step is running. The step holds the wheel meanwhile.
     pub(in crate::store) is_running: bool,

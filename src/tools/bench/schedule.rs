@@ -16,8 +16,8 @@ const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// The schedule of the requests to one broker, shared by that broker's slots.
 ///
-/// Requests are numbered across all brokers and assigned to them round-robin, so a slow broker neither receives fewer
-/// requests nor delays those of other brokers.
+/// Requests are numbered across all brokers and assigned to them round-robin. In an open loop, a slow broker is
+/// therefore not assigned fewer requests, and does not delay those of other brokers.
 #[derive(Debug)]
 pub(super) struct Schedule {
     /// Total requests per second over all brokers; `None` for a closed loop.

@@ -20,7 +20,7 @@ pub(super) fn time(millis: i64) -> String {
     local.map_or_else(|| millis.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
 }
 
-/// Formats a duration in its two largest units.
+/// Formats a duration in its two largest units, or in a single unit if it is shorter than a minute.
 pub(super) fn duration(millis: i64) -> String {
     match millis / 1_000 {
         ..=0 if millis > 0 => format!("{millis}ms"),
