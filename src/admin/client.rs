@@ -179,6 +179,7 @@ impl AdminClient {
     }
 
     /// Sends a query to all NameServers and returns the most complete response: the one for which `size` is largest.
+    /// Responses that arrive more than `NAMESRV_GRACE_PERIOD` after the first are ignored.
     pub(super) async fn query_namesrvs<T: DeserializeOwned>(
         &self,
         command: &Command,

@@ -229,7 +229,8 @@ impl AdminClient {
         Ok(Partial { value: summarize_topic(topic.to_owned(), brokers), errors })
     }
 
-    /// Returns the groups that subscribe to a topic or have consumer offsets in it, sorted by name.
+    /// Returns the groups that subscribe to a topic or have consumer offsets in it, sorted by name. The built-in groups
+    /// are left out.
     ///
     /// # Errors
     /// No NameServer responds, or the topic does not exist.
@@ -429,8 +430,8 @@ impl AdminClient {
         Ok(())
     }
 
-    /// Deletes a topic with its messages from all masters. If the deletion fails on any broker, the route is kept, so
-    /// that a second attempt can find that broker.
+    /// Deletes a topic with its messages from the masters in its route, and then deletes the route. If the deletion
+    /// fails on any broker, the route is kept, so that a second attempt can find that broker.
     ///
     /// # Errors
     /// The topic does not exist, no NameServer responds, or a NameServer does not accept the credentials.

@@ -414,8 +414,9 @@ impl Volume for SystemVolume {
     }
 }
 
-/// The three locks that guard a directory such as a broker's store: a POSIX lock on the directory's lock file (Java
-/// brokers take this one too), an entry in `LOCKED_FILES`, and an `flock` on the directory itself.
+/// The locks that guard a directory such as a broker's store: a POSIX lock on the directory's lock file (Java brokers
+/// take this one too), an entry in `LOCKED_FILES`, and, unless the lock comes from `lock_file_only`, an `flock` on the
+/// directory itself.
 struct SystemLock {
     /// Closing the file releases the POSIX lock. This field must be dropped before the fields below. Otherwise another
     /// thread could lock the file in between, and closing this descriptor would release that thread's lock.

@@ -157,7 +157,8 @@ pub struct LeaderInfo {
 pub struct Report {
     /// The epoch of the frame that the slave acknowledges; 0 in Java's protocol.
     pub epoch: i32,
-    /// The max offset of the slave's commit log.
+    /// The offset up to which the slave has written the master's log. An mqcontainer slave with `SYNC_FLUSH` counts
+    /// only the bytes that it has fsynced.
     pub end: PhysicalOffset,
 }
 

@@ -1,5 +1,5 @@
 //! The options with which a command connects to a cluster. Each setting comes from its flag, else from the environment,
-//! else from the connection file.
+//! else from the connection file. The timeout has only a flag, and host name verification has no environment variable.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -116,7 +116,7 @@ impl ConnectionOptions {
     /// Combines the flags with the environment and the connection file.
     ///
     /// # Errors
-    /// The file cannot be read, or the settings are incomplete.
+    /// The connection file cannot be read or is invalid, the settings are incomplete, or TLS cannot be set up.
     pub fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
         let connection = self.access.resolve(host)?;
         Ok(ConnectionSettings {

@@ -16,8 +16,8 @@ use crate::store::LITE_DELETIONS_QUEUE;
 
 impl ConsumerOffsets {
     /// Adopts the master's offsets. Topic-group pairs that the master has dropped since the last sync are removed.
-    /// Pairs that only this slave has, because consumers committed here while the master was down, are kept. An empty
-    /// table from the master is ignored.
+    /// Pairs that only this slave has, because consumers committed here while the master was down, are kept, except
+    /// those of lite topics. A master's table with neither offsets nor rewind records is ignored.
     ///
     /// A member of a DLedger group instead mirrors its leader's table exactly.
     ///

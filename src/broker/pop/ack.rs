@@ -3,8 +3,8 @@
 //!
 //! A lease (the record of one in-flight message) is looked up by its message, not by its checkpoint as in Java. A
 //! receipt handle therefore stays valid until its delivery ends, even after a change of the invisible time has issued a
-//! newer handle. The exception is a request with `exactHandle`, a field that only mqcontainer has: its handle must have
-//! the lease's current expiry time.
+//! newer handle. The exception is a CHANGE_MESSAGE_INVISIBLETIME request with `exactHandle`, a field that only
+//! mqcontainer has: its handle must have the lease's current expiry time.
 //!
 //! A checkpoint is a set of leases in one queue that share an invisible time. A cursor holds a group's leases in one
 //! queue and its next offset to pop there. `cx` holds the parts of the broker that POP borrows for a call.

@@ -1,8 +1,10 @@
-//! The runtime of a broker: everything that waits for I/O (Java: the thread pools and services of `BrokerController`).
+//! The runtime of a broker: the tasks and I/O around its engine (Java: the thread pools and services of
+//! `BrokerController`).
 //!
-//! `startup.rs` opens the store and starts the actor (`actor/`), the task that owns the broker's state. `handle.rs` is
-//! the only way to reach the actor. `readers.rs` reads the store outside the actor, and `replication_tasks.rs` runs the
-//! connections to other replicas. `inventory.rs` lists topics and clients for the status page.
+//! `startup.rs` opens the store and starts the actor (`actor/`), the task that owns the broker's state. `handle.rs`
+//! passes requests and control messages to the actor. `readers.rs` reads the store outside the actor, and
+//! `replication_tasks.rs` runs the connections to other replicas. `inventory.rs` lists topics and clients for the
+//! status page. Some features run further tasks of their own, such as `broker/ha/slave_sync/task.rs`.
 //!
 //! Invariant: `broker/engine/` decides how each request is handled. The runtime only carries out the engine's actions
 //! and reports their results as events.

@@ -1,10 +1,11 @@
 //! Record validation for all readers of the commit log: recovery, dispatch, replication and import.
 //!
 //! The rules are those of Java's `CommitLog.checkMessageAndReturnSize`. In addition, PHYSICALOFFSET must equal the
-//! record's position, so that stale bytes in a file are never taken for messages. Topic and properties come from the
-//! client, so their content never makes a record invalid. That includes the CRC property, a checksum of the whole
-//! record that Java adds with `enabledAppendPropCRC`: a client that resends a consumed message includes the old
-//! record's value. Java checks that property only with `forceVerifyPropCRC`, which is off by default.
+//! record's position, so that stale bytes in a file are never taken for messages. The topic must be UTF-8, but the
+//! content of the properties never makes a record invalid, because it comes from the client. That includes the CRC
+//! property, a checksum of the whole record that Java adds with `enabledAppendPropCRC`: a client that resends a
+//! consumed message includes the old record's value. Java checks that property only with `forceVerifyPropCRC`, which is
+//! off by default.
 //!
 //! The body CRC does not cover topic and properties, so after a power loss it can match although the disk sector that
 //! holds them is still all zeros. [`has_zero_sector`] identifies the records that could be affected. Parsing does not

@@ -36,8 +36,8 @@ pub(crate) struct ReplicatedChunk {
     pub(crate) bytes: Bytes,
     /// Whether the log continues in the next file after this chunk.
     pub(crate) ends_file: bool,
-    /// Whether one of the chunk's records has a disk sector of only zeros, which recovery could mistake for a torn
-    /// write.
+    /// Whether the topic or properties of one of the chunk's records are all zeros within a disk sector, which recovery
+    /// could mistake for a torn write.
     pub(crate) has_zero_sector: bool,
 }
 
@@ -50,7 +50,8 @@ pub(crate) struct ReplicaStream {
     crc: BodyCrc,
     /// End position of the last chunk returned.
     end: PhysicalOffset,
-    /// An incomplete record or blank received after `end`. End-of-file padding is not buffered.
+    /// The bytes received after `end`: an incomplete record, a blank, or corrupt data that awaits repair. End-of-file
+    /// padding is not buffered.
     partial: BytesMut,
     /// The log position up to which bytes have been received.
     received: PhysicalOffset,
@@ -61,7 +62,7 @@ pub(crate) struct ReplicaStream {
     last_rejection: Option<(PhysicalOffset, String)>,
     /// The search for the end of the corruption. Set while the master's log is known to be corrupt from `end` on.
     corrupt_region: Option<CorruptionEndSearch>,
-    /// Whether one of the most recently parsed records has a sector of only zeros.
+    /// The value of `ReplicatedChunk::has_zero_sector` for the next chunk.
     has_zero_sector: bool,
 }
 
@@ -249,9 +250,9 @@ impl ReplicaStream {
 }
 
 impl Store {
-    /// Returns the position up to which the master's bytes have been received. It exceeds [`Store::written`] by less
-    /// than one record, or by less than the padding at the end of a file. The unwritten bytes are discarded with the
-    /// connection, and a new connection starts at [`Store::written`].
+    /// Returns the position up to which the master's bytes have been received. It exceeds [`Store::written`] by the
+    /// bytes of an incomplete record, of a file's blank and padding, or of corrupt data that awaits repair. The
+    /// unwritten bytes are discarded with the connection, and a new connection starts at [`Store::written`].
     #[must_use]
     pub fn received(&self) -> PhysicalOffset {
         match &self.role {

@@ -1,4 +1,5 @@
-//! Administrative requests, one file per request family.
+//! Administrative requests for the broker's configuration, cleanup, statistics and store lookups, one file per request
+//! family. The requests that change topics and groups are in `broker/metadata/handler/`.
 
 pub(crate) mod broker_config;
 pub(crate) mod cleanup;

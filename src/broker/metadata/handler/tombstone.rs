@@ -1,5 +1,5 @@
 //! Topic tombstones. Deleting a topic appends a tombstone record to the commit log, which cancels the topic's timers,
-//! delayed messages and open transactions (`store/consume_queue/pending_tombstones.rs`).
+//! delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
 //!
 //! A DLedger leader appends the tombstone together with the change of the topic table
 //! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `append_action` in this file. The response to the

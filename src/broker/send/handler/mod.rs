@@ -422,7 +422,8 @@ fn complete_properties(
 }
 
 /// Returns the dead letter topic and queue if a message sent to a retry topic must go there instead. That is the case
-/// if it has exceeded its retry limit or its group consumes in order (Java: `SendMessageProcessor.handleRetryAndDLQ`).
+/// if it has exceeded its retry limit or its group holds a queue lock, which shows that the group consumes in order
+/// (Java: `SendMessageProcessor.handleRetryAndDLQ`).
 fn redirect_to_dead_letter_queue(
     metadata: &mut Metadata,
     clients: &Clients,

@@ -1,4 +1,4 @@
-//! `/api/v1/overview`: the container's totals, their history, and everything that needs attention.
+//! `/api/v1/overview`: the container's totals, the history of its message rates, and its most severe problems.
 //!
 //! A `MetricsSample` holds the cached metrics snapshots of all brokers. In the JSON, "in" means stored messages and
 //! "out" means delivered ones, a history is a list of past rates, and `age_ms` is the time since the sample was
