@@ -273,7 +273,8 @@ fn success_with_remark(remark: String) -> Command {
 
 fn error_response(error: &Error) -> Command {
     let code = match error {
-        // `NotThatOne` means that brokers with the requested name exist, but none has the requested cluster and id.
+        // `NotThatOne` means that this container hosts members of the named DLedger group, but the requested id selects
+        // none of them.
         Error::NotExist | Error::NotThatOne { .. } => response::BROKER_NOT_EXIST,
         Error::Busy { .. } => response::SYSTEM_BUSY,
         Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,

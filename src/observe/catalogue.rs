@@ -3,8 +3,8 @@
 //!
 //! The `rocketmq_...` metrics have the names, kinds, units and labels that a Java 5.5.0 broker actually exports. These
 //! include the unit and `_total` suffixes that its Prometheus exporter appends, which rocketmq.apache.org omits. The
-//! `mqcontainer_...` metrics have no Java counterpart. The Controller's metrics without a prefix have the Java
-//! Controller's names.
+//! `mqcontainer_...` metrics have no Java counterpart. The `process_...` metrics have Prometheus' standard names, and
+//! the remaining ones have the Java Controller's names.
 //!
 //! Each entry of `families!` has the form `CONSTANT = "name" Kind Scope [labels] "help text";`.
 //!
@@ -17,7 +17,7 @@ use std::fmt::Write;
 /// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A value that only increases, until its broker restarts.
+    /// A value that only increases, until its broker or the process restarts.
     Counter,
     /// A value that can rise and fall.
     Gauge,
@@ -40,12 +40,12 @@ impl Kind {
 /// The component that a metric describes, which determines its base labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// One series for each broker, with [`BASE_LABELS`].
+    /// Exported for each broker, with [`BASE_LABELS`].
     Broker,
-    /// One series for each server that listens on a port (a broker, the NameServer, the Proxy and so on), with
+    /// Exported for each server that listens on a port (a broker, the NameServer, the Proxy and so on), with
     /// [`BASE_LABELS`]. Labels that do not apply are empty.
     Port,
-    /// One series for the process, without base labels.
+    /// Exported for the process as a whole, without base labels.
     Process,
 }
 

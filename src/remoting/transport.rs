@@ -1,5 +1,5 @@
-//! State shared by all connections of the process: limits, budgets, connection ids and the log rate limit. A budget
-//! counts bytes in memory against a limit, and wakes waiting connections when bytes are released.
+//! State shared by all connections of a container or a standalone client: limits, budgets, connection ids and the log
+//! rate limit. A budget counts bytes in memory against a limit, and wakes waiting connections when bytes are released.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::protocol::frame::MAX_FRAME;
 const TOO_MANY_CONNECTIONS: &str =
     "too many are open in this process; see limits.connections and the limit of open files (ulimit -Hn)";
 
-/// The shared transport state. There is one per process, used by all ports and clients.
+/// The shared transport state. A container has one, which its remoting ports and clients use.
 #[derive(Debug)]
 pub struct Transport {
     limits: Limits,
@@ -170,7 +170,7 @@ impl Transport {
         self.set_connection_limit(connections)
     }
 
-    /// Returns the connection limiter. Each open connection holds one of its permits.
+    /// Returns the connection limiter. Each open connection holds one of its permits, or one of `server_reserve`.
     pub(crate) fn connection_limit(&self) -> &Arc<ConnectionLimit> {
         &self.connection_limit
     }

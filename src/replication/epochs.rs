@@ -174,8 +174,9 @@ impl Epochs {
     /// has the higher epoch number, which happens if it was once elected with an empty log and lost the leadership
     /// before any of its writes were committed.
     ///
-    /// Logs that share no epoch and start at different offsets cannot be compared, so the result is `None`. The
-    /// follower must then be removed from the group and added again.
+    /// Logs that share no epoch and start at different offsets cannot be compared, so the result is `None`. If the
+    /// leader's epochs start later, the follower then resyncs. Otherwise an operator must intervene
+    /// (`LinkCloseReason::NoCommonEpoch`).
     #[must_use]
     pub fn consistent_point_with_elected(
         &self,

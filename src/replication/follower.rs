@@ -77,7 +77,8 @@ pub struct Follower {
     /// The term of the link; `None` with a static master and slave, whose roles come from the configuration.
     term: Option<Term>,
     state: State,
-    /// Number of consecutive links that were lost without receiving a frame.
+    /// Number of lost links and failed connection attempts since the last frame or change of leader. It determines the
+    /// reconnect delay.
     consecutive_failures: u32,
     /// Offset at which the next frame must start. `None` accepts a first frame at any offset.
     next_frame_offset: Option<PhysicalOffset>,
@@ -86,7 +87,8 @@ pub struct Follower {
     overlap_end: Option<PhysicalOffset>,
     /// Whether a frame has arrived on this link.
     has_received_frame: bool,
-    /// The epoch of the newest frame.
+    /// The epoch to report: that of the newest frame with log bytes, or the local log's newest epoch until such a frame
+    /// arrives.
     epoch: i32,
     reported_offset: Option<PhysicalOffset>,
     /// The number of appends and truncations that the local log had rejected when this link was opened. An increase

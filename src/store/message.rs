@@ -30,7 +30,8 @@ pub struct NewMessage {
     pub store_host: SocketAddr,
     /// The number of times that consumers have sent the message back for a retry.
     pub reconsume_times: i32,
-    /// Physical offset of the half message for a committed transaction, otherwise 0.
+    /// For a committed transaction, the physical offset of the half message. A message that was made from a timer or a
+    /// delayed message may hold a negative backlink to its original (`timers::encode_backlink`). Otherwise 0.
     pub prepared_transaction_offset: PhysicalOffset,
     /// Properties as they will be stored.
     pub properties: Bytes,

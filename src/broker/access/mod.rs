@@ -21,7 +21,7 @@
 //! - A change is acknowledged only when it is on disk here and on the replicas that `replicas.rs` requires.
 //! - The broker sends passwords only to a peer that has proved that it has a super user's key. This module verifies the
 //!   proof itself, so the rule holds even if authentication is disabled on the broker.
-//! - A broker whose `users.json` cannot be read does not start.
+//! - A broker does not start if its `users.json` is unreadable or corrupt and `users.json.bak` cannot replace it.
 
 mod caller;
 mod edit;

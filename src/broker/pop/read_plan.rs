@@ -1,7 +1,8 @@
 //! Read planning: chooses the polls of a group to serve next, the queues that they read, and the order of those queues.
 //!
 //! - A *poll* is a waiting pop, notification or peek request. It is *overdue* once its deadline has passed.
-//! - A *lease* is a consumer's hold on one in-flight message, and a *checkpoint* groups leases from one pop.
+//! - A *lease* is a consumer's hold on one in-flight message, and a *checkpoint* groups leases that share an invisible
+//!   time.
 //! - A *cursor* holds a group's leases and its next offset to pop in one queue.
 //! - A *read* (`PopRead`) is one store scan that fetches messages for several polls of the same topic and group.
 //! - A *backlog* is the messages of one queue that are available to a group.

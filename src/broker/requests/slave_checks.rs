@@ -4,8 +4,9 @@
 //! Java 5.5.0 has a check that rejects metadata changes (`validateSlave`) but does not call it, so a Java slave accepts
 //! such a change and loses it at the next sync from the master.
 //!
-//! A slave handles everything else like a master: it serves messages, accepts offsets, tracks clients, locks queues and
-//! responds to admin tools.
+//! These checks let all other requests through, so a slave serves pulls, accepts offsets, tracks clients, locks queues
+//! and responds to admin tools. A request's handler may have its own check: for example, a slave serves POP only as
+//! acting master.
 
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;

@@ -9,7 +9,8 @@ use super::heartbeat::SubscriptionData;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeQueueUnits {
-    /// The group's SQL filter as JSON, or the reason why the group has no such filter.
+    /// The group's SQL filter as JSON, or the reason why the group has no such filter. An mqcontainer broker reports no
+    /// filter: it sends the text `null` if the group subscribes to the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter_data: Option<String>,
     /// The queue's max offset, one past its last entry.
@@ -31,6 +32,6 @@ pub struct ConsumeQueueData {
     pub physic_offset: i64,
     /// The size of the record in bytes.
     pub physic_size: i32,
-    /// Java's hash of the message's tags.
+    /// Java's hash of the message's tags or, in the schedule topic, the time at which the delayed message is due.
     pub tags_code: i64,
 }

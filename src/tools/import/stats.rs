@@ -19,7 +19,8 @@ pub(super) struct ImportStats {
     pub(super) skipped_entries: u64,
     /// Number of queue offsets that were skipped between consecutive messages of a queue.
     pub(super) missing_offsets: u64,
-    /// Number of times that a queue offset went backwards because its topic was deleted and recreated.
+    /// Number of times that a queue offset repeated or went backwards, as it does when a topic is deleted and
+    /// recreated.
     pub(super) offset_restarts: u64,
     /// Timer wheel messages that are not due yet.
     pub(super) pending_timers: u64,

@@ -14,7 +14,8 @@
 //!   An empty consumer offsets file counts as corrupt.
 //! - The name of the consumer offsets file depends on `enableLmq`. If files of both names exist, the newer one is used.
 //!
-//! A warning names each file that is not valid, unless the store has never been used.
+//! A warning names each file that is not valid. A missing file without a replacement is reported only if the store's
+//! content shows that the file should exist.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -74,7 +75,7 @@ struct FileSearch {
     corruption: Option<(MetadataFile, String)>,
 }
 
-/// Reads all metadata files of a store. Also returns the list of those that were not valid.
+/// Reads all metadata files of a store. Also returns the list of those that were missing, invalid or outdated.
 ///
 /// # Errors
 /// A file is unreadable, or it is corrupt and has no valid backup.

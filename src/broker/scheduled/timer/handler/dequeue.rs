@@ -3,7 +3,8 @@
 //! A master appends the messages to its commit log between two *progress records*. The first says which timers were
 //! delivered before this batch, and the second includes the batch. A slave acting as master forwards the messages to
 //! other masters, which RocketMQ calls an *escape*. A timer is *requeued* if it is appended to the timer topic again to
-//! keep waiting, so that retention can delete the commit log file with its old record.
+//! keep waiting. That happens if it is due beyond the time span of the wheel, or if retention is about to delete the
+//! commit log file with its old record.
 
 use std::sync::Arc;
 
@@ -105,7 +106,8 @@ pub(crate) fn update_delivery_mode(
 }
 
 /// On an acting master, forwards due timers to another master, including those whose forwarding has failed before. A
-/// slave also queries its master's timer checkpoint, because a Java master writes no progress records.
+/// slave whose master may be a Java broker also queries that master's timer checkpoint, because a Java master writes no
+/// progress records.
 pub(crate) fn maintain_timers(
     metadata: &Metadata,
     schedule: &mut ScheduledMessages,
