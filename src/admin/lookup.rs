@@ -1,4 +1,4 @@
-//! Lookups in one broker's store: offsets by time, and messages by key or id.
+//! Lookups in the brokers' stores: a queue's min and max offsets, offsets by time, and messages by key or id.
 
 use super::client::{command, concurrently, malformed_response_error};
 use super::error::{none_if_rejected_with, split_off_errors};

@@ -80,7 +80,7 @@ pub fn offsets_bytes_max(list: &str) -> usize {
 }
 
 /// Pairs each name of a stored message's dispatch list with the message's offset in that queue. As in Java, the result
-/// is empty if the number of offsets differs from the number of names.
+/// is empty if the number of offsets differs from the number of names. A name with an invalid offset is skipped.
 pub fn stored_offsets<'p>(list: &'p str, properties: &'p [u8]) -> impl Iterator<Item = (&'p str, QueueOffset)> {
     let offsets = properties::get_stored(properties, key::INNER_MULTI_QUEUE_OFFSET).map(split_list);
     let offsets = offsets.filter(|offsets| offsets.clone().count() == split_list(list).count());

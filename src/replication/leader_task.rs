@@ -188,7 +188,7 @@ impl LeaderTask {
 
     /// Returns whether a new connection may send its hello. A master with a configured role (and so no term) reads
     /// hellos even before it accepts followers, because it must learn of its slaves before it replicates to them. A
-    /// DLedger member reads them only while it is the leader.
+    /// broker with a term (DLedger or Controller mode) reads them only while it accepts followers.
     fn accepts_hellos(&self) -> bool {
         let log = self.log_state.borrow();
         log.accepts_followers || log.term.is_none()

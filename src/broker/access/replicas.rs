@@ -1,9 +1,9 @@
 //! A master's record of which replicas have saved its users and policies. The record decides when a change may be
 //! acknowledged and when a new master may serve clients. This module does no I/O.
 //!
-//! A change of users or policies is acknowledged as soon as every connected replica has saved it. After a timeout, it
-//! is enough that the *required* replicas have saved it: a majority of a DLedger group, the whole SyncStateSet, or as
-//! many slaves as a SYNC_MASTER needs for a message.
+//! A change of users or policies is acknowledged only after the *required* replicas have saved it: a majority of a
+//! DLedger group, the whole SyncStateSet, or as many slaves as a SYNC_MASTER needs for a message. The master also waits
+//! for every other connected replica, but only until a timeout.
 //!
 //! A slave that runs Java or an earlier mqcontainer release never fetches users. The master assumes this of any slave
 //! that has replicated the commit log for a while without requesting users, and does not wait for it. DLedger makes no

@@ -83,7 +83,7 @@ const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
 /// it.
 ///
 /// # Errors
-/// A part lacks its sign or value, or a name occurs twice.
+/// A part lacks its sign or value, or a name occurs twice with the same sign.
 pub fn parse_changes(text: &str) -> Result<Attributes, Error> {
     let mut changes = Attributes::new();
     for part in text.split(',').filter(|_| !text.is_empty()) {

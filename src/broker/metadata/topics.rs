@@ -85,8 +85,8 @@ impl Topics {
         for topic in system_topics(config) {
             let name: Arc<str> = topic.topic_name.as_str().into();
             topics.system_topic_names.push(Arc::clone(&name));
-            // TBW102, the template for automatically created topics, is always rebuilt from the configuration. Every
-            // other topic stays as it was stored.
+            // If topics are created automatically, their template TBW102 is rebuilt from the configuration. Every other
+            // topic stays as it was stored.
             let follows_config = &*name == topic_name::AUTO_CREATE;
             if follows_config || !topics.table.contains_key(&name) {
                 topics.put_interned(name, topic, now);
@@ -411,7 +411,8 @@ pub struct NewTopic<'a> {
     pub sys_flag: i32,
 }
 
-/// Returns the topics that every Java 5.5.0 broker creates at startup (`TopicConfigManager.init`).
+/// Returns the system topics for this configuration, as a Java 5.5.0 broker creates them at startup
+/// (`TopicConfigManager.init`).
 fn system_topics(config: &Broker) -> Vec<TopicConfig> {
     let topic = |name: &str, queues: i32, perm: i32| TopicConfig {
         topic_name: name.to_owned(),

@@ -47,7 +47,8 @@ pub enum Boundary {
     /// The first message stored at or after the time, or the queue's max offset if there is none.
     #[default]
     Lower,
-    /// The last message stored at or before the time, or offset 0 if there is none.
+    /// The last message stored at or before the time, or the queue's min offset if there is none. A Java broker may
+    /// return a lower offset, such as 0.
     Upper,
 }
 

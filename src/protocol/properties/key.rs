@@ -5,9 +5,9 @@
 pub const KEYS: &str = "KEYS";
 /// The tag consumers filter by.
 pub const TAGS: &str = "TAGS";
-/// If "false", the broker responds before the message is flushed.
+/// If "false", the broker responds without waiting for the message to be flushed or for a SYNC_MASTER's slaves.
 pub const WAIT_STORE_MSG_OK: &str = "WAIT";
-/// Delay level, 1 to 18.
+/// The delay level, counted from 1. By default, a broker has 18 levels.
 pub const DELAY_TIME_LEVEL: &str = "DELAY";
 /// On a retry message, the id of the queue in which the message was first stored. It lets an offset reset of one queue
 /// find that queue's retries. Only mqcontainer sets it.

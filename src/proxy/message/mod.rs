@@ -16,7 +16,7 @@ pub(super) use outbound::{message_id, to_grpc_message};
 use super::api::MessageType;
 use crate::protocol::properties::key;
 
-/// Returns whether `name` is a system property, which users can neither set nor see (Java:
+/// Returns whether `name` is a system property, which is not accepted or delivered as a user property (Java:
 /// `MessageConst.STRING_HASH_SET`).
 #[rustfmt::skip]
 fn is_reserved(name: &str) -> bool {

@@ -92,7 +92,8 @@ async fn wait_for_route(updated_brokers: &[&Broker], config: &TopicConfig, admin
         updated_brokers.iter().all(|broker| route.queue_datas.iter().any(|queues| shows_update(broker, queues)))
     };
     match admin.wait_for_route(&config.topic_name, is_visible).await {
-        // If the broker is given by its address (`-b`), the command needs no NameServer.
+        // An unreachable NameServer is not reported, because a broker that is given by its address (`-b`) can be
+        // updated without one.
         Ok(()) | Err(admin::Error::NoNameServer { .. }) => {}
         Err(error) => out.note(format_args!("note: {error}")),
     }

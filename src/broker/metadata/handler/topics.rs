@@ -87,7 +87,8 @@ impl Core {
         Ok(GatedResponse::after_metadata_change(MetadataFile::Topics, ok()).into())
     }
 
-    /// Deletes everything that belongs to a topic except its entry in the topic table.
+    /// Deletes a topic's queues and consumer offsets, and clears its state with `clear_topic_state`. The caller is
+    /// responsible for the entry in the topic table and for the tombstone.
     pub(in crate::broker) fn purge_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
         self.consumer_state.offsets.remove_topic(now, &topic);
         self.clear_topic_state(&topic, None, actions);

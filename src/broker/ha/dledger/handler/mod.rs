@@ -331,9 +331,10 @@ fn log_extent(context: &BrokerContext) -> LogExtent {
     LogExtent { end, durable: context.durable_offset(), has_disk_space: context.view.has_disk_space() }
 }
 
-/// Rejects a request that needs the leader, unless this broker is certain to be the only leader. Such requests are
-/// sends, sent-back messages (`GiveBack`), topic and group changes (`Tables`), and queue locks and POP (`Lock`). Also
-/// applies backpressure if too many appends are uncommitted.
+/// In DLedger and Controller mode, rejects a request that needs the leader, unless this broker is certain to be the
+/// only leader. Such requests are sends, sent-back messages (`GiveBack`), topic and group changes (`Tables`), and queue
+/// locks and POP (`Lock`). A DLedger leader also applies backpressure to these requests, except `Lock`, if too many
+/// appends are uncommitted.
 pub(in crate::broker) fn check_leadership(
     metadata: &Metadata,
     ha: &HaState,

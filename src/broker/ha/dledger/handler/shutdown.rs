@@ -1,10 +1,12 @@
-//! Graceful shutdown of a replicating broker, which keeps running briefly so that its group has all its data.
+//! Graceful shutdown of a replicating broker, which keeps running briefly so that its group can get all its data. Each
+//! of the following waits has a timeout.
 //!
 //! - A DLedger leader waits until everything that it wrote, including the last consumer offsets, is committed and has
 //!   reached every responsive follower.
-//! - A DLedger follower waits until its leader is gone or a short timeout expires. The leader may be stopping at the
-//!   same time, and may need this follower's acknowledgement to commit its last writes.
-//! - A master outside DLedger mode waits until its slaves have its log, because one of them may be the next master.
+//! - A DLedger follower waits until its leader is gone or has changed. The leader may be stopping at the same time, and
+//!   may need this follower's acknowledgement to commit its last writes.
+//! - A master outside DLedger mode waits until its in-sync slaves have its log, because one of them may be the next
+//!   master.
 
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
