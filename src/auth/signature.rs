@@ -31,7 +31,8 @@ use crate::protocol::headers::query::UNIQUE_KEY_QUERY;
 pub const ACCESS_KEY_FIELD: &str = "AccessKey";
 /// The header field that holds the signature.
 pub const SIGNATURE_FIELD: &str = "Signature";
-/// The header field that holds the tag with the request code. Its name sorts before those of all other fields.
+/// The header field that holds the tag with the request code. Its name sorts before those of all fields that RocketMQ
+/// defines.
 pub const CODE_FIELD: &str = "!RequestCode";
 
 /// The start of the tag, which continues with the code and a semicolon.

@@ -1,4 +1,4 @@
-//! The file system interface used by the store.
+//! The file system interface, used for the store and for other files such as ACL and TLS files.
 
 use std::io;
 use std::path::Path;
@@ -75,8 +75,8 @@ pub trait LockGuard: Send + Sync {}
 
 /// The file system.
 ///
-/// Every call may block, so callers that must not block make their calls on [`super::IoPool`]. Errors come from the
-/// kernel.
+/// Every call may block, so callers that must not block make their calls on [`super::IoPool`]. Most errors come
+/// directly from the kernel.
 pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
@@ -195,8 +195,8 @@ pub trait Disk: Send + Sync {
         if self.exists(path) { self.lock(path).map(Some) } else { Ok(None) }
     }
 
-    /// Renames a directory within its file system, replacing an empty directory of that name. The rename is durable
-    /// after [`Disk::sync_dir`] of the parent.
+    /// Renames a file or directory within its file system, replacing a file or an empty directory of that name. The
+    /// rename is durable after [`Disk::sync_dir`] of the parent.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let message = format!("{} to {}", from.display(), to.display());
         Err(io::Error::new(io::ErrorKind::Unsupported, message))

@@ -88,14 +88,15 @@ pub enum LinkEvent {
     LeaderConnected {
         /// The leader's address or description.
         leader: String,
-        /// The protocol that the leader uses.
+        /// The protocol that the leader uses. A Java master in Controller mode counts as `Dialect::Ours`, because it
+        /// sends epochs too.
         dialect: Dialect,
         /// The leader's term and remoting address; `None` for a static master.
         leader_info: Option<LeaderInfo>,
     },
     /// The leader has sent its epochs. The follower must save them before it accepts any of the leader's log.
     AdoptEpochs {
-        /// All of the leader's epochs. Empty for a Java leader.
+        /// All of the leader's epochs. Empty for a static Java master, which sends none.
         epochs: Epochs,
         /// The term of the link; `None` with a static master and slave.
         term: Option<Term>,

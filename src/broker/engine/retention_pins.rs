@@ -36,8 +36,8 @@ pub(super) fn oldest_pending_messages(
 }
 
 impl HaState {
-    /// Returns the offset up to which the commit log is flushed, committed by the group, and replicated to every
-    /// connected slave. A disconnected slave is ignored, or it would block retention.
+    /// Returns the offset up to which the commit log is flushed, dispatched (and so confirmed) and, outside a DLedger
+    /// group, replicated to every connected slave. A disconnected slave is ignored, or it would block retention.
     ///
     /// This offset limits which progress may be saved. For example, when a delayed message is copied forward, its delay
     /// level's offset advances past the original. That progress may be saved only once the copy lies below the returned

@@ -51,7 +51,7 @@ impl RequestModes {
         self.table.message_request_mode_map.get(topic)?.get(group)
     }
 
-    /// Sets a mode. Returns `false` if the table is full.
+    /// Sets a mode. Returns `false` if the table is full and has no mode for this topic and group yet.
     pub fn set(&mut self, mode: SetMessageRequestMode) -> bool {
         let is_new = self.get(&mode.topic, &mode.consumer_group).is_none();
         if self.mode_count >= MODES_MAX && is_new {

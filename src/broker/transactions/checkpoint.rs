@@ -73,7 +73,9 @@ impl Transactions {
     }
 
     /// Computes a checkpoint unless one is pending, and returns the pending checkpoint if it may be stored now.
-    /// `durable_end` is the commit log offset below which no crash or failover can lose records.
+    /// `durable_end` is the commit log offset below which no crash or failover can lose records. A master returns the
+    /// checkpoint only once `durable_end` has reached the end that the log had when the checkpoint was computed. An
+    /// acting master returns it at once.
     pub fn advance_checkpoint(
         &mut self,
         context: &BrokerContext,

@@ -79,7 +79,7 @@ pub(super) struct Replay {
     end: PhysicalOffset,
     /// The start of the next chunk, or `None` until the consume queues cover the commit log up to `end`.
     next: Option<ReplayStart>,
-    /// The time of the next read, or `None` while a read is running.
+    /// The time of the next read, or `None` while a read is running or `next` is `None`.
     due: Option<Moment>,
     /// The fingerprints of copied half messages, by the queue offset of their originals. An op record may name only the
     /// original's offset, and this map then leads to the open copy.

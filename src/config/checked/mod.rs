@@ -49,7 +49,8 @@ pub use transactions::Transactions;
 pub struct Config {
     /// `[container]`.
     pub container: Container,
-    /// `[http]`, or `None` if the table is absent.
+    /// `[http]`, or `None` if the table is absent. For a file in Java's format, the table is derived from Java's
+    /// settings for the Prometheus exporter or from an environment variable (see `java_server.rs`).
     pub http: Option<Http>,
     /// `[namesrv]`, or `None` if the table is absent.
     pub namesrv: Option<Namesrv>,

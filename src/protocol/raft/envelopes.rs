@@ -28,7 +28,7 @@ pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of envelopes in a frame.
 pub const ENVELOPES_MAX: usize = 1_024;
 
-/// Maximum length of a group name in bytes (also the limit of Java's topic and group names).
+/// Maximum length of a Raft group's name in bytes.
 pub const GROUP_BYTES_MAX: usize = 255;
 
 /// A Raft message with its group, sender and recipient.

@@ -79,8 +79,8 @@ impl Link {
         }
     }
 
-    /// Forwards requests until the client has disconnected and its last requests have completed. The task also ends
-    /// when it has neither a broker connection nor queued requests.
+    /// Forwards requests until the client has disconnected and its last requests, other than long polls, have
+    /// completed. The task also ends when it has neither a broker connection nor queued requests.
     pub(super) async fn run(mut self, mut queued_requests: Receiver<Box<ForwardRequest>>) {
         while let Some(forward_request) = queued_requests.recv().await {
             match self.ensure_connection().await {
@@ -102,7 +102,7 @@ impl Link {
                 self.relay.forget_link_if(&self.broker_name, || queued_requests.is_empty());
             }
         }
-        // Wait for the requests in flight, by acquiring the permits that they hold.
+        // Wait for the requests in flight, by acquiring the permits that they hold. Long polls hold none.
         let _all_permits = self.call_permits.acquire_many(CALLS_MAX).await;
         if let Some(current) = self.broker_connection {
             current.connection.close("its client has left the Proxy");

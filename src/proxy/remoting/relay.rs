@@ -243,7 +243,7 @@ impl Relay {
         }
     }
 
-    /// Forwards the request immediately, and returns a receiver for the response.
+    /// Queues the request on the link to `broker`, and returns a receiver for the response.
     fn call_broker(
         self: &Arc<Self>,
         broker: &str,
@@ -375,9 +375,9 @@ impl Relay {
         Ok(Command { body: Bytes::from(json::to_java(&route)).into(), ..Command::default() })
     }
 
-    /// Forwards the stored heartbeat to the client's brokers. The response does not advertise support for
-    /// abbreviated (version 2) heartbeats, so every heartbeat is complete and can be replayed to a broker that is
-    /// connected later.
+    /// Forwards the stored heartbeat to the client's brokers, if it is new or the client has received routes since its
+    /// last heartbeat. The response does not advertise support for abbreviated (version 2) heartbeats, so every
+    /// heartbeat is complete and can be replayed to a broker that is connected later.
     async fn broadcast_heartbeat(self: &Arc<Self>, requester: &Requester) -> Command {
         let mut brokers = std::mem::take(&mut self.state().routed_brokers);
         let is_new = std::mem::take(&mut self.state().is_heartbeat_new);

@@ -138,7 +138,8 @@ fn settings_error(error: Error) -> Error {
     }
 }
 
-/// Handles a heartbeat. It succeeds whether or not the client has sent its settings to this Proxy.
+/// Handles a heartbeat. The client need not have sent its settings to this Proxy, but without a telemetry stream its
+/// heartbeat must name its client type.
 pub(in crate::proxy) async fn heartbeat(
     caller: &Caller,
     request: &api::HeartbeatRequest,

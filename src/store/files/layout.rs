@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::store::error::TopicError;
 
 /// Maximum length of a topic name. It is Java's limit for retry and dead letter topics (other topics are limited to 127
-/// bytes), and also the longest directory name that all file systems support.
+/// bytes), and also the longest directory name that common file systems support.
 pub(crate) const TOPIC_BYTES_MAX: usize = 255;
 
 /// Returns the 20-digit name of the file that starts at byte `offset`.

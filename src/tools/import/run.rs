@@ -27,7 +27,7 @@ use crate::store::Options;
 use crate::store::record::{self, RecordParseResult};
 use crate::tools::progress::Progress;
 
-/// Progress is reported each time this many source bytes have been read.
+/// Without a progress bar, a progress line is printed each time this many source bytes have been read.
 const PROGRESS_INTERVAL_BYTES: i64 = 256 << 20;
 
 /// The environment in which an import runs.
@@ -36,7 +36,8 @@ pub struct ImportContext<'a> {
     pub disk: Arc<dyn Disk>,
     /// The host environment used to load the configuration.
     pub host_env: &'a HostEnv,
-    /// The current time. It is used only to count pending timers for the summary and to name the index file.
+    /// The current time. It is used to count pending timers for the summary, and as the new store's clock while its
+    /// consume queues and index are built.
     pub now: Millis,
     /// Receives progress lines for the operator.
     pub print_line: &'a mut dyn FnMut(&str),

@@ -92,7 +92,7 @@ impl<'a> RetryTopics<'a> {
     }
 
     /// Returns a group's actual position in a queue, which may be ahead of its committed offset. Returns `None` until
-    /// POP has rebuilt its state from the revive topic.
+    /// POP has rebuilt its state from the revive topic, and if the group has no position in the queue.
     ///
     /// The position comes from POP's cursor, its record of the group's progress in the queue. The group's pull offset
     /// is used instead if there is no cursor, or if something other than POP has changed the committed offset.
