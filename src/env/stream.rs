@@ -16,7 +16,8 @@ use tokio_util::either::Either;
 /// Buffer space reserved for one lookahead read.
 const LOOKAHEAD_BYTES: usize = 256;
 
-/// Time after which a peer whose kernel acknowledges nothing is considered unreachable and the stream fails.
+/// With `enable_keepalive`, the time after which a peer whose kernel acknowledges nothing is considered unreachable and
+/// the stream fails.
 const VANISHED_PEER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Idle time before the first TCP keepalive probe, and the interval between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -40,8 +41,8 @@ enum Inner {
 /// The read half of a `Stream`.
 pub type ReadHalf = Either<OwnedReadHalf, tokio::io::ReadHalf<Stream>>;
 
-/// The write half of a `Stream`. On a plain TCP socket, dropping it sends EOF to the peer while the read half stays
-/// usable.
+/// The write half of a `Stream`. For a plain TCP stream that was split with no buffered lookahead, dropping it sends
+/// EOF to the peer while the read half stays usable.
 pub type WriteHalf = Either<OwnedWriteHalf, tokio::io::WriteHalf<Stream>>;
 
 /// Converts an IPv4-mapped address, which is how an IPv6 socket reports an IPv4 peer, to IPv4. Otherwise messages would

@@ -6,9 +6,10 @@
 //! vote is on disk, and is extended if that write was slow or if its previous vote requests got no response.
 //!
 //! A vote is trusted unless the voter may have lost log data. In that case it is conditional: it counts only if all
-//! voters agree. The messages have no flag for this, so a conditional grant is sent as a `PreVoteAnswer` with a special
-//! value in `asked`, the field that otherwise repeats the requested term. For a conditional pre-vote, `asked` is 0. For
-//! a conditional vote, it equals the message's `term` field.
+//! voters agree, or if the candidate has never known a leader (see `is_elected_by`). The messages have no flag for
+//! this, so a conditional grant is sent as a `PreVoteAnswer` with a special value in `asked`, the field that otherwise
+//! repeats the requested term. For a conditional pre-vote, `asked` is 0. For a conditional vote, it equals the
+//! message's `term` field.
 //!
 //! `hard_state` is the member's current term, vote and membership, and may not be on disk yet. `saved_hard_state` is
 //! the version on disk.
@@ -29,7 +30,7 @@ const VOTE_EXTENSION_FACTOR_MAX: i64 = 2;
 pub(super) struct VoteTally {
     /// Members that granted a trusted vote.
     pub(super) trusted: BTreeSet<MemberId>,
-    /// Members that granted their vote but may have lost log data. Their votes count only if all voters agree.
+    /// Members that granted their vote but may have lost log data. `is_elected_by` says when their votes count.
     pub(super) conditional: BTreeSet<MemberId>,
     /// When requests are resent to the members that have not granted a vote, so that a lost message does not cost an
     /// election timeout.

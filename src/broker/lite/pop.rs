@@ -188,8 +188,8 @@ impl Scan for LeasedRead {
 }
 
 impl Lite {
-    /// Registers a new poll. If it has the same `attemptId` as the client's last poll, that poll's response was lost,
-    /// and its messages are delivered again.
+    /// Registers a new poll. If it has the same `attemptId` as the client's last poll that leased messages, that poll's
+    /// response was lost, and its messages are delivered again.
     pub(super) fn register_poll(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll) {
         let now = context.broker.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {
@@ -453,7 +453,8 @@ fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(Que
     (from < range.max).then_some((from, range.max))
 }
 
-/// Commits `from` as the group's offset. Returns `false` if the offset table is full.
+/// Commits `from` as the group's offset. Returns `false` if the commit is ignored, because the offset table is full or
+/// an offset reset is pending.
 fn commit_start_offset(context: &mut LiteContext<'_>, pair: &TopicGroup, from: QueueOffset) -> bool {
     context.offsets.committed(pair, LMQ_QUEUE_ID) == Some(from)
         || context.offsets.commit(context.broker.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, from)

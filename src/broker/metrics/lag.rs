@@ -75,7 +75,8 @@ pub(crate) struct GroupProgress {
 pub(crate) enum DefaultOffset {
     /// Where a new group starts: at the first message if none has expired, otherwise at the max offset.
     NewGroupStart,
-    /// The last delivered offset, for consumers that may store their offsets elsewhere.
+    /// The offset up to which messages were delivered, or the max offset if none were. This is for consumers that may
+    /// store their offsets elsewhere.
     Delivered,
     /// The max offset, for broadcasting consumers, whose progress the broker cannot know.
     MaxOffset,

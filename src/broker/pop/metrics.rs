@@ -11,7 +11,7 @@ impl PopState {
         self.service.as_ref().map_or(0, |service| service.polls.count_before_deadline())
     }
 
-    /// Returns the POP metrics, or `None` if no group uses POP at this broker.
+    /// Returns the POP metrics, or `None` if this broker's POP service is idle or not running.
     #[must_use]
     pub fn metrics(&self, now: Millis) -> Option<PopMetrics> {
         let service = self.service.as_ref().filter(|service| !service.is_idle())?;

@@ -130,7 +130,8 @@ impl Core {
         let requirements = Port::Broker.policy(command.code).unwrap_or_default().needs;
         check_requirements(&self.metadata, &self.ha, &self.responses, &self.context, command.code, requirements)?;
         let response = match command.code {
-            // After a failover, offset queries wait until this broker knows the correct max offsets of its queues.
+            // After a startup or failover, offset queries wait until this broker knows the correct max offsets of its
+            // queues.
             _ if must_defer_query(&self.consumer_state, &self.ha, &self.context, requirements, command) => {
                 return deferred(defer_query(&mut self.deferred_queries, &self.context, to, client, command));
             }
@@ -197,7 +198,7 @@ impl Core {
     }
 }
 
-/// Returns what a request creates (topics or groups), or `None` if it creates neither.
+/// Returns what a request creates or updates (topics or groups), or `None` for any other request.
 fn creation_kind(metadata: &Metadata, command: &Command) -> Option<CreationKind> {
     match command.code {
         request::UPDATE_AND_CREATE_TOPIC => {

@@ -11,9 +11,9 @@
 //! ```
 //!
 //! The names of struct fields and enum constants match in any letter case, because the C# client NewLife.RocketMQ
-//! capitalizes them. An object that contains the same field in two spellings is rejected: access control might
-//! otherwise check a different value from the one that a Java broker behind the Proxy uses. The keys of maps are data
-//! and stay as they are.
+//! capitalizes them. As in fastjson 1, underscores and hyphens are ignored too. An object that contains the same field
+//! in two spellings is rejected: access control might otherwise check a different value from the one that a Java broker
+//! behind the Proxy uses. The keys of maps are data and stay as they are.
 //!
 //! Well-typed bodies are read with this deserializer too, because a second, strict one would double the code that is
 //! generated for each body type.

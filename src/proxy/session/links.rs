@@ -41,7 +41,7 @@ const FILTER_BYTES_MAX: usize = 16 * 1024;
 /// The consumer group of a client, and the topics that it produces to or consumes.
 #[derive(Clone, Default)]
 pub(in crate::proxy) struct ClientProfile {
-    /// The consumer group, or `None` for a producer.
+    /// The consumer group, or `None` for a producer or while the group is not known yet.
     pub group: Option<String>,
     /// Whether the client consumes lite topics, which are lightweight queues under a parent topic.
     pub is_lite: bool,
@@ -242,7 +242,8 @@ fn find_open_link(links: &mut Vec<Link>, master: &Master) -> Option<Connection> 
 }
 
 /// Returns the brokers that need heartbeats for a client of `topic`. A producer has to be registered only to receive
-/// transaction check-backs, so its list is empty unless the topic accepts transactional messages.
+/// transaction check-backs, so its list is empty if the Proxy checks message types and the topic accepts no
+/// transactional messages.
 async fn heartbeat_targets(shared: &Shared, topic: &str, is_consumer: bool) -> Result<Vec<Master>, Error> {
     let route = shared.routes.topic(topic).await?;
     let needs_heartbeat = is_consumer

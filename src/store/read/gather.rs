@@ -47,7 +47,8 @@ impl<'a> RecordGatherer<'a> {
 
     /// Appends the `len` bytes at `start`. `entries` holds the consume queue entry for `start`, followed by those that
     /// will be read next. They only help to decide whether to cache a block: the more of their records the block holds,
-    /// the more reads it saves. Returns `false` and adds nothing if any part of the range is outside the log.
+    /// the more reads it saves. Returns `false` and adds nothing if any part of the range is outside the log, or if the
+    /// range spans two files.
     pub(crate) fn try_append_range(
         &mut self,
         start: PhysicalOffset,

@@ -119,7 +119,7 @@ pub(crate) struct RetentionDecision {
     /// Description of the disk that is above `diskSpaceWarningLevelRatio`, if any. Writes are rejected until that
     /// disk has more space.
     pub(crate) full_disk: Option<&'static str>,
-    /// Whether files are deleted because a disk is above `diskSpaceCleanForciblyRatio`.
+    /// Whether any file, expired or not, was chosen while a disk is above `diskSpaceCleanForciblyRatio`.
     pub(super) is_forced: bool,
 }
 

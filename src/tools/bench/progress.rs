@@ -36,7 +36,7 @@ pub(super) struct Measurement {
     pub(super) warmup: Duration,
     /// One sample for each second of the measurement.
     pub(super) per_second_samples: Vec<IntervalSample>,
-    /// Resource usage of the servers at the start and end of the measurement.
+    /// Resource usage of the servers at the start and end of the measurement; `None` without `--server-pid`.
     pub(super) server: Option<(ProcessUsage, ResourceUsage)>,
     /// Resource usage of this process at the start and end of the measurement; `None` without `/proc`.
     pub(super) generator: Option<(ProcessUsage, ProcessUsage)>,

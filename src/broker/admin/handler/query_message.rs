@@ -58,7 +58,8 @@ pub enum Query {
         queue: QueueId,
         /// The store time to search for.
         time: Millis,
-        /// Selects the first or the last message if several have that store time.
+        /// Selects the first message stored at or after `time` (`Lower`), or the last one stored at or before it
+        /// (`Upper`).
         boundary: Boundary,
     },
     /// GET_EARLIEST_MSG_STORETIME.

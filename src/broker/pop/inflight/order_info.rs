@@ -1,5 +1,6 @@
 //! `consumerOrderInfo.json`, in which Java keeps ordered in-flight messages. mqcontainer keeps them in the commit log.
-//! It reads the file at startup and writes it at shutdown only so that a store can move to or from a Java broker.
+//! It reads the file at startup and writes it at shutdown, for the sole purpose of letting a store move to or from a
+//! Java broker.
 //!
 //! A *lease* is the state of one in-flight message, and a *checkpoint* holds leases of one queue that share an
 //! invisible time. An ack is *deferred* if an earlier message of the queue is still unacknowledged.
