@@ -145,8 +145,9 @@ impl<T> FollowerTask<T> {
             };
             follower.on_disconnected(self.now());
             match &reason {
-                // A Java leader's log is shorter than the local one. Java sends no epochs, so the point of divergence
-                // is unknown, and the task asks to truncate the whole local log. The broker decides whether to do so.
+                // A static Java master's log is shorter than the local one. Such a master sends no epochs, so the point
+                // of divergence is unknown, and the task asks to truncate the whole local log. The broker decides
+                // whether to do so.
                 DisconnectReason::Closed(LinkCloseReason::LeaderLogShorter { .. }) => {
                     self.notify_broker(LinkEvent::Truncate { to: state.min_offset, term: None }).await?;
                 }

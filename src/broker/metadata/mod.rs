@@ -15,8 +15,9 @@
 //! - A change that was acknowledged is on disk.
 //! - In a DLedger group, the files hold only committed changes.
 //!
-//! Any other part of the broker may use this state. This module knows nothing about clients, offsets or delay levels,
-//! and does not track the broker's role. Lookups read the role from `BrokerContext`.
+//! Any other part of the broker may use this state. Apart from the request handlers in `handler`, this module knows
+//! nothing about clients, offsets or delay levels, and does not track the broker's role. Lookups read the role from
+//! `BrokerContext`.
 
 pub mod attributes;
 pub mod broker_config_file;

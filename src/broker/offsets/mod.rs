@@ -8,7 +8,8 @@
 //! shared module, which every feature of the broker may use. `reset_plan.rs` classifies a reset as a skip (forwards) or
 //! a rewind (backwards); the request that resets offsets is in `handler/reset.rs`.
 //!
-//! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`rewinds.rs`).
+//! Invariant: merging an older copy of the table does not undo the rewind or deletion of an offset, as long as that
+//! change is among the recent ones that `rewinds.rs` keeps.
 
 mod file;
 pub mod handler;

@@ -193,7 +193,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         }
     }
 
-    /// Returns whether `slave` is active and its topic or group revision is older than that in `revisions`.
+    /// Returns whether `slave`, eligible or not, has been in contact within `SLAVE_EXPIRY_MILLIS`, and its topic or
+    /// group revision is older than that in `revisions`.
     #[must_use]
     pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
         self.slaves.get(&slave).is_some_and(|slave| {

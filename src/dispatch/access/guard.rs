@@ -186,7 +186,7 @@ impl Guard {
         decision
     }
 
-    /// Counts and audits a denial, and returns the response for the client.
+    /// Counts a denial, audits it unless its cause is `NotReady`, and returns the response for the client.
     fn refuse(&self, denial: Denial, command: &Command, connection: &Connection) -> Box<Command> {
         self.refusals_by_cause[denial.cause as usize].fetch_add(1, Ordering::Relaxed);
         if denial.cause != DenialCause::NotReady {

@@ -20,7 +20,7 @@ pub struct SubscriptionGroupConfig {
     pub consume_broadcast_enable: bool,
     /// Whether the group may consume.
     pub consume_enable: bool,
-    /// Whether the group may start at the first message.
+    /// Whether the group may start at the first message. mqcontainer stores this setting but does not enforce it.
     pub consume_from_min_enable: bool,
     /// Whether the group consumes messages in order.
     pub consume_message_orderly: bool,

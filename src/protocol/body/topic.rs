@@ -172,14 +172,15 @@ pub struct ConsumeTimeSpan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueueTimeSpan {
-    /// Store time of the message consumed last.
+    /// Store time of the message just before the group's consumer offset. If the group has consumed nothing, it equals
+    /// `min_time_stamp`.
     pub consume_time_stamp: i64,
-    /// How far the group lags behind, in milliseconds.
+    /// The age of the oldest unconsumed message in milliseconds; 0 when there is none.
     pub delay_time: i64,
     /// Store time of the last message.
     pub max_time_stamp: i64,
     /// The queue.
     pub message_queue: MessageQueue,
-    /// Store time of the first message.
+    /// Store time of the oldest retained message.
     pub min_time_stamp: i64,
 }

@@ -553,7 +553,7 @@ fn put_host(host: &SocketAddr, out: &mut BytesMut) {
 
 /// Writes the offsets and the store time into the encoded record at the start of `record`.
 ///
-/// Panics if `record` is not one that [`encode`] wrote.
+/// `record` must start with a record that [`encode`] wrote. Panics if it is shorter than `RECORD_SIZE_MIN`.
 pub fn patch(record: &mut [u8], queue_offset: QueueOffset, physical_offset: PhysicalOffset, store_timestamp: Millis) {
     assert!(record.len() >= RECORD_SIZE_MIN, "a record of {} bytes", record.len());
     let store_timestamp_at = store_timestamp_at(record);

@@ -36,7 +36,8 @@ impl Connection {
     /// Sends a oneway request (Java: `invokeOneway`). Never blocks; the opaque and the oneway flag are set here.
     ///
     /// # Errors
-    /// The connection is closed or its outbox is full; the command is dropped.
+    /// The connection is closed, its outbox is full, or the command does not fit in a frame. The command is then
+    /// dropped.
     pub fn push(&self, mut command: Command) -> Result<(), PushError> {
         if !self.peer_may_receive(&command) {
             return Ok(());

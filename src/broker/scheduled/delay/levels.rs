@@ -9,7 +9,8 @@
 //! offset saved in `delayOffset.json` never passes a message whose copy is not flushed or that is still being
 //! delivered. After a crash, a message may therefore be delivered twice but is never lost (Java, in contrast, may save
 //! the offset before the copy is flushed). An *acting slave* (a slave acting as master) forwards its messages to other
-//! masters instead. These *escapes* may complete in any order.
+//! masters instead. These *escapes* may complete in any order. In DLedger and Controller mode, a copy counts as flushed
+//! only once the group has committed it.
 //!
 //! The master records a message's due time by the wall clock, which may be adjusted later. A message is therefore
 //! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. Its due time on the steady

@@ -198,7 +198,7 @@ impl<'h> Cursor<'h> {
 }
 
 /// Takes eight bytes as one `word`, and sets the high bit of those that end a run of literal characters: quotes,
-/// backslashes and control characters.
+/// backslashes and control characters. Only the lowest set bit is reliable.
 #[inline]
 fn special_byte_mask(word: u64) -> u64 {
     scan::mask_below(word, 0x20) | scan::mask_equal(word, b'"') | scan::mask_equal(word, b'\\')

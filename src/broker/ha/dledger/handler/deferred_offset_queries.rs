@@ -55,7 +55,8 @@ impl Core {
         }
     }
 
-    /// Handles all waiting queries once the max offsets are known. Until then, rejects those that have timed out.
+    /// Handles all waiting queries once the max offsets are known. Until then, rejects those that have timed out. Also
+    /// continues or rejects the waiting offset resets that are due.
     pub(in crate::broker) fn process_deferred_queries(&mut self, now: Millis, actions: &mut Vec<Action>) {
         self.process_deferred_resets(actions);
         if !self.deferred_queries.has_queries() {

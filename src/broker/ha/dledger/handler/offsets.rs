@@ -2,10 +2,10 @@
 //! second, and all offsets when it starts to lead.
 //!
 //! The other members learn the offsets in two ways. They apply each record once it is committed and dispatched, and
-//! they fetch the leader's whole table ten times a second (`ha/slave_sync`). The fetched tables are newer than the
-//! records, so few messages are redelivered after a failover. The records are still needed, because fetched tables are
-//! only in memory, and a newly elected leader may not have fetched a table yet. A fetched table replaces the member's
-//! own, so an offset that is missing from the fetched table counts as deleted.
+//! they fetch the leader's whole table up to ten times a second (`ha/slave_sync`). The fetched tables are newer than
+//! the records, so few messages are redelivered after a failover. The records are still needed, because fetched tables
+//! are only in memory, and a newly elected leader may not have fetched a table yet. A fetched table replaces the
+//! member's own, so an offset that is missing from the fetched table counts as deleted.
 //!
 //! Each offset table has a *position*: the commit log offset below which all records are already applied to it. Those
 //! records must not be applied again. For example, replaying an old topic deletion would remove offsets that were
@@ -122,8 +122,8 @@ pub(super) fn apply_if_offsets_record(
 }
 
 /// Sets and returns the position of the offset table loaded from the file, for a log that ends at `end`. A file written
-/// by Java or an older release has no position, and is assumed to reflect the whole log. Without a file the position is
-/// 0, so that all records are replayed.
+/// by Java or an older release has no position, and is assumed to reflect the whole log. If there is no file, or such a
+/// file has no offsets, the position is 0, so that all records are replayed.
 pub(super) fn init_offsets_position(consumer_state: &mut ConsumerState, end: PhysicalOffset) -> PhysicalOffset {
     let is_empty = consumer_state.offsets.iter().next().is_none();
     let position =
