@@ -31,7 +31,8 @@ impl Rate {
         self.previous_second_bytes
     }
 
-    /// Returns the time at which the current second ends.
+    /// Returns the end of the current one-second window. Unlike the other methods, it does not advance the window
+    /// first, so the result may lie in the past.
     #[must_use]
     pub fn window_end(&self) -> Moment {
         self.window_start.plus(1_000)

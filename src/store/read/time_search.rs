@@ -10,8 +10,9 @@ use crate::store::error::ReadError;
 
 impl View {
     /// Returns the queue offset for a timestamp: the first message stored at or after `time` for `Boundary::Lower`, and
-    /// the last one stored at or before it for `Boundary::Upper`. The binary search assumes that store times increase
-    /// along the queue, which holds unless the clock was set back.
+    /// the last one stored at or before it for `Boundary::Upper`. If there is no such message, the result is the
+    /// queue's max offset for `Lower` and its min offset for `Upper`. The binary search assumes that store times
+    /// increase along the queue, which holds unless the clock was set back.
     ///
     /// The result is never below the queue's min offset. Java can return a lower offset: 0, or the start of a consume
     /// queue file whose first messages have expired.

@@ -2,7 +2,8 @@
 //!
 //! Each line holds one log position. Recovery writes the line before it overwrites the corrupt record with a
 //! placeholder, because afterwards the log no longer shows the loss. Other replicas may still have the messages, so a
-//! DLedger member with such a file acts as leader only while no other member is able to lead.
+//! DLedger member acts as leader only while no other member is able to lead. This applies if, at startup, the file
+//! lists a position that retention has not deleted yet.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -16,7 +16,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Reads the description from `/proc`. Missing values are reported as "unknown".
+    /// Reads the description from `/proc`. A missing CPU model or kernel version is reported as "unknown".
     pub(super) fn read(disk: &dyn Disk) -> Machine {
         let text = |path: &str| {
             let content = disk.read(Path::new(path)).unwrap_or_default();

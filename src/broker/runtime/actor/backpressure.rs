@@ -21,8 +21,9 @@ use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, Repl
 pub(super) struct Backpressure {
     /// The connections that have no outbound capacity left. For each of them, a task waits until capacity is free.
     congested: HashSet<ConnectionId>,
-    /// Permits of connections whose congestion cleared in this turn. They are reserved for the next scan. Pull requests
-    /// compete for the same capacity, and could otherwise starve POP by always taking it first.
+    /// Permits of connections whose congestion cleared in this turn. They are reserved for a scan that starts in the
+    /// same turn, and are released at its end if unused. Pull requests compete for the same capacity, and could
+    /// otherwise starve POP by always taking it first.
     permits: HashMap<ConnectionId, ReadPermit>,
     /// Charges for the messages that this turn puts into responses.
     turn_charges: Vec<OutboundCharge>,

@@ -5,11 +5,12 @@
 //!    (`FastPathSend::prepare`).
 //! 2. The actor checks the topic, assigns offsets and writes the records (`Core::accept_fast_path_send`,
 //!    `Core::on_fast_path_appended`).
-//! 3. The connection's task builds the message ids and the response, and frees the memory (`SendResponseDraft`).
+//! 3. The connection's task builds the message ids and the response (`SendResponseDraft`).
 //!
-//! A send qualifies if it is stored unchanged in the queue that it names. Everything else (rejections, new topics,
-//! delays, retries, transactions, priorities, lite topics, light message queues) takes the general path in `mod.rs`,
-//! which can handle any send. A property test checks that both paths give the same result.
+//! A send qualifies if it is stored in the queue that it names, and the broker only has to add its usual properties and
+//! a missing unique key. Everything else (rejections, new topics, delays, retries, transactions, priorities, lite
+//! topics, light message queues) takes the general path in `mod.rs`, which can handle any send. A property test checks
+//! that both paths give the same result.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -5,7 +5,8 @@ use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Scenario};
 use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
 
-/// Renders the chart, whose first row of panels varies the load and whose second row varies the number of brokers.
+/// Renders the chart, in which three panels vary the load (the third one that of a neighbouring broker) and three vary
+/// the number of brokers.
 pub(super) fn svg(report: &Report) -> String {
     let kinds = report.deployment_kinds();
     let is_load_scenario = |scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated);

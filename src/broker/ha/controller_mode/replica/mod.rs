@@ -57,7 +57,8 @@ pub(super) struct BrokerState<'a> {
 
 #[derive(Debug)]
 enum RoleState {
-    /// The group has no master, or this replica has resigned as master.
+    /// Neither master nor slave: the replica has no assignment, the group has no master, the replica has resigned or is
+    /// stopping, or it may not act on its own election (`accepts_election`).
     Waiting,
     Slave(Slave),
     Master(Box<Master>),
