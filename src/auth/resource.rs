@@ -100,7 +100,8 @@ named_enum! {
     }
 }
 
-/// A set of actions, any one of which is enough for a request, such as `Action::Sub | Action::Get`.
+/// A set of actions, such as `Action::Sub | Action::Get`. If a request needs such a set (`Right`), any one of its
+/// actions is enough.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Actions {
     bits: u8,

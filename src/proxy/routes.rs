@@ -95,7 +95,8 @@ impl Routes {
         self.topics.get(topic, self.clock.monotonic(), max_age, || Box::pin(self.load_route(topic))).await
     }
 
-    /// Fetches a fresh list of all masters from a NameServer, and returns it with those of `preferred_cluster` first.
+    /// Refreshes the list of all masters, and returns it with those of `preferred_cluster` first. If the refresh fails,
+    /// the cached list is used.
     pub(super) async fn fetch_masters_preferring(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
         let masters = self.cached_masters(Duration::ZERO).await?;
         let (preferred, others): (Vec<_>, Vec<_>) =

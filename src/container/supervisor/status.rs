@@ -1,7 +1,7 @@
 //! Broker status, as shown by `/readyz`, `/brokers`, the metrics and the startup banner.
 //!
 //! The state "joining" is RocketMQ's pre-online phase: the broker has started but waits for the other brokers of its
-//! group.
+//! group. A DLedger member is also "joining" whenever it knows no leader, at startup or later.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -90,8 +90,9 @@ pub struct Serving {
     pub recovered: u64,
     /// Number of messages in the store when the broker started serving.
     pub messages: i64,
-    /// Set while the broker is pre-online. The text says what the broker is waiting for. Until the broker goes online,
-    /// it is not registered and serves no clients.
+    /// Set while the broker is pre-online, or is a DLedger member that knows no leader. The text says what the broker
+    /// is waiting for. Until the broker first goes online, it is not registered and serves no clients. A DLedger member
+    /// that loses its leader later stays registered.
     pub joining: Option<Arc<str>>,
     /// A divergence warning for operators, which describes the problem and how to resolve it. Set if the commit log
     /// has, or may have, diverged from that of the master or a slave. Also set while a master that started with an
@@ -298,13 +299,15 @@ impl State {
         self.name()
     }
 
-    /// Returns whether the broker serves clients.
+    /// Returns whether the broker is running and not joining. Unlike `BrokerStatus::is_ready`, this ignores stalls,
+    /// divergence and replication lag.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         matches!(self, State::Serving(Serving { joining: None, .. }))
     }
 
-    /// Returns whether the broker is pre-online, waiting for other brokers before it serves clients.
+    /// Returns whether the broker waits for other brokers: it is pre-online, or is a DLedger member that knows no
+    /// leader.
     #[must_use]
     pub fn is_joining(&self) -> bool {
         matches!(self, State::Serving(Serving { joining: Some(_), .. }))

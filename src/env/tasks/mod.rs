@@ -164,7 +164,7 @@ impl Tasks {
         self.cancellation.is_cancelled()
     }
 
-    /// Waits until every task of the group has ended. Call `cancel` first.
+    /// Waits until every task of the group has ended, not counting those of child groups. Call `cancel` first.
     pub async fn ended(&self) {
         self.tracker.close();
         self.tracker.wait().await;

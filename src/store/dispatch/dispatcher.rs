@@ -39,7 +39,7 @@ pub struct Arrival {
     pub queue: QueueId,
     /// The message's queue offset.
     pub queue_offset: QueueOffset,
-    /// Java's hash of the message's tags.
+    /// Java's hash of the message's tags or, for a delayed message in the schedule topic, its due time.
     pub tags_code: i64,
     /// The time at which the message was appended.
     pub store_time: Millis,
@@ -79,7 +79,7 @@ pub(crate) struct Enqueued {
 
 /// Returns whether a record has a queue offset. Half and rolled back messages have none. The exception is the
 /// placeholder with which log repair replaces a corrupt record: it is flagged as rolled back, but keeps the queue
-/// offset of the record that it replaces.
+/// offset of the record that it replaces. A record whose topic is not a valid directory name has none either.
 pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
     let transaction = sys_flag::transaction(record.sys_flag);
     let is_half_or_rolled_back =

@@ -71,9 +71,8 @@ impl Store {
     /// consume queues.
     ///
     /// # Errors
-    /// The store is not following a master, has failed or is stopping; another truncation is in progress; `to` is
-    /// outside the log; or the truncation would remove committed records, which only Controller mode allows
-    /// (`may_truncate_committed`).
+    /// The store is not following a master or has failed; another truncation is in progress; `to` is outside the log;
+    /// or the truncation would remove committed records, which only Controller mode allows (`may_truncate_committed`).
     pub fn truncate(&mut self, to: PhysicalOffset) -> Result<(), AppendError> {
         self.request_truncation(to, None)
     }

@@ -18,7 +18,8 @@ use crate::env::create_private_file;
 /// The text that replaces a value which may be a secret.
 const HIDDEN: &str = "<hidden>";
 
-/// If a configuration key contains one of these words, its value is hidden, unless the value is empty or a boolean.
+/// If a configuration key contains one of these words or ends with "key", its value is hidden, unless the value is
+/// empty or a boolean.
 const SECRET_WORDS: [&str; 9] =
     ["password", "passwd", "secret", "credential", "token", "accesskey", "privatekey", "header", "user"];
 

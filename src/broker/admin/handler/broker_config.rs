@@ -81,8 +81,8 @@ impl Core {
         Ok(Outcome::Deferred)
     }
 
-    /// Handles GET_BROKER_CONFIG: returns every key and value in properties format. Unlike Java's handler, it has no
-    /// side effect on the configuration.
+    /// Handles GET_BROKER_CONFIG: returns every implemented key except secrets, with its value, in properties format.
+    /// Unlike Java's handler, it has no side effect on the configuration.
     pub(crate) fn get_config(&self) -> Command {
         let mut text = String::new();
         for (key, value) in self.context.config.effective() {
@@ -96,12 +96,12 @@ impl Core {
     }
 }
 
-/// Handles GET_ALL_CONSUMER_OFFSET, which a Java slave uses to replicate the consumer offsets.
+/// Handles GET_ALL_CONSUMER_OFFSET, with which a slave or a pre-online broker copies the consumer offsets.
 pub(crate) fn all_consumer_offsets(consumer_state: &ConsumerState) -> Computation<Command> {
     consumer_state.offsets.compute_on_snapshot(|offsets| Command { body: offsets.to_response_body().into(), ..ok() })
 }
 
-/// Handles GET_ALL_DELAY_OFFSET, which a Java slave uses to replicate the progress of the delay levels.
+/// Handles GET_ALL_DELAY_OFFSET, with which a slave or a pre-online broker copies the progress of the delay levels.
 pub(crate) fn all_delay_offsets(schedule: &ScheduledMessages) -> Command {
     Command { body: schedule.delays.to_json().into(), ..ok() }
 }

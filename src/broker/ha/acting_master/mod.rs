@@ -1,10 +1,11 @@
 //! The role of a broker in a configured master-slave group: pre-online, serving, or acting for a master that is down
 //! (Java: `BrokerController.isIsolated`, `BrokerPreOnlineService`, `changeSpecialServiceStatus`).
 //!
-//! With `enableSlaveActingMaster` and `totalReplicas > 1`, a broker starts in the pre-online phase, in which it
-//! synchronizes with the other members (`pre_online/`). Regardless of these settings, a master also starts pre-online
-//! if it must wait for its previous slaves, for example after a crash. Other brokers go online at once. With
-//! `enableSlaveActingMaster`, an online slave is the acting master as long as no member with a smaller id is alive.
+//! With `enableSlaveActingMaster` and `totalReplicas > 1`, and without `skipPreOnline`, a broker starts in the
+//! pre-online phase, in which it synchronizes with the other members (`pre_online/`). Regardless of these settings, a
+//! master also starts pre-online if it must wait for its previous slaves, for example after a crash. Other brokers go
+//! online at once. With `enableSlaveActingMaster`, an online slave is the acting master as long as no member with a
+//! smaller id is alive.
 //!
 //! A pre-online broker is not registered with the NameServers. It rejects requests that would make its state differ
 //! from that of the other members, such as sends, but does exchange commit log offsets with them. An acting master also

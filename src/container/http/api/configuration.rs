@@ -1,5 +1,5 @@
 //! `/api/v1/config`: the effective configuration of one component, which is the container, NameServer, Controller,
-//! Proxy or a broker. It lists every key with its current value, except secrets. GET_BROKER_CONFIG and the
+//! Proxy or a broker. It lists every implemented key with its current value, except secrets. GET_BROKER_CONFIG and the
 //! corresponding NameServer and Controller requests report the same values.
 
 use std::collections::BTreeMap;

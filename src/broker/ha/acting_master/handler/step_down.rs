@@ -20,8 +20,8 @@ use crate::protocol::command::Command;
 /// A slave resumes its work if its master neither repeats the step-down request nor registers within this time.
 const STEP_DOWN_TIMEOUT_MILLIS: i64 = 10_000;
 
-/// How long a returning master waits for the slave's running work. Work that takes longer may be done twice. The value
-/// exceeds the 3 s timeout for forwarding a message to another master.
+/// How long after the first step-down request a slave with running work keeps responding "busy". Work that takes longer
+/// may be done twice. The value exceeds the 3 s timeout for forwarding a message to another master.
 const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
 impl Core {
