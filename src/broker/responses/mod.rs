@@ -5,8 +5,9 @@
 //! `slave_sync_waiters.rs` holds them until slaves have fetched a metadata change. `handler.rs` decides what each
 //! response waits for, and sends it.
 //!
-//! Invariant: success is not reported before the promised durability is reached. The types here do not depend on the
-//! content of the request, topics, clients, offsets or the broker's role.
+//! Invariant: success is not reported before the promised durability is reached, except that `ResponseGate::BestEffort`
+//! reports success after a timeout too. The types here do not depend on the content of the request, topics, clients,
+//! offsets or the broker's role.
 
 pub(crate) mod handler;
 pub mod slave_sync_waiters;

@@ -72,8 +72,8 @@ pub struct StartedBroker {
     /// Whether the broker is a master that started with an empty store. The container must then check for other brokers
     /// with the same broker name, which may hold earlier data.
     pub must_check_for_replicas: bool,
-    /// Whether the broker is online or pre-online (still catching up with its group). It is registered with NameServers
-    /// only when online.
+    /// Whether the broker is pre-online (still catching up with its group), online or diverged. It is not registered
+    /// with NameServers while it is pre-online.
     pub online_status: tokio::sync::watch::Receiver<OnlineStatus>,
     /// The current status of a DLedger member; `None` for any other broker.
     pub raft_status: tokio::sync::watch::Receiver<Option<RaftStatus>>,
@@ -171,8 +171,9 @@ impl Handle {
         }
     }
 
-    /// Asks a master in Controller mode to hand over its role. Returns when a successor is elected or the wait times
-    /// out.
+    /// Begins the shutdown of a broker in Controller mode, in which a master hands over its role. Returns when the
+    /// broker is no longer the assigned master, when it has resigned and knows no Controller leader, or when the wait
+    /// times out. In other modes, returns at once.
     pub async fn hand_over(&self) {
         let (done, handed_over) = oneshot::channel();
         if self.controller_mode_status().is_some() && self.control.send(Control::HandOver(done)).await.is_ok() {

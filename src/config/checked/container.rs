@@ -1,5 +1,6 @@
 //! Options of the process: the container, its HTTP endpoint, and its embedded Controller, NameServer and Proxy. Every
-//! type here holds settings, not run-time state. A field's comment begins with the configuration key that sets it.
+//! type here holds settings, not run-time state. If a field is set by one configuration key, its comment names that
+//! key.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,8 +18,8 @@ use crate::env::{TlsMode, TlsServerOptions};
 /// Options of the container (Java: `BrokerContainerConfig`, `NettyServerConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
-    /// `rocketmqHome`, or the ROCKETMQ_HOME environment variable. It is only reported to admin tools; no files are read
-    /// from it.
+    /// `rocketmqHome`, or the ROCKETMQ_HOME environment variable. It is only reported to admin tools. Default file
+    /// paths use the environment variable, not this value.
     pub home: Option<PathBuf>,
     /// The admin ports.
     pub ports: ContainerPorts,
@@ -323,7 +324,7 @@ pub struct Proxy {
     pub certificate_file: PathBuf,
     /// `tlsKeyPath`.
     pub key_file: PathBuf,
-    /// `tlsCertWatchIntervalMs`: how often the certificate and key files are reloaded.
+    /// `tlsCertWatchIntervalMs`: how often the certificate and key files are checked for changes.
     pub certificate_interval: Duration,
     /// `rocketMQClusterName`.
     pub cluster: String,

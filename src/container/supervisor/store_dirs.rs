@@ -1,4 +1,4 @@
-//! Checks of the brokers' store directories, made before any store is opened.
+//! Checks of the brokers' store directories that need no open store.
 //!
 //! They detect a directory shared by two brokers, a missing commit log, and an "overlooked store": a broker was given a
 //! new directory although its messages are in another one. A store is overlooked, for example, when its path contains
@@ -63,9 +63,9 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 ///
 /// A master may not start if its store directory does not exist while a directory that no broker uses holds messages
 /// stored under the same broker name. That unused directory is then probably the broker's real store, and the
-/// configured path is wrong. To start empty anyway, the operator creates the store directory first. Other roles only
-/// log a warning, because they replicate the missing messages from their group. Only directories next to a configured
-/// store root are searched.
+/// configured path is wrong. To start empty anyway, the operator creates the store directory first, which turns the
+/// error into a warning. Other roles always get only the warning, because they replicate the missing messages from
+/// their group. Only directories next to a configured store root are searched.
 ///
 /// # Errors
 /// Returns [`StoreDirError::Overlooked`] if the broker may not start. Its field `full` is the unused directory

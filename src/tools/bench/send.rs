@@ -79,7 +79,7 @@ struct BrokerSchedule {
     schedule: Schedule,
 }
 
-/// Starts all workers. They run until their tasks are cancelled.
+/// Starts all workers. They run until their tasks are cancelled or the `--messages` limit is reached.
 pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<RunningLoad, Error> {
     let common = &arguments.common;
     arguments.check_size()?;

@@ -6,7 +6,8 @@
 //!
 //! 1. Validate the request.
 //! 2. Look up in the key index whether the message was already recalled or delivered.
-//! 3. Validate again, because the broker's state may have changed during the lookup.
+//! 3. Check again that the broker may write and that the timer is not due, because both may have changed during the
+//!    lookup.
 //! 4. Append the recall unless it is a duplicate, and respond.
 //!
 //! A *recall handle* is the token that the producer received when it sent the timer message.
@@ -57,7 +58,7 @@ pub struct Recall {
 /// The status of a timer according to the key index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimerStatus {
-    /// The index has no entry: the timer is still waiting, or the index is disabled.
+    /// No entry was found: the timer is still waiting, the index is disabled or not up to date, or the lookup failed.
     Unknown,
     /// The timer was already recalled.
     Recalled,
