@@ -204,8 +204,9 @@ impl Election<'_> {
         }
     }
 
-    /// Elects the replica that an operator has chosen, and returns `true`. If the current master may still write, this
-    /// method only requests a handover and returns `false`.
+    /// Elects the replica that an operator has chosen, and returns `true`. If the current master may still write under
+    /// a lease, this method only requests a handover and returns `false`. A Java master holds no lease, and is replaced
+    /// at once.
     pub(super) fn elect_designated(&mut self, id: i64) -> Result<bool, Error> {
         let is_allowed =
             self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.allows_unclean_election;
@@ -359,7 +360,8 @@ impl Election<'_> {
         tracing::info!(broker = self.group.name, id, address, epoch, reason, "master elected");
     }
 
-    /// Returns an epoch above every epoch that a replica has used, including before it joined this Controller.
+    /// Returns an epoch above the group's current one and above every epoch that a replica has reported, which it may
+    /// have used before it joined this Controller.
     fn next_epoch(&self) -> i32 {
         let heartbeats = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
         // A Java replica sends no report, so the epoch of the end of its log (`log_end.0`) is used.

@@ -39,7 +39,7 @@ pub(super) struct Group {
     pub(super) master_epoch: i32,
     /// The SyncStateSet, in ascending order; empty before the first election.
     pub(super) in_sync: Vec<i64>,
-    /// The epoch of the SyncStateSet, which increases with each change of the set.
+    /// The epoch of the SyncStateSet, which increases with each change of the set and with each election of a master.
     pub(super) in_sync_epoch: i32,
 }
 
@@ -55,7 +55,8 @@ pub(super) struct Replica {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Master {
     pub(super) id: i64,
-    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which uses no lease.
+    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which uses no lease, and for
+    /// any master that a Java Controller elected.
     #[serde(rename = "life")]
     pub(super) incarnation: Option<i64>,
     /// The longest lease that any Controller leader grants this master.

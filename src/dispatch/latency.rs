@@ -147,7 +147,8 @@ impl Latencies {
         let mut refused: BTreeMap<_, _> = REJECTION_REASONS.into_iter().map(|(reason, _)| (reason, 0)).collect();
         refused.insert(OTHER_REJECTION_REASON, 0);
         for (labels, histogram) in self.all() {
-            // Sends are the requests that need a writable broker.
+            // Every request that needs a writable commit log counts as a send. This includes END_TRANSACTION,
+            // RECALL_MESSAGE and RESUME_CHECK_HALF_MESSAGE.
             let is_send = Port::Broker.policy(labels.request).is_some_and(|policy| policy.needs == Requirement::Write);
             if is_send && !STORED_CODES.contains(&labels.response) {
                 let reason = REJECTION_REASONS.into_iter().find(|(_, codes)| codes.contains(&labels.response));

@@ -1,5 +1,5 @@
-//! An inline string in which a broker keeps a message's `UNIQ_KEY` from the send request until the response, without
-//! allocating.
+//! A string that needs no allocation if it is short. For example, a broker keeps a message's `UNIQ_KEY` in one from the
+//! send request until the response.
 
 use std::ops::Deref;
 

@@ -27,8 +27,8 @@ impl fmt::Debug for dyn Greeter {
     }
 }
 
-/// Consumes the PROXY header of a new connection, if it has one, and performs the TLS handshake, if it uses TLS.
-/// Returns `None` on failure or timeout.
+/// Consumes the PROXY header of a new connection, if it has one and `Limits::proxy_protocol` allows it. Then performs
+/// the TLS handshake, if the connection uses TLS. Returns `None` on failure or timeout.
 pub async fn handshake(
     mut stream: Stream,
     (mode, tls): (TlsMode, &TlsServer),

@@ -135,7 +135,7 @@ pub(super) struct Polls {
 }
 
 impl Polls {
-    /// Returns the number of polls whose deadline has not passed.
+    /// Returns the number of polls whose deadline had not passed at the last call of `wake_overdue`.
     pub fn count_before_deadline(&self) -> usize {
         self.deadlines.len()
     }
@@ -245,8 +245,8 @@ impl Polls {
         });
     }
 
-    /// Wakes each group that has a poll matching the new message, and moves the first such poll to the front. Other
-    /// groups are not woken.
+    /// Wakes each group that has a poll matching the new message, and rotates its waiting polls so that the first such
+    /// poll is at the front. Other groups, and groups that are already woken, are left as they are.
     pub fn on_arrival(&mut self, arrival: &Arrival) {
         for topic_group in self.keys_by_physical_topic.get(&arrival.topic).into_iter().flatten() {
             let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { continue };

@@ -7,6 +7,9 @@
 //!                                └────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
+//! A task with a share is also sent to the end of the run queue, whatever its share allows, during a skip round, which
+//! makes a busy thread poll the sockets sooner (`socket_polling.rs`).
+//!
 //! Tokio keeps the task that a thread woke last in that thread's LIFO slot, where no other thread can steal it. The
 //! protection against a hung disk (`hung_disk.rs`) must move that task away before the thread blocks. Every wakeup goes
 //! through the task's `WakeTracker`, so this module also knows whether there is such a task
@@ -24,7 +27,8 @@ use std::time::Instant;
 use super::cpu_shares::CpuShare;
 use super::socket_polling::SocketPolling;
 
-/// A task that runs only when its CPU share allows it. A task without a share is never deferred.
+/// A task that is deferred in favor of other shares' tasks when its CPU share does not allow it to run. A task without
+/// a share is never deferred.
 pub(super) struct FairTask<F> {
     task: F,
     schedule: ScheduleState,

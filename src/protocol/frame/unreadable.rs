@@ -27,8 +27,9 @@ pub struct UnreadableFrame {
 /// Removes the first frame from `input`, after [`decode`](super::decode) has failed on it with `error`.
 ///
 /// # Errors
-/// Returns `error` and leaves `input` unchanged if the bytes are not a remoting frame at all: the lengths or the
-/// serialize type are invalid, or the header is not a JSON object and no request id can be found in it.
+/// Fails and leaves `input` unchanged if the bytes are not a remoting frame at all: the lengths or the serialize type
+/// are invalid, a binary header is too short for the envelope, or a JSON header is not an object and no request id can
+/// be found in it.
 #[cold]
 pub fn skip_unreadable(input: &mut BytesMut, error: FrameError) -> Result<UnreadableFrame, FrameError> {
     let Some((serialize_type, header, frame_bytes)) = split_frame(input) else { return Err(error) };

@@ -74,7 +74,7 @@ struct ReceivePoll<'a> {
     group: Arc<Group>,
     master: Master,
     /// The topic's other masters, which a simple consumer's poll also checks. Empty for a push consumer, which polls
-    /// each master separately.
+    /// each master separately, and for a consumer of lite topics.
     other_masters: Vec<Master>,
     /// Set once the call has ended early (see `abandon`), after which no further pop is started.
     is_abandoned: AtomicBool,
@@ -370,7 +370,7 @@ impl<'a> ReceivePoll<'a> {
         };
         responses.end(outcome.as_ref().err());
         let early_result = tokio::time::timeout(LATE_RESPONSE_WAIT, &mut pop).await;
-        // If this is the session's last open call, close its links, so that the broker drops the poll.
+        // Have the session's links closed as soon as it has no other open call, so that the broker drops the poll.
         stream_guard.close_and_unregister_when_idle();
         let response = match early_result {
             Ok(response) => response,

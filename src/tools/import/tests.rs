@@ -174,8 +174,9 @@ fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String
     run(&arguments, &mut context)
 }
 
-/// Asserts that the new store at `to` contains exactly one queue. `log_start` is the offset at which its commit log
-/// starts, and `expected` lists its messages as (queue offset, body length).
+/// Asserts that the commit log of the new store at `to` holds exactly the `expected` messages, given as (queue offset,
+/// body length), and that the store opens with their offset range in queue 1 of `TopicTest`. `log_start` is the offset
+/// at which the commit log starts.
 fn assert_store_contains(to: &Path, log_start: usize, expected: &[(i64, usize)]) {
     let mut names: Vec<PathBuf> =
         fs::read_dir(to.join("commitlog")).unwrap().map(|entry| entry.unwrap().path()).collect();

@@ -51,7 +51,8 @@ pub(crate) struct RoleSources {
 }
 
 impl RoleSources {
-    /// Waits for a change. Returns false when the broker's actor has ended.
+    /// Waits for a change of any channel except `is_following`, which does not affect the role. Returns false when the
+    /// broker's actor has ended.
     async fn changed(&mut self) -> bool {
         tokio::select! {
             result = self.raft_status.changed() => result.is_ok(),
@@ -184,7 +185,8 @@ impl UserService {
         }
     }
 
-    /// Waits until enough replicas have reported their users to this new master.
+    /// Waits until enough replicas have reported their users to this new master, or until it gives up on them (see
+    /// `COLLECT_TIMEOUT`). Then ends the collecting phase.
     async fn collect_users(&self, term: i64) {
         let mut sessions = self.session.subscribe();
         while self.context.credentials.is_some()

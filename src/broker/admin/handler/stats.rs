@@ -119,6 +119,7 @@ pub(super) fn store_time_at(
 
 /// Builds one queue's entry of QUERY_CONSUME_TIME_SPAN: the store times of its first, last and last consumed messages
 /// (-1 if there is no such message), and the age of its oldest unconsumed message. `committed` is the consumer offset.
+/// If the group has consumed nothing, the first message is reported as the last consumed one.
 fn time_span(
     view: &View,
     now: Millis,

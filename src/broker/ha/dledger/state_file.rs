@@ -1,5 +1,6 @@
 //! Loading of a DLedger member's persistent state at startup, from the `raftState` file. A store converted from
-//! master-slave mode has no such file yet.
+//! master-slave mode has no such file yet. The module also performs two other startup steps: it detects a possible
+//! power failure (`BootMarker`, which Controller mode uses too), and discards the log of a member that cannot catch up.
 
 use std::path::{Path, PathBuf};
 

@@ -97,8 +97,8 @@ impl TimerDelivery {
         self.finish_escape_if_complete();
     }
 
-    /// Returns the messages to forward now, or none while delivery is paused. The caller must call
-    /// [`TimerDelivery::on_escaped`] for each.
+    /// Ends an expired pause, and returns the messages to forward now, or none while delivery is still paused. The
+    /// caller must call [`TimerDelivery::on_escaped`] for each.
     pub fn take_messages_to_escape(&mut self, now: Moment) -> Vec<NewMessage> {
         self.paused_until.take_if(|until| *until <= now);
         if self.paused_until.is_some() {
@@ -135,7 +135,7 @@ impl TimerDelivery {
         self.pending_progress.push(progress);
     }
 
-    /// Takes the next progress report to pass to the timer wheel.
+    /// Takes the most recently queued progress report, to pass it to the timer wheel.
     pub fn take_pending_progress(&mut self) -> Option<ExternalProgress> {
         self.pending_progress.pop()
     }
