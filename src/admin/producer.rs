@@ -322,7 +322,8 @@ impl Producer {
         }
     }
 
-    /// Selects a message group's queue, or else the next queue of a master other than `failed_broker`.
+    /// Selects a message group's queue, or else the next queue of a master other than `failed_broker`. If there is no
+    /// such master, selects the next queue of any broker.
     fn select_target(&mut self, message_group: Option<&str>, failed_broker: Option<&Broker>) -> Target {
         let count = self.targets.len();
         if let Some(group) = message_group {

@@ -20,8 +20,8 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Reads a `container.toml`, or the properties file of a Java container, broker or NameServer, and the files that
-    /// it refers to.
+    /// Reads a `container.toml`, or the properties file of a Java container, broker, NameServer or Controller, and the
+    /// files that it refers to.
     ///
     /// # Errors
     /// Returns every problem found, with file and line.
@@ -101,7 +101,8 @@ impl Container {
         Container::start(config, host_env(), &env).await
     }
 
-    /// Waits until every broker serves clients and every replica has caught up with its master or leader.
+    /// Waits until every broker serves clients and every replica has caught up with its master or leader. A slave whose
+    /// master is unreachable need not catch up.
     ///
     /// # Errors
     /// Returns [`NotReady`] with the reason as soon as a broker has failed.

@@ -1,7 +1,7 @@
 //! Mailboxes: bounded channels between tasks.
 //!
 //! A mailbox holds a limited number of items. Senders that may wait use `send`. All others use `try_send` and, if the
-//! mailbox is full, fail the request that they are serving.
+//! mailbox is full, drop the item or fail the request that they are serving.
 
 pub use tokio::sync::mpsc::error::{SendError, TrySendError};
 pub use tokio::sync::mpsc::{Receiver, Sender, WeakSender};

@@ -18,14 +18,14 @@ pub struct BatchMessage<'b> {
     pub flag: i32,
     /// Body.
     pub body: &'b [u8],
-    /// The encoded properties, in the form in which they will be stored.
+    /// The encoded properties, in the same format as in a commit log record.
     pub properties: &'b [u8],
 }
 
 /// An error in decoding a batch body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// A message does not end within the body, or its lengths are negative.
+    /// A message does not end within the body, or its lengths are negative or do not add up to its total size.
     #[error("message {index} of the batch has {field} {length} with {left} bytes left")]
     Length {
         /// Which message, counted from 0.

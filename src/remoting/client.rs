@@ -1,5 +1,6 @@
-//! Outgoing connections: one per address, shared by all callers. A local connection reaches a port of this process
-//! without a socket. A `Driver` is the task of a socket connection.
+//! Outgoing connections: one per address, shared by all callers, and dedicated ones such as those that the Proxy opens
+//! for each of its clients. A local connection reaches a port of this process without a socket. A `Driver` is the task
+//! of a socket connection.
 
 use std::collections::HashMap;
 use std::io;

@@ -100,7 +100,7 @@ pub(super) enum Decoded {
     },
     /// A complete frame was consumed, but its header cannot be decoded.
     Unreadable(Box<UnreadableFrame>),
-    /// A PROXY header with this source address was consumed; frames follow.
+    /// A PROXY header with this source address was consumed. A TLS handshake or a frame follows.
     ProxySource(std::net::SocketAddr),
     /// The first byte after any PROXY header has arrived, and shows whether the peer uses TLS. It was not consumed.
     FirstByte {

@@ -60,7 +60,8 @@ impl Outgoing {
         }
     }
 
-    /// Replaces a response that exceeds the maximum frame length with an error response.
+    /// Replaces a response that exceeds the maximum frame length with an error response. A lazy response is left
+    /// unchanged, because `build` checks its length.
     pub(super) fn replace_with_error_if_too_long(self) -> Outgoing {
         match self {
             Outgoing::Built(response) => Outgoing::Built(replace_with_error_if_too_long(response)),

@@ -6,7 +6,8 @@ use crate::config::{DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers};
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
 
-/// The settings with which a store is opened. They never change after [`super::Store::open`].
+/// The settings with which a store is opened. This value never changes after [`super::Store::open`].
+/// `Store::reconfigure` applies changes at run time to a separate copy of `store`.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Paths, sizes, flush, retention, index and transfer limits.

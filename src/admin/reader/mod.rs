@@ -7,7 +7,9 @@
 //! live:    one long poll per queue, in order of arrival; the route is refreshed to find new masters and queues
 //! ```
 //!
-//! A reader holds at most one pull response per queue, so its memory does not depend on the number of messages.
+//! A reader holds at most one pull response per queue, so its memory does not depend on the number of messages. The
+//! exception is a search by key or id without `follow`: if the brokers' indexes can serve it, all matches are fetched
+//! at the start.
 
 pub(super) mod cursor;
 

@@ -7,7 +7,8 @@
 //!
 //! Invariants:
 //! - The fast path and the general path give the same result.
-//! - A message in a batch is treated as it would be alone.
+//! - A message in a batch is stored as it would be alone. However, a batch is rejected if it is sent to a retry topic
+//!   or if one of its messages begins a transaction.
 //! - A later copy of an accepted message, such as a retry or a dead letter, is never rejected for its size
 //!   (`property_limit.rs`).
 

@@ -213,7 +213,7 @@ impl Supervisor {
         self.brokers().into_iter().filter_map(describe_unsaved).collect()
     }
 
-    /// Returns when the shutdown deadline has expired. Logs a warning if the shutdown is slow.
+    /// Waits until the shutdown deadline has expired. Logs a warning if the shutdown is slow.
     async fn wait_for_deadline(&self, started_at: Duration) {
         let Env { clock, pool, .. } = &self.shared.env;
         let mut deadline = ShutdownDeadline::new(started_at, pool.completed_jobs());

@@ -28,7 +28,7 @@ header! {
         sub_version: i64 => "subVersion" or 0,
         /// The type of the filter expression: TAG or SQL92.
         expression_type: Option<&'a str> => "expressionType",
-        /// The maximum number of bytes; Java brokers ignore it.
+        /// The maximum number of bytes; both Java and mqcontainer brokers ignore it.
         max_msg_bytes: Option<i32> => "maxMsgBytes",
         /// The origin of the request: -1 or absent for a client, and 0 to 2 for a Proxy (Java: `RequestSource`).
         request_source: Option<i32> => "requestSource",

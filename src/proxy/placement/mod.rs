@@ -8,8 +8,9 @@
 //! the previous layout <--> NameServers' KV --+
 //! ```
 //!
-//! Invariant: no key changes its queue while a broker is absent for less than `topics.broker_absence_timeout`. Routes
-//! omit an absent broker, so the layout is stored at the NameServers, where every other Proxy can read it.
+//! Invariant: a broker's absence moves no key to another queue until it has lasted for `topics.broker_absence_timeout`,
+//! unless that broker is running and no longer has the topic. Routes omit an absent broker, so the layout is stored at
+//! the NameServers, where every other Proxy can read it.
 
 mod layout;
 

@@ -79,7 +79,7 @@ impl Service for RemotingService {
 }
 
 /// Runs before a new connection's first frame is read. It negotiates TLS, and hands an HTTP/2 connection over to the
-/// gRPC server.
+/// gRPC server if `grpc_on_remoting_port` is set.
 impl Greeter for RemotingService {
     fn greet(
         &self,

@@ -78,8 +78,9 @@ pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) 
     None
 }
 
-/// Releases the held responses whose records are in the commit log. Runs at the end of a turn (one batch of events in
-/// the broker's actor), after its last append.
+/// Releases the held responses whose records are in the commit log, and replaces the others with a busy error once they
+/// have waited for `APPEND_TIMEOUT_MILLIS`. Runs at the end of a turn (one batch of events in the broker's actor),
+/// after its last append.
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
         let are_offsets_logged = core.consumer_state.offsets.is_logged(held.offsets_mark);
