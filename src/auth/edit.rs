@@ -181,8 +181,8 @@ impl AccessTable {
             .ok_or_else(|| EditError::UnknownSubject(subject.chars().take(128).collect()))
     }
 
-    /// Merges the policies in `acl` into the existing policies of the user that `acl` names (3006 and 3007). An entry
-    /// replaces the entry for the same resource in the same policy.
+    /// Merges the policies in `acl` into the existing policies of the user that `acl` names (3006 and 3007). The new
+    /// entries for a resource replace all existing entries for that resource in the same policy.
     ///
     /// # Errors
     /// The subject does not exist, an entry is invalid, or a limit is reached.
@@ -195,7 +195,7 @@ impl AccessTable {
         self.put(user)
     }
 
-    /// Deletes the entry for `resource` from one policy, by default the Custom one (3008). Without a resource, it
+    /// Deletes the entries for `resource` from one policy, by default the Custom one (3008). Without a resource, it
     /// deletes both of the user's policies, Custom and Default.
     ///
     /// # Errors

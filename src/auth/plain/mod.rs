@@ -203,8 +203,9 @@ impl PlainAcl {
         self.global_whitelist.iter().chain(account_addresses).any(|pattern| pattern.matches(source))
     }
 
-    /// Returns whether an account exists and has a right. Apart from Pub and Sub, ACL 1.0 restricts only three things,
-    /// all to administrators: creating a resource, deleting a resource, and updating the cluster.
+    /// Returns whether an account exists and has a right. Apart from Pub and Sub, three rights are restricted, all to
+    /// administrators: creating a resource, deleting a resource, and updating the cluster. The action All needs an
+    /// unrestricted administrator (see `Account::is_unrestricted`).
     #[must_use]
     pub fn permits(&self, access_key: &str, right: &Right<'_>) -> bool {
         let is_cluster = right.resource.kind == ResourceKind::Cluster;

@@ -38,7 +38,8 @@ const DELAY_PROPERTIES: [&str; 3] = [key::DELAY_TIME_LEVEL, key::REAL_QUEUE_ID, 
 /// property's name, two separators and at most 15 digits.
 const LITE_OFFSET_BYTES: usize = key::INNER_MULTI_QUEUE_OFFSET.len() + 17;
 
-/// Removes dispensable properties until the message is within the limit. Returns whether it now fits.
+/// Removes dispensable properties until the message is within the limit. Returns whether it now fits. If it does not,
+/// its properties are left unchanged.
 ///
 /// If a retry does not fit together with its delay properties, this function redirects it from the schedule topic to
 /// its retry topic, so that it is delivered without a delay.

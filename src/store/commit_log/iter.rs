@@ -47,8 +47,8 @@ impl View {
 }
 
 /// Calls `visit` for each record that lies entirely between `from` and `to`, skipping corrupt ones. `from` must be the
-/// start of a record or of a file. Returns the end of the last visited record, or the end of the file if the
-/// end-of-file marker (`Blank`) follows that record.
+/// start of a record or of a file. Returns the offset at which the walk stopped: the end of the last visited record, or
+/// a later offset if the walk then skipped corrupt bytes or the end-of-file marker (`Blank`).
 pub(crate) fn walk(
     shared: &Shared,
     from: PhysicalOffset,

@@ -46,7 +46,8 @@ pub struct OffsetCommits {
 
 impl OffsetCommits {
     /// Notes that a cursor has moved or a lease has ended. The offset waits for the next round if recovery would depend
-    /// on a checkpoint or a message copy that may not be durable yet. Otherwise it is committed at once.
+    /// on a checkpoint or a message copy that may not be durable yet, or if something other than POP has changed the
+    /// group's offset. Otherwise it is committed at once.
     pub fn on_cursor_moved(
         &mut self,
         now: Millis,
