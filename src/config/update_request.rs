@@ -134,7 +134,7 @@ impl Broker {
     /// file.
     ///
     /// # Errors
-    /// Returns every problem with the request. In that case nothing changes.
+    /// Fails if any key is refused, or if the saved values would keep the broker from starting again.
     pub(crate) fn plan_update(&self, text: &str) -> Result<BrokerUpdate, Errors> {
         let entries = read_properties(&Path::new("request").into(), text).entries;
         // As in a file, the last value wins if a key is repeated.

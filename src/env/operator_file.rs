@@ -45,8 +45,8 @@ fn replace(target: &Path, temporary: &Path, original: &Metadata, content: &[u8])
     File::open(target.parent().ok_or(ErrorKind::InvalidInput)?)?.sync_all()
 }
 
-/// Writes the file in place. If that fails, the old content is restored. Restoring works even on a full disk, because
-/// the old content's blocks are still allocated.
+/// Writes the file in place. If that fails, it tries to restore the old content. That normally works even on a full
+/// disk, because the old content's blocks are still allocated.
 fn overwrite(target: &Path, content: &[u8]) -> io::Result<()> {
     let original = fs::read(target)?;
     let file = OpenOptions::new().write(true).open(target)?;

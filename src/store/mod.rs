@@ -1,5 +1,5 @@
-//! The message store of one broker. Its files have the Java broker's layout, byte for byte (Java:
-//! `DefaultMessageStore`).
+//! The message store of one broker. The files that it has in common with a Java broker have Java's layout, byte for
+//! byte (Java: `DefaultMessageStore`).
 //!
 //! ```text
 //! append --one write--> commitlog/00000000000000000000 ... --fsync--> Event::Flushed
@@ -46,8 +46,9 @@
 //! The store passes these records to its owner as it dispatches them. It removes a topic's queues when such a record
 //! deletes the topic, and does not interpret them otherwise.
 //!
-//! The log only grows, except when a follower truncates it (`replica/truncate.rs`). The store counts truncations, and a
-//! reader detects a concurrent truncation by comparing the count before and after a read.
+//! While the store is open, the end of the log moves back only when a follower truncates the log
+//! (`replica/truncate.rs`). The store counts truncations, and a reader detects a concurrent truncation by comparing the
+//! count before and after a read.
 //!
 //! Invariants, asserted where the state changes:
 //!

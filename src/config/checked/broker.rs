@@ -81,7 +81,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Every implemented key with its effective value, as GET_BROKER_CONFIG (26) shows it.
+    /// Returns the effective values of the implemented keys, except secrets, as GET_BROKER_CONFIG (26) shows them.
     #[must_use]
     pub fn effective(&self) -> BTreeMap<String, String> {
         self.values.effective()
@@ -325,11 +325,13 @@ impl Topics {
 pub struct Requests {
     /// `brokerPermission`: a bit mask in which 4 allows reads and 2 allows writes.
     pub permission: u8,
-    /// `sendThreadPoolQueueCapacity`: maximum number of sends that may wait in the broker's request queue.
+    /// `sendThreadPoolQueueCapacity`: maximum number of sends in flight. `limits.inflight_requests` applies instead if
+    /// it is lower.
     pub send_queue: usize,
     /// `pullThreadPoolQueueCapacity`: maximum number of waiting pulls, including suspended long polls.
     pub pull_queue: usize,
-    /// `waitTimeMillsInSendQueue`: a send that has waited longer gets a busy response and is not stored.
+    /// `waitTimeMillsInSendQueue`: a send that stalled commit log writes have delayed for this long gets a busy
+    /// response and is not stored. Unlike in Java, other waiting time does not count.
     pub send_wait: Duration,
     /// `osPageCacheBusyTimeOutMills`: once an append has been in progress for longer, new sends get a busy response.
     pub page_cache_busy: Duration,
@@ -429,13 +431,14 @@ pub const STORE_FILES: usize = STORE_OPEN_FILES_MAX;
 /// `[broker.limits]`: one broker's share of the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerLimits {
-    /// Maximum total size of the broker's in-flight requests.
+    /// `limits.inflight_bytes`: maximum total size of the broker's in-flight requests.
     pub inflight_bytes: usize,
-    /// Maximum number of the broker's in-flight requests, excluding long polls.
+    /// `limits.inflight_requests`: maximum number of in-flight sends and, counted separately, of in-flight control
+    /// requests. Fetches, including long polls, are limited by `pullThreadPoolQueueCapacity` instead.
     pub inflight_requests: usize,
-    /// The broker's relative share of the CPU time of the tokio runtime that all brokers use.
+    /// `limits.cpu_weight`: the broker's relative share of the CPU time of the tokio runtime that all brokers use.
     pub cpu_weight: u32,
-    /// The broker's relative share of the shared I/O pool.
+    /// `limits.io_weight`: the broker's relative share of the shared I/O pool.
     pub io_weight: u32,
     /// Maximum number of open store files. This is not a configuration key: it is the broker's share of the process's
     /// open file limit.

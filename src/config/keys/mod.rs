@@ -229,7 +229,7 @@ pub struct Key {
     pub kind: Kind,
     /// The value used when the key is not set.
     pub default: Default,
-    /// Whether UPDATE_BROKER_CONFIG (25) may change it while the process runs.
+    /// Whether an admin request, such as UPDATE_BROKER_CONFIG (25), may change the key while the process runs.
     pub reloadable: bool,
     /// Description for the reference documentation.
     pub doc: &'static str,

@@ -60,12 +60,13 @@ pub struct Registration {
 pub struct Registered {
     /// For slaves: the master's address and HA address.
     pub master: Option<(String, String)>,
-    /// The NOTIFY_MIN_BROKER_ID_CHANGE notification for the group, if its lowest broker id has changed.
+    /// The NOTIFY_MIN_BROKER_ID_CHANGE notification for the group, if this registration has lowered the group's lowest
+    /// broker id and `notifyMinBrokerIdChanged` is set.
     pub notification: Option<MinBrokerChanged>,
-    /// Whether the broker was not registered before.
+    /// Whether no broker was registered under this broker name and id before.
     pub is_new: bool,
-    /// Whether the registration was ignored because another address holds this id with a newer state version. The
-    /// response is still success, as in Java.
+    /// Whether the registration was ignored because another address holds this id with a newer state version. Any
+    /// earlier registration of the sender's address in the group is removed. The response is still success, as in Java.
     pub outdated: bool,
 }
 

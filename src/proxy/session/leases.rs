@@ -119,8 +119,9 @@ impl Leases {
         names.into_iter().cloned().collect()
     }
 
-    /// Drops expired leases, and returns those due for renewal, grouped by broker. A lease is due when at most half of
-    /// `lease_time` remains before it expires, unless the lease is older than `max_age`.
+    /// Drops expired leases, and returns those due for renewal, grouped by broker. A lease is due if it is renewable,
+    /// is younger than `max_age`, and expires within half of `lease_time`. The returned leases are marked as in
+    /// `begin_visibility_changes`.
     pub(super) fn begin_due_renewals(
         &mut self,
         now: Duration,

@@ -2,8 +2,8 @@
 //! `QUEUE_ENTRY_BYTES` bytes.
 //!
 //! A slab is a large shared allocation, of which each small tail occupies a piece. When its piece is full, the tail
-//! moves to a new piece that is four times as large. The diagram shows the pieces that the queues a, b and c have taken
-//! from one slab:
+//! moves to a new piece that is four times as large or, beyond `SLAB_ENTRIES_MAX` entries, to an allocation of its own.
+//! The diagram shows the pieces that the queues a, b and c have taken from one slab:
 //!
 //! ```text
 //!  slab   |4 entries of a|4 of b|16 of a|4 of c|16 of b|64 of a| free ...

@@ -217,7 +217,7 @@ impl TimerCheckpointFile {
 }
 
 /// Invalidates the timer log if it was built from records beyond `end`, the end of the commit log after a truncation or
-/// recovery.
+/// recovery. Also resets a checkpoint that was imported without its timer log.
 pub(in crate::store) fn invalidate_timer_log_if_stale(
     shared: &Shared,
     disk: &dyn Disk,

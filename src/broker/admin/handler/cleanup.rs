@@ -22,7 +22,7 @@ pub(crate) fn schedule_cleanup(context: &BrokerContext, cleanup: CleanupTarget, 
 }
 
 /// Handles CLEAN_UNUSED_TOPIC: deletes the queues of topics that are not in the topic table, such as those left by a
-/// crash during a topic deletion.
+/// crash during a topic deletion. System topics, light message queues and topics that are being deleted are left alone.
 pub(crate) fn clean_unused_topics(
     metadata: &Metadata,
     stats: &mut Stats,

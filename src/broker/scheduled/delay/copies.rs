@@ -19,7 +19,8 @@ const SEARCHED_TIMERS_MAX: usize = 4_096;
 const SEARCHED_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the commit log offsets of a delay level's messages that already have a flushed timer copy. The search covers
-/// messages from commit log offset `search_start` on.
+/// messages from commit log offset `search_start` on. It reads only the newest timers (`SEARCHED_TIMERS_MAX`,
+/// `SEARCHED_BYTES_MAX`), so it may miss older copies.
 ///
 /// # Errors
 /// Returns a [`ReadError`] if the store cannot be read.

@@ -450,8 +450,8 @@ impl PreOnline {
         self.new_epoch == NewEpoch::Starting
     }
 
-    /// Returns whether the master leads. By then it has fetched the log data that only its slaves had, so they may
-    /// connect.
+    /// Returns whether the master leads. By then it has fetched, or given up on, the log data that only its slaves had,
+    /// so they may replicate from it.
     #[must_use]
     pub fn is_leading(&self) -> bool {
         self.new_epoch == NewEpoch::Saved
