@@ -15,7 +15,7 @@
 //!
 //! Invariants: a port has one owner, a failed open leaves nothing behind, and every admitted request eventually frees
 //! its share of the admission limits. This module must not depend on how brokers work, and only `access` reads more of
-//! a request than its code.
+//! a request than its code, flags and size.
 
 use std::collections::BTreeMap;
 use std::io;

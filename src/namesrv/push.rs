@@ -1,7 +1,8 @@
 //! One-way NOTIFY_MIN_BROKER_ID_CHANGE requests, which notify brokers that the lowest broker id of their group (the
 //! brokers that share a broker name) has changed.
 //!
-//! Delivery is best effort, as in Java, because brokers also poll their group's members every second.
+//! Delivery is best effort, as in Java, because brokers with `enableSlaveActingMaster` also poll their group's members,
+//! by default every second.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -390,9 +390,9 @@ fn broker_config_updates_are_validated_and_applied() {
 }
 
 /// A restarted Java master waits forever for a group member that does not respond to GET_TIMER_CHECK_POINT, and adopts
-/// any checkpoint whose version is not lower than its own. The broker must therefore respond with a checkpoint that
-/// Java never adopts. This checkpoint has the current time, zero offsets and the state version -1, which is lower than
-/// any real version.
+/// any checkpoint whose version is not lower than its own. A broker without a timer wheel must therefore respond with a
+/// placeholder checkpoint that Java never adopts. This checkpoint has the current time, zero offsets and the state
+/// version -1, which is lower than any real version.
 #[test]
 fn the_timer_checkpoint_for_a_java_master_is_empty() {
     let mut broker = TestBroker::new();

@@ -21,7 +21,7 @@ const FORWARDED_ADDRESS: &[u8] = b"rpc-remote-address";
 /// to decode.
 const PENDING_STREAMS_MAX: usize = 64;
 
-/// The header values of one call. If a header occurs twice, the first value is used.
+/// The header values of one call. If a header occurs twice, the first valid value is used.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CallMetadata {
     /// How long the client waits for the call to complete.

@@ -1,5 +1,5 @@
-//! RocketMQ's gRPC `MessagingService`, which translates each call into requests to brokers. The table lists each module
-//! with the calls that it handles, and its helper modules in parentheses.
+//! RocketMQ's gRPC `MessagingService`, which serves calls mostly by sending requests to brokers. The table lists each
+//! module with the calls that it handles, and its helper modules in parentheses.
 //!
 //! ```text
 //! route    QueryRoute, QueryAssignment
@@ -11,8 +11,8 @@
 //! rights   the access rights that each of these calls needs
 //! ```
 //!
-//! Invariant: a call reports OK only after the broker has reported success. As in Java, the namespace of a topic or
-//! group is echoed back but otherwise ignored.
+//! Invariant: a call that is forwarded to a broker, such as a send or an ack, reports OK only after that broker has
+//! reported success. As in Java, the namespace of a topic or group is echoed back but otherwise ignored.
 
 mod ack;
 mod client;

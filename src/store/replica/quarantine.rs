@@ -8,9 +8,9 @@
 //! <storePathRootDir>/set-aside/20261221041815123-from-1234/commitlog/00000000000000000000
 //! ```
 //!
-//! Each subdirectory of `set-aside` is a valid store: a broker with it as `storePathRootDir` rebuilds the queues and
-//! serves the messages. Its log starts with the file that held the first discarded byte, so it also contains some
-//! earlier messages.
+//! Each subdirectory of `set-aside`, except `unfinished`, is a valid store: a broker with it as `storePathRootDir`
+//! rebuilds the queues and serves the messages. Its log starts with the file that held the first discarded byte, so it
+//! also contains some earlier messages.
 //!
 //! If a whole log is discarded and lives on a separate disk, it stays on that disk, in `set-aside` under the commit log
 //! directory.

@@ -78,7 +78,8 @@ impl Cluster {
         Cluster { env: env.clone(), owner, client, credentials, tls, worker_tasks: env.tasks.child(), namesrvs }
     }
 
-    /// Returns the queues of the topics, sorted by queue ID. Topics that do not exist are created on every master.
+    /// Returns the queues of the topics, sorted by queue ID. Topics that do not exist are created on every master. With
+    /// `--broker`, only that broker is used.
     pub(super) async fn find_or_create_targets(
         &self,
         common: &CommonArguments,

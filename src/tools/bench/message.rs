@@ -20,8 +20,8 @@ const DEFAULT_TOPIC: &str = "TBW102";
 /// The length of a `u64` in hexadecimal.
 const HEX_DIGITS: usize = 16;
 
-/// Builds send requests. Bodies are slices of one block of random bytes, so they are incompressible and need no
-/// copying. Each request reuses the buffers of the previous request.
+/// Builds send requests. Bodies are slices of one block of random bytes, so each is incompressible, and only a batch
+/// has to copy them. Each request reuses the buffers of the previous request.
 #[derive(Clone, Debug)]
 pub(super) struct RequestBuilder {
     group: String,

@@ -17,8 +17,8 @@ use crate::protocol::headers::offset::{
 use crate::protocol::ids::{QueueId, QueueOffset};
 
 /// Handles QUERY_CONSUMER_OFFSET by returning the committed offset. A group without one gets 0 if no message of the
-/// queue has expired, however old the messages are. Otherwise it gets QUERY_NOT_FOUND (22), and the client follows its
-/// `consumeFromWhere`.
+/// queue has expired, however old the messages are. Otherwise, or if the request sets `setZeroIfNotFound` to false, it
+/// gets QUERY_NOT_FOUND (22), and the client follows its `consumeFromWhere`.
 ///
 /// A queue that has never held a message yields 0 here, whereas Java returns QUERY_NOT_FOUND. With Java's response, a
 /// client with CONSUME_FROM_LAST_OFFSET goes on to query the max offset, and skips any message that arrives between its
@@ -83,7 +83,8 @@ fn ignored_commit_response(
     }
 }
 
-/// Handles GET_MAX_OFFSET: returns the offset that the queue's next message will get.
+/// Handles GET_MAX_OFFSET: returns the offset after the queue's last readable message. Messages that are written but
+/// not yet dispatched do not count.
 pub(crate) fn max_offset(context: &BrokerContext, command: &Command) -> Result<Command, Error> {
     let header = MaxOffsetRequest::decode(&command.ext)?;
     Ok(offset_response(context.view.queue_range(header.topic, header.queue_id).max))

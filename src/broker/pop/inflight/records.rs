@@ -40,7 +40,8 @@ const LONG_INVISIBLE_MILLIS: i64 = 120_000;
 /// The timer of a checkpoint fires this long before the timers of its acks (Java: `ackTimeInterval`).
 pub const ACK_DELAY_MILLIS: i64 = 1_000;
 
-/// Returns whether a checkpoint and its acks are also sent through timers.
+/// Returns whether an unordered checkpoint is invisible for longer than `LONG_INVISIBLE_MILLIS`. Only such a checkpoint
+/// and its acks may get twins, which are sent through timers.
 #[must_use]
 pub fn has_long_invisible_time(key: &CheckpointKey) -> bool {
     !key.is_ordered && key.invisible_time > LONG_INVISIBLE_MILLIS

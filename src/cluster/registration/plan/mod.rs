@@ -9,7 +9,8 @@
 //!   still has its current topics.
 //! - A removed broker is unregistered and then forgotten.
 //! - With `enableSlaveActingMaster`, a broker also sends heartbeats to the NameServers where it is registered, and asks
-//!   for the members of its group (`members.rs`). These member queries run even while the broker is pre-online.
+//!   for the members of its group (`members.rs`). These member queries run even while the broker is pre-online. A
+//!   broker with `Registration::queries_members` makes them without `enableSlaveActingMaster` too.
 //!
 //! At most one registration, one heartbeat and one member query are in flight per NameServer and broker (see `state`).
 //! Changes made during a registration are sent when it completes, which coalesces many topic changes into few

@@ -1,4 +1,4 @@
-//! The interactive screen of `mqcontainer top`: key handling, layout, and restoring the terminal on every exit path.
+//! The interactive screen of `mqcontainer top`: key handling, layout, and restoring the terminal on exit.
 
 use std::io;
 use std::time::Duration;
@@ -45,7 +45,7 @@ struct Screen {
     page_rows: usize,
 }
 
-/// Shows `initial_snapshot` and refreshes it periodically, until the user quits or a signal arrives.
+/// Shows `initial_snapshot` and refreshes it periodically, until the user quits or SIGTERM, SIGINT or SIGQUIT arrives.
 pub(super) async fn run(
     admin: &AdminClient,
     arguments: &Arguments,
@@ -53,7 +53,7 @@ pub(super) async fn run(
 ) -> io::Result<()> {
     let mut screen = Screen { view: arguments.view as usize, ..Screen::default() };
     screen.update(Ok(initial_snapshot), admin.now().0);
-    // The handlers are installed first, so that no signal can leave the terminal in raw mode.
+    // The handlers are installed first, so that none of these signals can leave the terminal in raw mode.
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut quit = signal(SignalKind::quit())?;
     let session = async { interact(&mut ratatui::try_init()?, screen, admin, arguments.interval).await };

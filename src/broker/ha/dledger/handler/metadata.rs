@@ -216,7 +216,8 @@ impl Core {
 
 impl HaState {
     /// Returns whether a fetched table, which contains all changes up to `position`, may replace the local one, which
-    /// contains all changes up to `own_position`. Outside DLedger mode it always may.
+    /// contains all changes up to `own_position`. In DLedger mode, only a follower adopts a table, and only one that is
+    /// not older than its own. In other modes, the result is always `true`.
     pub(in crate::broker) fn may_adopt_table(&self, position: i64, own_position: PhysicalOffset) -> bool {
         let Some(member) = &self.log.raft_member else { return true };
         member.is_follower() && position >= own_position.0
@@ -224,7 +225,8 @@ impl HaState {
 }
 
 /// Appends a record for each metadata change that the current event made. The appends are inserted into `actions` at
-/// `insert_at`, so that they precede the event's other actions.
+/// `insert_at`, so that they precede the event's other actions. If any record would exceed the size limit, all of the
+/// event's changes are undone and its requests fail.
 pub(in crate::broker) fn append_metadata_changes(
     metadata: &mut Metadata,
     ha: &HaState,

@@ -60,7 +60,7 @@ pub enum ReplicationRequest {
 /// The state of the local log that a replication decision depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalLog {
-    /// The offset of the oldest byte.
+    /// The offset of the oldest byte. Only the decision on a truncation reads it.
     pub first: PhysicalOffset,
     /// The end offset.
     pub end: PhysicalOffset,
@@ -226,7 +226,8 @@ impl HaState {
     }
 }
 
-/// Applies a [`LinkEvent::Received`] or [`LinkEvent::Truncate`] to the log. Blocks on disk I/O.
+/// Applies a [`LinkEvent::Received`] or [`LinkEvent::Truncate`] to the log, unless it comes from the link of a past
+/// term. Any other event is passed to the core. Blocks on disk I/O.
 ///
 /// # Errors
 /// Returns a [`ReplicationError`] if the change was refused or failed. The log is then unchanged.
