@@ -7,8 +7,9 @@
 //! groups can be numerous and can disappear, so they go into short-lived recorders. Each such recorder takes a *slice*
 //! (a limited number of series) of one family, is rendered, and is dropped.
 //!
-//! The series of a family stay contiguous, as both output formats require, and a response of any size holds only one
-//! slice and one chunk in memory at a time.
+//! The series of a family stay contiguous, as both output formats require, and a response holds only one slice and one
+//! chunk in memory at a time. A chunk may exceed its target size: the process-wide series all go into the first chunk,
+//! and a source is never interrupted.
 
 use std::fmt::Display;
 use std::sync::Arc;

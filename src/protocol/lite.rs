@@ -11,9 +11,10 @@ pub fn queue_name(parent: &str, name: &str) -> String {
     format!("{PREFIX}{parent}${name}")
 }
 
-/// Splits a lite topic's queue name into parent and name, or returns `None` for any other name. Neither part may
-/// contain `$`, a path separator or a control character. Also forbidden are a comma, which separates the queue names in
-/// a record's `INNER_MULTI_DISPATCH` property, and `@`, which separates topic and group in offset keys.
+/// Splits a lite topic's queue name into parent and name, or returns `None` for any other name. The queue name must fit
+/// the length limit of an LMQ name. Neither part may be empty or contain `$`, a path separator or a control character.
+/// Also forbidden are a comma, which separates the queue names in a record's `INNER_MULTI_DISPATCH` property, and `@`,
+/// which separates topic and group in offset keys.
 #[must_use]
 pub fn split(queue: &str) -> Option<(&str, &str)> {
     let (parent, name) = queue.strip_prefix(PREFIX)?.split_once('$')?;

@@ -13,7 +13,7 @@ use crate::broker::error::Error;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 
 /// Tombstones that this broker has written and that the store may not have dispatched yet. See also
-/// `store/consume_queue/pending_tombstones.rs`.
+/// `store/consume_queue/tombstones.rs`.
 #[derive(Debug, Default)]
 pub struct PendingTombstones {
     /// The commit log offset at which each topic's tombstone ends; `None` until it is appended.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Appends arrive in log order, so each list is sorted by end offset. A waiter is released exactly once: when its
-//! requirement is met, or with a timeout at its deadline (the message then stays stored and visible, as in Java). The
+//! requirement is met, with a timeout at its deadline (the message then stays stored, as in Java), or by `drain`. The
 //! lists are independent: unlike in Java's `GroupTransferService`, a waiter whose requirement is met is not delayed by
 //! an earlier waiter in another list.
 
@@ -148,8 +148,8 @@ impl<T> DurabilityWaiters<T> {
 
     /// Removes and returns the waiters whose deadline has passed, each with the kind of timeout.
     ///
-    /// Deadlines are normally in queue order. If they are not, for example after a clock jump, a waiter times out late
-    /// but is not lost.
+    /// Deadlines are normally in queue order. If they are not, for example after a timeout was shortened at run time, a
+    /// waiter times out late but is not lost.
     pub fn take_expired(&mut self, now: Moment) -> Vec<(DurabilityTimeout, T)> {
         let mut timed_out = Vec::new();
         if self.next_deadline().is_none_or(|deadline| now < deadline) {

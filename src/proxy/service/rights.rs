@@ -12,8 +12,8 @@ pub(in crate::proxy) trait RequiredRights {
     const NAME: &'static str;
 
     /// Returns the rights that the request needs. The user must have all of them. A missing topic or group counts as
-    /// one with an empty name, so that leaving it out does not avoid a check. The exception is the group of
-    /// NotifyClientTermination, because producers have none.
+    /// one with an empty name, so that leaving it out does not avoid a check. The exceptions are a missing group in
+    /// NotifyClientTermination and the group in a heartbeat that is not a consumer's, because producers have none.
     fn rights(&self) -> Vec<Right<'_>>;
 }
 

@@ -171,7 +171,8 @@ impl CommitLog {
         self.files.sync_dir(&self.dir)
     }
 
-    /// Returns whether the byte range lies entirely within the log and within one file.
+    /// Returns whether the byte range lies entirely within the log and within one file, and is no longer than
+    /// `READ_BYTES_MAX`.
     pub(crate) fn contains(&self, position: PhysicalOffset, len: usize) -> bool {
         let end = i64::try_from(len).ok().and_then(|len| position.0.checked_add(len));
         let end = end.map_or(PhysicalOffset(i64::MAX), PhysicalOffset);

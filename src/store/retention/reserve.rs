@@ -1,7 +1,7 @@
 //! A reserve of a little disk space and one inode, so that a broker can start on a full disk and serve reads.
 //!
-//! The file `reserve` is created while there is plenty of space, and is deleted if the disk is full when the broker
-//! starts.
+//! The file `reserve` is created while there is plenty of space, and is deleted if a write fails on a full disk while
+//! the broker starts, or while retention saves the max offsets of expired queues.
 
 use std::io;
 use std::path::Path;

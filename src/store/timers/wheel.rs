@@ -268,8 +268,8 @@ impl Wheel {
         Ok(())
     }
 
-    /// Adds external progress to the timers that are done. `version` is the data version of the Java checkpoint that
-    /// the progress comes from, or `None` if this broker delivered the timers itself as acting master.
+    /// Adds external progress to the timers that are done. `version` is the data version of the other broker's
+    /// checkpoint that the progress comes from, or `None` if this broker delivered the timers itself as acting master.
     pub(super) fn apply_external_progress(
         &mut self,
         ExternalProgress { mut progress, escaped, version, java_delivered_until }: ExternalProgress,
@@ -316,7 +316,8 @@ impl Wheel {
         Ok(true)
     }
 
-    /// Returns whether the wheel knows of progress that the last progress record lacks.
+    /// Returns whether the wheel knows of progress that the last progress record lacks, or that record starts a batch
+    /// that was never closed.
     pub(super) fn has_unlogged_progress(&self) -> bool {
         self.incomplete_batch_start.is_some() || !self.logged_progress.includes(&self.checkpoint.external_progress)
     }

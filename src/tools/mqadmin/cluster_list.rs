@@ -33,8 +33,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
 }
 
-/// Prints one row per broker. An empty table is not an error, because deployments use this command as a NameServer's
-/// health check, and start the brokers only after it has passed.
+/// Prints one row per broker. Unless a cluster is named, an empty table is not an error, because deployments use this
+/// command as a NameServer's health check, and start the brokers only after it has passed.
 async fn print_table(arguments: &Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let groups = admin.replica_groups().await?;
     let mut brokers: Vec<&Broker> = groups.iter().flat_map(|group| group.members()).collect();

@@ -143,7 +143,8 @@ impl UserService {
     }
 
     /// In Controller mode, returns a channel with the address of the master whose users this slave has fetched. A slave
-    /// must have those users before it joins the SyncStateSet.
+    /// must have those users before it joins the SyncStateSet. Returns `None` in other modes, or if the broker has no
+    /// credentials with which to fetch users.
     pub(crate) fn users_synced_with(&self) -> Option<watch::Receiver<Option<String>>> {
         (self.config.controller_mode.is_some() && self.context.credentials.is_some())
             .then(|| self.users_synced_with.subscribe())
