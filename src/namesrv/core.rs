@@ -25,7 +25,7 @@ use crate::remoting::ConnectionId;
 /// Maximum number of cached routes; the cache is cleared when it is full.
 const ROUTE_CACHE_MAX: usize = 100_000;
 
-/// Minimum delay between scans for expired brokers.
+/// Minimum delay between scans for expired brokers, unless `scanNotActiveBrokerInterval` is shorter.
 const SCAN_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// A successful response.

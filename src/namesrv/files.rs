@@ -1,5 +1,6 @@
 //! The NameServer's files: the key-value configuration, and next to it the list of "unwritable" broker names, which an
-//! operator has made read-only with `mqadmin wipeWritePerm`. All functions block, so call them on the I/O pool.
+//! operator has made read-only with `mqadmin wipeWritePerm`. `Files::read` and `Files::replace` block, so call them on
+//! the I/O pool.
 //!
 //! Java NameServers on one machine silently share `$HOME/namesrv/kvConfig.json`, and each write erases the others'
 //! keys. In mqcontainer, the first NameServer that finds or creates the directory locks the files. A second NameServer

@@ -1,6 +1,7 @@
 //! Memory budgets for the requests and responses that the Proxy buffers for client connections. Each connection has an
-//! account that tracks its part of a budget. A connection's total may not exceed the part of the budget that is still
-//! free. One connection thus stops at about half of the budget, so a stuck connection cannot starve the others.
+//! account that tracks its part of a budget. Apart from the exceptions in `Charge::grow`, a connection's total may not
+//! exceed the part of the budget that is still free. One connection thus stops at about half of the budget, so a stuck
+//! connection cannot starve the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -86,7 +87,7 @@ impl MemoryAccount {
 
 impl Charge {
     /// Adds `bytes` to the charge. Fails if the account would then hold more than both `GUARANTEED_BYTES` and the
-    /// part of the budget that is currently free.
+    /// part of the budget that is currently free. Never fails while no connection holds any of the budget.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let MemoryAccount { budget, held_bytes, .. } = &*self.account;
         let (account_total, budget_total) = (held_bytes.load(Relaxed) + bytes, budget.held_bytes());

@@ -100,10 +100,10 @@ pub enum PushError {
         /// The size of those frames in bytes.
         bytes: usize,
     },
-    /// The command exceeds the maximum frame length.
+    /// The command may exceed the maximum frame length, according to an upper bound on its encoded length.
     #[error("a command of {length} bytes exceeds the maximum frame length")]
     TooLong {
-        /// Its approximate length in bytes.
+        /// That upper bound, in bytes.
         length: usize,
     },
 }
@@ -133,7 +133,7 @@ pub enum CallError {
         /// [`Limits::calls_per_connection`].
         limit: usize,
     },
-    /// There is no connection.
+    /// No connection could be established, so the request was not sent.
     #[error("cannot connect to {address}: {reason}")]
     Connect {
         /// The address as given by the caller.

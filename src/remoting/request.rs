@@ -217,8 +217,8 @@ impl ReplySlot {
     }
 
     /// Acquires a read permit, which allows the caller to read a large response from the store. Waits until the peer
-    /// has received most of its earlier responses. The slot keeps the permit until it responds. Waiters proceed in
-    /// order of arrival. Returns `false` if the peer has disconnected.
+    /// has received most of its earlier responses. The slot keeps the permit until it responds, is suspended or
+    /// releases the permit. Waiters proceed in order of arrival. Returns `false` if the peer has disconnected.
     pub async fn acquire_read_permit(&mut self) -> bool {
         if self.holds_read_permit {
             return true;

@@ -243,7 +243,7 @@ pub enum Action {
         /// The topic name.
         topic: Arc<str>,
     },
-    /// Deletes expired store files immediately.
+    /// Asks the store to delete expired files without waiting for its regular schedule.
     DeleteExpiredFiles(CleanupTarget),
     /// Publishes the broker's current topics, role and identity (`RegistrationInfo`) for registration with the
     /// NameServers.
@@ -417,7 +417,8 @@ pub enum AfterAppend {
     },
 }
 
-/// The purpose of a request to another broker of the group, which determines how its response is handled.
+/// The purpose of a request to another broker of the group or to a Controller, which determines how its response is
+/// handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AfterCall {
     /// A query made during this broker's pre-online phase.

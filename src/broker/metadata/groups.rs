@@ -141,7 +141,7 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Returns a snapshot of the settings of all groups.
+    /// Returns a snapshot of the settings of all groups, including uncommitted changes.
     #[must_use]
     pub fn snapshot(&self) -> TableSnapshot<SubscriptionGroupConfig> {
         self.versioning.snapshot(&self.table)
@@ -164,7 +164,8 @@ impl Groups {
     }
 
     /// Returns a group, first creating it with default settings if it is missing and may be created (Java:
-    /// `findSubscriptionGroupConfig`). A system group may be created even without `auto_create`.
+    /// `findSubscriptionGroupConfig`). A group whose name starts with `CID_RMQ_SYS_` may be created even without
+    /// `auto_create`.
     pub fn find_or_create(
         &mut self,
         now: Millis,
@@ -243,7 +244,7 @@ impl Groups {
         restored.unwrap_or(0)
     }
 
-    /// Returns whether any group other than the system groups exists.
+    /// Returns whether any group other than the built-in ones (`SYSTEM_GROUPS`, `UNVERSIONED_SYSTEM_GROUPS`) exists.
     #[must_use]
     pub fn has_user_groups(&self) -> bool {
         self.table.keys().any(|name| !SYSTEM_GROUPS.contains(&&**name) && !UNVERSIONED_SYSTEM_GROUPS.contains(&&**name))

@@ -14,9 +14,10 @@
 //! Invariants:
 //! - A session belongs to one user. If two users have the same client id, they get separate sessions, and brokers see
 //!   different ids.
-//! - No call requires an existing session: a missing one is created.
+//! - No call fails because its client has no session yet: a call that needs a session creates it.
 //! - A session that ends releases its leased messages and closes its links.
-//! - A consumer keeps its leases as long as it is in contact with any Proxy.
+//! - A consumer keeps its leases as long as it is in contact with any Proxy, but a lease is renewed for at most
+//!   `renew_max` in total.
 
 mod leases;
 mod links;

@@ -2,9 +2,9 @@
 //! level (`diskSpaceWarningLevelRatio`) is the disk usage above which sends are rejected.
 //!
 //! An append has one of three priorities. `Send` (a new message) is allowed until the log reaches the position
-//! `send_limit_offset`. `PendingWork` (work that the broker has already accepted, such as the delivery of a delayed
-//! message) is allowed until `pending_work_limit_offset`. `Essential` (such as a write that lets retention delete a
-//! file) is always allowed.
+//! `send_limit_offset` or the disk is marked as full. `PendingWork` (work that the broker has already accepted, such as
+//! the delivery of a delayed message) is allowed until `pending_work_limit_offset`. `Essential` (such as a write that
+//! lets retention delete a file) is always allowed.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -35,7 +35,7 @@ pub(crate) struct AppendLimits {
 
 impl AppendLimits {
     /// Checks whether an entry (a message or a batch) may be written at log offset `position`. `priority` is called
-    /// only when space is short.
+    /// only when disk space or inodes are short.
     pub(crate) fn check(
         &self,
         shared: &Shared,
