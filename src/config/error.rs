@@ -24,7 +24,7 @@ impl fmt::Display for SourceLocation {
     }
 }
 
-/// One configuration error, displayed as `file:line: description`.
+/// One configuration error, displayed as `file:line: description` if it has a location.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.

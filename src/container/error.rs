@@ -10,7 +10,7 @@ use crate::{config, dispatch, namesrv, store};
 /// The reason why a container did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The operating system could not create threads.
+    /// The operating system could not create threads or install the signal handlers.
     #[error(
         "threads of the process cannot be started: {0}; raise the limit of processes (ulimit -u) or lower \
          serverWorkerThreads and io_threads"
@@ -63,8 +63,8 @@ pub enum StoreDirError {
         /// The other broker.
         other: String,
     },
-    /// The configured directory is empty, while the broker's messages are in another directory that no broker uses. The
-    /// operator has probably overlooked that directory.
+    /// The configured directory has no messages, while the broker's messages are in another directory that no broker
+    /// uses. The operator has probably overlooked that directory.
     #[error(
         "{} has no messages, but {} has some of {broker} and no broker uses it: set storePathRootDir = {full:?}, \
          or make {} yourself if the store is to begin empty", root.display(), full.display(), root.display()
@@ -122,14 +122,15 @@ pub enum Error {
     /// The broker of `REMOVE_BROKER` (903) is not in this container.
     #[error("Broker not exist")]
     NotExist,
-    /// This container has brokers with the name given in `REMOVE_BROKER` (903), but none with the given broker id.
+    /// This container has members of the DLedger group that `REMOVE_BROKER` (903) names, but the given broker id does
+    /// not identify one of them.
     #[error(
         "Broker not exist: {wanted} matches none of the brokers with that name in this container, which are {here}"
     )]
     NotThatOne {
         /// The requested broker.
         wanted: BrokerIdentity,
-        /// The brokers with that name in this container, with the ids that clients see.
+        /// The group's members in this container, with the ids that clients see.
         here: String,
     },
     /// The container is shutting down.

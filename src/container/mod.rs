@@ -35,7 +35,8 @@
 //!
 //! - Brokers of every role are started by the same code.
 //! - The number of threads does not depend on the number of brokers.
-//! - A broker's failure stops neither another broker nor the process.
+//! - A broker's failure does not stop another broker. It does not stop the process either, unless the first start
+//!   attempt of every broker has failed.
 //! - A failed start or addition leaves nothing behind.
 //!
 //! This module must not depend on how a broker handles a request or how messages are stored.

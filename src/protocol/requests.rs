@@ -78,7 +78,8 @@ pub enum Requirement {
     Write,
     /// The broker must be able to store a message that a consumer sends back for a retry.
     GiveBack,
-    /// The broker must be the single owner of its queues' consumption state, as queue locks and POP require.
+    /// The broker must be the single owner of its queues' consumption state, as queue locks and POP require. A slave
+    /// passes this check, but the POP handler rejects POP requests on a slave that is not acting as master.
     Lock,
     /// The broker must be allowed to change topics and subscription groups.
     Tables,

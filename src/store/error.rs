@@ -89,7 +89,7 @@ pub enum Error {
         /// The file that should be there.
         path: PathBuf,
     },
-    /// A consume queue has an unexplained gap: messages that the checkpoint records as flushed are not in the commit
+    /// The offsets of a queue have a gap that remains even when recovery rebuilds the consume queues from the commit
     /// log.
     #[error(
         "the consume queue of {topic} queue {queue} has a gap: expected offset {expected}, but the commit log \
@@ -129,7 +129,8 @@ impl Error {
     }
 }
 
-/// The reason why an [`super::Append`] was rejected. None of its messages was stored.
+/// The reason why an [`super::Append`] was rejected, in which case none of its messages was stored. A replica also uses
+/// this type to reject replicated bytes or a truncation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// The record is too large, or the batch does not fit into one commit log file.

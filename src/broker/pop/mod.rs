@@ -130,7 +130,7 @@ impl PopState {
         self.admin_responses.is_pending(request_id)
     }
 
-    /// Notes that the offsets of some group are deleted or overwritten in this turn.
+    /// Notes that a group's offsets were overwritten with those of another group (CLONE_GROUP_OFFSET).
     pub fn on_offsets_replaced(&mut self) {
         self.queue_admin_change(AdminChange::OffsetsReplaced);
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! header -> validation -> Action::Pull -> messages found: the reader task responds with `pull_response`
 //!                                      -> nothing found: `on_empty_pull` -> hold (long poll) or respond
-//! held -> message arrives or timeout -> Action::Pull once more, not held again
+//! held -> message arrives or timeout -> Action::Pull once more; only an SQL92 pull may be held again
 //! ```
 //! A pull with an SQL92 filter keeps reading past messages that do not match (`broker/filter/sql.rs`). The validation
 //! rules and their order follow Java's `PullMessageProcessor`.
@@ -48,7 +48,7 @@ const HOLD_MILLIS_MAX: i64 = 120_000;
 /// The grace period for a pull whose subscription version is newer than the one that the broker knows. For this long
 /// after the client's last heartbeat, such a pull is rejected, because the heartbeat with the new subscription is
 /// probably in transit. After the grace period, the pull is served without tag filtering, which is safe because clients
-/// filter by tag again.
+/// filter by tag again. A pull with an SQL92 filter is still rejected.
 ///
 /// A Java broker rejects such pulls until the next heartbeat. However, Java clients skip the heartbeat after a
 /// rebalance if another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). These clients

@@ -1,6 +1,6 @@
 //! The escape bridge of one broker: a mailbox of messages to forward to other masters, and one task per message. A
-//! message "escapes" when a slave acting as master may not store it and sends it to another master (Java:
-//! `EscapeBridge`). A candidate is a master that may accept the message.
+//! message "escapes" when a slave, which may not store it, sends it to another master (Java: `EscapeBridge`). A
+//! candidate is a master that may accept the message.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};

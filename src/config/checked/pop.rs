@@ -7,7 +7,7 @@ use crate::config::values::Values;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pop {
-    /// Whether `defaultMessageRequestMode` is POP.
+    /// `defaultMessageRequestMode`: whether it is POP.
     pub is_default_mode: bool,
     /// `defaultPopShareQueueNum`: number of other consumers whose queues a consumer also pops. With a value below 1,
     /// each consumer pops all queues.

@@ -84,7 +84,7 @@ impl ConnectionLimit {
     /// server's name) and `remote` (the peer's address) are used only to log a refusal.
     ///
     /// # Errors
-    /// [`AcceptError::Refused`] if no permit is free. Only the first refusal of a streak is logged.
+    /// [`AcceptError::Refused`] if no permit is free. With `WhenFull::Close`, the first refusal of a streak is logged.
     pub fn admit(self: &Arc<Self>, owner: &str, remote: Option<SocketAddr>) -> Result<Permit, AcceptError> {
         if let Some(permit) = self.try_acquire() {
             return Ok(permit);

@@ -8,9 +8,9 @@
 //!
 //! A share is one broker's part of the pool: it has a weight, and limits how many of the broker's jobs may be queued or
 //! running. The next job is chosen by weight and by the thread time that each share has used (`scheduler.rs`). When
-//! there are several shares or disks, no single share or disk may occupy all threads. One broker's uncached reads
-//! therefore delay another's fsync by at most one job, and a hung disk stalls only its own brokers. Waiting fsyncs of
-//! several brokers are combined (`device.rs`).
+//! there are several shares or disks and more than two threads, no single share or disk may occupy all threads. One
+//! broker's uncached reads therefore delay another's fsync by at most one job, and a hung disk stalls only its own
+//! brokers. Waiting fsyncs of several brokers are combined (`device.rs`).
 
 mod device;
 mod scheduler;

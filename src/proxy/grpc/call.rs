@@ -87,8 +87,8 @@ pub(in crate::proxy) struct Responses {
     has_ended: bool,
 }
 
-/// A gRPC status other than OK that ends a call. Errors that have a RocketMQ code are sent in a response message
-/// instead.
+/// A gRPC status other than OK that ends a call. Errors that have a RocketMQ code are normally sent in a response
+/// message instead.
 #[derive(Debug)]
 pub(in crate::proxy) enum GrpcFailure {
     Cancelled,
@@ -309,14 +309,16 @@ impl Responses {
         Ok(())
     }
 
-    /// Completes when the client cancels the call or its connection is lost.
+    /// Sends the response headers unless they were already sent, then waits until the client cancels the call or its
+    /// connection is lost.
     pub async fn cancelled(&mut self) {
         if let Ok(stream) = self.open() {
             drop(poll_fn(|context| stream.poll_reset(context)).await);
         }
     }
 
-    /// Ends the call by sending its final status. Does nothing if the call has already ended.
+    /// Ends the call by sending its final status or, for `GrpcFailure::Cancelled`, by resetting the stream. Does
+    /// nothing if the call has already ended.
     pub fn end(&mut self, failure: Option<&GrpcFailure>) {
         if std::mem::replace(&mut self.has_ended, true) {
             return;

@@ -17,7 +17,8 @@ use crate::store::recovery::corruption;
 const READ_BYTES_MIN: usize = 100;
 /// Upper bound for a request's byte limit (Java: `MAX_PULL_MSG_SIZE`).
 const READ_BYTES_MAX: usize = 128 << 20;
-/// Number of queue entries that one filtered read examines (Java: `maxFilterMessageSize` of 16,000 bytes).
+/// Maximum number of queue entries that one filtered read examines, unless it requests more messages than that (Java:
+/// `maxFilterMessageSize` of 16,000 bytes).
 const FILTERED_ENTRIES_MAX: usize = 800;
 /// Maximum memory reserved for a response before its records are read. Equals the maximum frame size.
 const PREALLOCATED_BYTES_MAX: usize = 16 << 20;
@@ -43,7 +44,7 @@ pub struct ReadRequest<'a> {
 pub enum GetStatus {
     /// At least one message was found.
     Found,
-    /// Messages exist, but none matched the filter.
+    /// The queue has entries at the offset, but all that were examined are filtered out, blank or corrupt.
     NoMatchedMessage,
     /// Retention is deleting the requested messages.
     MessageWasRemoving,
@@ -74,8 +75,8 @@ pub struct ReadResult {
     pub messages: Vec<Bytes>,
     /// Total size of the records.
     pub bytes: usize,
-    /// Whether the messages are so far behind the end of the log that they are probably not in memory, and a slave
-    /// should serve them (`suggestPullingFromSlave`).
+    /// Whether the last examined message is so far behind the end of the log that it is probably not in memory, so that
+    /// a slave should serve the next read (`suggestPullingFromSlave`).
     pub is_cold: bool,
 }
 

@@ -19,8 +19,9 @@ const ITEMS_PER_READ: i32 = 64 * 1024;
 /// The smallest unit in which a file system allocates space.
 const SECTOR_BYTES: usize = 512;
 
-/// Loads the index files and returns the names of those it changed. A file name is a 17-digit timestamp, held as a
-/// `u64`. After a crash, keys of records at or after `durable_end` are dropped, because the log replay adds them again.
+/// Loads the index files and returns the names of those that it truncated and kept. A file name is a 17-digit
+/// timestamp, held as a `u64`. After a crash, keys of records at or after `durable_end` are dropped, because the log
+/// replay adds them again.
 pub(super) fn load_index(
     index: &Index,
     disk: &dyn Disk,

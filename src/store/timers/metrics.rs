@@ -42,7 +42,8 @@ pub struct WheelMetrics {
     pub totals: TimerCounts,
     /// Counts by the hash of the topic, since a timer log unit stores only the hash.
     topics: BTreeMap<i32, TimerCounts>,
-    /// Number of waiting timers per bucket of [`DUE_BOUNDS_SECONDS`].
+    /// Number of waiting timers per bucket of [`DUE_BOUNDS_SECONDS`]. Timers that are due after the last bound are not
+    /// counted.
     pub waiting_by_due_bucket: [i64; DUE_BOUNDS_SECONDS.len()],
     /// Records per second that entered the wheel since the previous sample.
     pub enqueue_rate: u64,
@@ -177,7 +178,7 @@ impl View {
         self.timers_delivered_until() < Millis(i64::MAX)
     }
 
-    /// Returns the timer wheel's metrics, or `None` while there is no wheel.
+    /// Returns the metrics that the timer wheel last published, or `None` if it has published none yet.
     #[must_use]
     pub fn timer_metrics(&self) -> Option<Arc<WheelMetrics>> {
         self.shared.timers.metrics.lock().unwrap_or_else(PoisonError::into_inner).clone()

@@ -4,8 +4,8 @@
 //! request. The load generator must cost less than the server that it measures, so its tasks own their sockets: they
 //! queue requests into one buffer, write it at once, and decode all responses from one socket read together.
 //!
-//! Every queued request has exactly one outcome: its response, a timeout or the loss of the connection. A request's
-//! *opaque* is its ID, which the response repeats.
+//! Every queued request that is not one-way has exactly one outcome: its response, a timeout or the loss of the
+//! connection. A request's *opaque* is its ID, which the response repeats.
 
 use std::io;
 use std::pin::{Pin, pin};
