@@ -189,7 +189,7 @@ pub enum Error {
         /// The broker name.
         broker: String,
     },
-    /// A slave cannot serve POP, because only the master tracks in-flight messages.
+    /// This broker cannot serve POP, because only a master or an acting master tracks in-flight messages.
     #[error("service not available now: this broker is a slave of {broker}; pop and acknowledge at the master")]
     PopOnSlave {
         /// The broker name.

@@ -4,7 +4,8 @@
 //! ```text
 //!   client's outbox ── requests ──────────> server's service
 //!   server's outbox ── responses ─────────> client's waiting calls
-//!   server's outbox ── one-way requests ──> client's service
+//!   server's outbox ── requests ──────────> client's service
+//!   client's outbox ── responses ─────────> server's waiting calls
 //! ```
 //!
 //! Both endpoints are ordinary [`Connection`]s, so the same limits, budgets, timeouts and close handling apply as for

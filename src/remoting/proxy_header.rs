@@ -20,7 +20,7 @@ const V2_REST_BYTES_MAX: usize = 4096;
 /// The result of checking a connection's first bytes for a PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderDetection {
-    /// Not a PROXY header; the connection starts with a frame.
+    /// The connection starts with something other than a PROXY header, such as a frame.
     Absent,
     /// The bytes so far are a prefix of a header.
     Incomplete,

@@ -2,9 +2,9 @@
 //! `ExpressionMessageFilter`).
 //!
 //! - If some messages match, the pull gets them.
-//! - If none match, the pull reads on. After `SKIPPED_MESSAGES_MAX` skipped messages, it gets an empty response with
-//!   the offset at which to continue.
-//! - If there are no new messages, the pull is suspended and reads again when one arrives.
+//! - If none match, the pull reads on. After `SKIPPED_MESSAGES_MAX` skipped messages, or at its deadline, it gets an
+//!   empty response with the offset at which to continue.
+//! - If there are no new messages, a long poll is suspended and reads again when one arrives.
 //!
 //! A consumer with a selective filter therefore gets few responses, and never a message that does not match. The work
 //! that one turn may spend on parsing expressions is limited too.

@@ -90,7 +90,8 @@ pub struct PullResponsePolicy {
 /// Settings that determine how a slave responds to pulls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlavePullPolicy {
-    /// Whether the master is online. If so, a consumer that finds nothing here is redirected to it.
+    /// Whether the master is online. If so, the response redirects the consumer to the master, unless the messages read
+    /// are cold.
     pub master_online: bool,
     /// Whether the slave corrects out-of-range consumer offsets (`offsetCheckInSlave`). Otherwise only the master does.
     pub corrects_offsets: bool,

@@ -8,9 +8,9 @@
 //! The first field, the "length word", counts the bytes that follow it. The second, the "header word", holds the
 //! header's encoding and length. The format follows Java's `NettyDecoder` and `RemotingCommand`.
 //!
-//! Invariants: the body is not copied out of the read buffer; each check is made as soon as its bytes have arrived, so
-//! a hostile length is rejected after four bytes and never allocated. The module does not interpret request codes,
-//! except to restore those that the binary header has truncated to 16 bits.
+//! Invariants: the body is not copied out of the read buffer; the length word and the header word are each checked as
+//! soon as they have arrived, so a hostile length is rejected after four bytes and never allocated. The module does not
+//! interpret request codes, except to restore those that the binary header has truncated to 16 bits.
 
 mod binary;
 mod json;

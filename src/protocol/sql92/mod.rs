@@ -5,9 +5,9 @@
 //! Expression --evaluate(properties)--> true | false | unknown | an error
 //! ```
 //!
-//! A message matches only if the result is true. The parser rejects the same expressions as Java, and every other
-//! expression gives the same result as in Java for every message; `tests/interop/sql92.rs` compares the two. Java's
-//! quirks therefore apply here too:
+//! A message matches only if the result is true. Apart from the differences listed last, the parser rejects the same
+//! expressions as Java, and every other expression gives the same result as in Java for every message;
+//! `tests/interop/sql92.rs` compares the two. Java's quirks therefore apply here too:
 //!
 //! - Properties are strings and are converted to the type of the other operand. `a > 1` is an error if `a` is `1.5` or
 //!   `3000000000`, and an error filters the message out, regardless of what follows an `OR`.
@@ -16,7 +16,8 @@
 //! - Input after a complete expression is ignored: `LIKE` is not an operator, so `a LIKE 'x'` means `a`.
 //!   [`Filter::ignored_from`] reports this so that the caller can warn about it.
 //!
-//! Unlike in Java, non-ASCII digits and hexadecimal floats in properties are not numbers.
+//! Unlike in Java, non-ASCII digits and hexadecimal floats in properties are not numbers, and an expression must stay
+//! within `LENGTH_MAX` and `NESTING_MAX`.
 
 mod expression;
 mod lexer;

@@ -174,7 +174,8 @@ impl Access {
         self.acl_files.as_ref().map(|files| Users::AclV1(files.get()))
     }
 
-    /// Writes a refusal to the audit log, and returns the error for the client.
+    /// Returns the error for the client. Also counts the refusal and writes it to the audit log, unless its cause is
+    /// that the users are unavailable.
     fn refuse(&self, client: &ClientRequester, denial: Denial) -> Error {
         // An unknown user name is not logged. It may be a secret, if the client has swapped its access key and secret
         // key.

@@ -80,8 +80,8 @@ pub(in crate::proxy) async fn forward_to_dead_letter_queue(
     Ok(api::ForwardMessageToDeadLetterQueueResponse::default())
 }
 
-/// Resolves a receipt handle to its delivery, and stops renewing the message's invisible time because the consumer has
-/// finished with the message.
+/// Resolves a receipt handle to its delivery, and stops renewing the message's invisible time, because the consumer has
+/// finished with the message or now sets that time itself.
 async fn take_delivery<'a>(
     caller: &'a Caller,
     topic: &'a str,

@@ -101,8 +101,8 @@ fn to_message_queue(
 /// If the access point has several addresses, all are returned. A client fails over immediately between the addresses
 /// in a route. Given only one, it would have to wait for a new route, which clients fetch only after 30 s, or never.
 ///
-/// With `useEndpointPortFromRequest`, the ports in the client's request are kept. Otherwise they are replaced with the
-/// Proxy's gRPC port.
+/// An advertised address keeps its port. The ports of the other addresses are replaced with the Proxy's gRPC port,
+/// unless `useEndpointPortFromRequest` is set.
 fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<Endpoints, Error> {
     let shared = caller.shared();
     if let Some(advertised) = parse_endpoints(&shared.options.advertised) {

@@ -79,7 +79,7 @@ pub enum HandshakeResponse {
 /// Reads the leader's response to the hello.
 ///
 /// # Errors
-/// Returns [`LinkError`] if the link ends first.
+/// Returns [`LinkError`] if the welcome is invalid or the link ends first.
 pub async fn read_handshake_response(stream: &mut Stream) -> Result<HandshakeResponse, LinkError> {
     let mut header = [0; WELCOME_BYTES];
     stream.read_exact(&mut header[..4]).await.map_err(to_link_error)?;

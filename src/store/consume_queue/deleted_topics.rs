@@ -5,7 +5,8 @@
 //! and newest store time at the moment of a deletion, followed by the topic. Java and older releases ignore the file.
 //!
 //! The list is saved before the deletion is acknowledged ([`crate::store::Store::deletion_persister`]) and before a
-//! queue directory is deleted. A topic stays listed until retention has deleted its messages.
+//! queue directory is deleted. A topic stays listed until retention has deleted its messages, or until newer deletions
+//! displace it (`TOPICS_MAX`).
 
 use std::fmt::Write;
 use std::path::PathBuf;

@@ -5,9 +5,9 @@
 //! after    | record | repaired | record |   the original record or a placeholder
 //! ```
 //!
-//! The original record is restored if only its framing, or one bit of its stored CRC, was corrupt. Otherwise, a
-//! placeholder that readers skip replaces it. The framing is a record's size, magic, position and length fields. A
-//! blank is the marker that ends a log file.
+//! The original record is restored if the corruption is limited to its size, magic and position, or to one bit of a
+//! length field or of its stored CRC. Otherwise, a placeholder that readers skip replaces it. The framing is a record's
+//! size, magic, position and length fields. A blank is the marker that ends a log file.
 //!
 //! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
 //! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never

@@ -1,9 +1,9 @@
 //! Statistics for one time interval on a set of connections. Intervals can be merged. A recorder is one `IntervalStats`
 //! behind a lock, into which workers record their results.
 //!
-//! When a run ends, the age of each request in flight (the time that it has waited so far) is recorded as its latency.
-//! The same is done for the requests that such a request kept from being sent ([`IntervalStats::finalize`]).
-//! Otherwise a server that stalls at the end would appear fast.
+//! When a run ends, the age of each request in flight (the time that it has waited so far) is recorded as its latency,
+//! unless it is below the median latency. The same is done for the requests that such a request kept from being sent
+//! ([`IntervalStats::finalize`]). Otherwise a server that stalls at the end would appear fast.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

@@ -74,7 +74,8 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
     }
 }
 
-/// Registers the client in all groups of its heartbeat, and returns the response.
+/// Registers the client in the groups of its heartbeat, and returns the response. A consumer group that does not exist
+/// and cannot be created is skipped.
 fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Heartbeat) -> Command {
     let Core { context, metadata, clients, .. } = core;
     let member = Member {
