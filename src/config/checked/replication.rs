@@ -24,9 +24,10 @@ pub struct Replication {
     /// `inSyncReplicas`: number of replicas that a SYNC_MASTER waits for, including itself.
     pub in_sync: u32,
     /// `minInSyncReplicas`: with `auto_in_sync`, the fewest replicas that a master waits for. In Controller mode, it is
-    /// also the minimum SyncStateSet size. It is at most `in_sync`.
+    /// also the minimum SyncStateSet size. In the other modes, it is at most `in_sync`.
     pub min_in_sync: u32,
-    /// `totalReplicas`: number of replicas in the broker group, including the master. It is at least `in_sync`.
+    /// `totalReplicas`: number of replicas in the broker group, including the master. Outside Controller mode, it is at
+    /// least `in_sync`.
     pub total: u32,
     /// `enableAutoInSyncReplicas`: whether the master waits for fewer replicas when fewer slaves are in sync.
     pub auto_in_sync: bool,

@@ -19,7 +19,8 @@
 //! registered with any NameServer, and its status shows what it is waiting for. Once it is online, it stays online
 //! until it stops.
 //!
-//! Invariant: outside the states Starting, Serving and Stopping, the broker holds no port, lock or registration.
+//! Invariant: the broker holds no port, lock or registration while it waits for a restart, or after its lifecycle task
+//! has ended. When a serving broker fails, the state changes to Failed just before these resources are released.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -129,7 +130,8 @@ impl LifecycleHandle {
         *self.restarts.borrow()
     }
 
-    /// Returns the known addresses of the broker's master. They are empty for a master.
+    /// Returns the known addresses of the broker's master. They are empty for a master, unless it is pre-online and
+    /// catches up from another replica.
     pub(crate) fn upstream(&self) -> MasterAddresses {
         self.upstream.borrow().clone()
     }
@@ -149,7 +151,7 @@ impl LifecycleHandle {
         }
     }
 
-    /// Waits until the broker serves clients or has failed.
+    /// Waits until the broker serves clients, has failed or is being stopped.
     pub(super) async fn wait_online(&self) {
         let mut state = self.state.clone();
         // An error means that the lifecycle task has ended, so there is nothing left to wait for.
@@ -582,7 +584,8 @@ impl LifecycleTask {
         });
     }
 
-    /// Publishes what the broker is waiting for before it goes online, or `None` if it is online.
+    /// Publishes what the broker is waiting for: the condition that keeps it pre-online or, for a DLedger member that
+    /// is already online, a new leader. `None` means that it is not waiting.
     fn publish_pre_online_reason(&self, waiting_for: Option<Arc<str>>) {
         self.state.send_if_modified(|state| match state {
             State::Serving(serving) if serving.joining != waiting_for => {

@@ -16,12 +16,13 @@ pub const AFTER_TOPIC_FIELD: &str = "afterTopic";
 /// The largest page, which is well within the maximum frame size.
 pub const PAGE_BYTES_MAX: usize = 8 << 20;
 
-/// The max offsets of all queues that ever had a message.
+/// The max offsets of the queues that ever had a message, or one page of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueueEnds {
     /// The queue offset of the next message, by topic and queue id.
     pub ends: BTreeMap<String, BTreeMap<i32, i64>>,
-    /// The commit log offset at which this snapshot was taken: `ends` includes every message before it.
+    /// The commit log offset at which this snapshot was taken: `ends` accounts for at least the messages before it, and
+    /// possibly for later ones.
     pub position: i64,
 }

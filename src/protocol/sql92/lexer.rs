@@ -130,8 +130,8 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// Returns the length of the comment at the current position, or 0. `--` starts a comment only if a line break
-    /// follows.
+    /// Returns the length of the comment at the current position, or 0. `--` starts a comment only if there is a line
+    /// break somewhere after it.
     fn comment_len(&self) -> usize {
         let rest = &self.text[self.position..];
         let end = match rest.as_bytes() {

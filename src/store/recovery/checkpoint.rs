@@ -12,9 +12,11 @@
 //! 4088  "LMQ1" if the light message queues match the log, or "LMQ0" if they may not; earlier releases write zeros
 //! ```
 //!
-//! No value in the file is ever ahead of what is durable. A Java broker updates the position at byte 40 but not the
-//! extension, so the extension is valid only while its copy of the position matches. A valid extension guarantees that
-//! the position is a record boundary. Its sum of max offsets lets recovery notice that a queue's files are missing.
+//! The position at byte 40 is never ahead of what is durable. With `ASYNC_FLUSH`, the store times can be: they may be
+//! those of a record that is dispatched but not yet fsynced in the log. A Java broker updates the position at byte 40
+//! but not the extension, so the extension is valid only while its copy of the position matches. A valid extension
+//! guarantees that the position is a record boundary. Its sum of max offsets lets recovery notice that a queue's files
+//! are missing.
 
 use std::path::Path;
 
@@ -33,19 +35,21 @@ const LMQS_INCOMPLETE: &[u8] = b"LMQ0";
 /// The content of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    /// The store time of the newest flushed message.
+    /// In Java, the store time of the newest flushed message. mqcontainer saves that of the newest dispatched one.
     pub(crate) log_time: Millis,
     /// The store time of the newest flushed consume queue entry.
     pub(crate) queues_flushed_time: Millis,
     /// The store time of the newest flushed index key.
     pub(crate) index_time: Millis,
-    /// On a slave, the commit log offset up to which its master has flushed.
+    /// On a Java slave, the commit log offset up to which its master has flushed. mqcontainer only preserves the value,
+    /// and lowers it in `lowered_to`.
     pub(crate) master_flushed_offset: i64,
     /// The confirm offset in Controller mode, or the commit offset in a DLedger group.
     pub(crate) confirm_offset: i64,
     /// All records before this log position are in flushed consume queues. It is 0 when unknown.
     pub(crate) queues_flushed_up_to: PhysicalOffset,
-    /// The mqcontainer extension; `None` if a Java broker wrote the file last.
+    /// The mqcontainer extension. It is `None` after `lowered_to`, and if the file has no valid extension, for example
+    /// because a Java broker has changed `queues_flushed_up_to`.
     pub(crate) extension: Option<CheckpointExtension>,
     /// Whether the light message queues (LMQs) may lack entries. That is so if an earlier release without LMQ support
     /// has used the store since the queues were last rebuilt: it stored messages that name LMQs, but did not add them

@@ -144,7 +144,8 @@ impl Core {
         actions.extend(self.ha.group.update_online_status(online_status).map(Action::SetOnlineStatus));
     }
 
-    /// Returns this term's replication links to slaves that can be elected, oldest first.
+    /// Returns this term's replication links to slaves that are or may become members of the SyncStateSet, oldest
+    /// first. Learners (`asyncLearner`) are left out.
     fn slave_links(&self, term: Term) -> SmallVec<[SlaveLink; 4]> {
         let sessions = self.ha.log.progress.sessions().filter(|(_, session)| session.term == Some(term));
         let link = |(_, session): (_, &progress::Session)| {

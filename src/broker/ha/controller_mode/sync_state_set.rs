@@ -32,7 +32,7 @@ const CHECK_INTERVAL_MILLIS: i64 = 50;
 /// How long no slave is added after the Controller has rejected a proposal.
 const REJECTION_BACKOFF_MILLIS: i64 = 1_000;
 
-/// The state of a slave's newest replication link.
+/// The state of one replication link to a slave.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlaveLink {
     pub slave: BrokerId,

@@ -192,9 +192,9 @@ impl HaState {
         self.log.progress.in_sync_count(log_end, context.config.replication.max_gap_not_in_sync)
     }
 
-    /// Returns the expected followers and their acknowledged offsets. A disconnected follower stays listed for as long
-    /// as this broker leads. The offset is `None` for a follower that has not connected since this broker began to
-    /// lead.
+    /// Returns the expected followers and their acknowledged offsets. A disconnected follower stays listed with its
+    /// last offset. The offset is `None` for a follower that has neither an open link nor an entry in
+    /// `links.disconnected`. On a slave, the result is empty.
     fn followers(&self, context: &BrokerContext) -> BTreeMap<FollowerIdentity, Option<PhysicalOffset>> {
         if context.is_slave() {
             return BTreeMap::new();
@@ -366,6 +366,7 @@ impl HaState {
     }
 
     /// Sets `divergence_reason` to the reason why this master is not ready: a slave has diverged or has yet to connect.
+    /// Clears the field if neither is the case.
     fn update_divergence(&mut self, context: &BrokerContext) {
         match self.divergence.divergence_reason() {
             Some(reason) => self.mark_diverged(context, reason),
