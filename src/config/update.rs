@@ -1,4 +1,5 @@
-//! Configuration changes at run time: UPDATE_BROKER_CONFIG (25) and UPDATE_NAMESRV_CONFIG (318).
+//! Configuration changes at run time: UPDATE_BROKER_CONFIG (25), UPDATE_NAMESRV_CONFIG (318) and
+//! UPDATE_CONTROLLER_CONFIG.
 //!
 //! Java accepts any key that has a setter, although it reads most keys only at startup. It then rewrites the whole
 //! configuration file. The functions here reject the whole request unless every key in it takes effect immediately. For
@@ -43,7 +44,8 @@ pub struct Change {
     pub from: String,
     /// The new value.
     pub to: String,
-    /// The `.conf` file to write the change to, or `None` if the change lasts only until the process exits.
+    /// The file to write the change to (a broker's `.conf` file or a Controller's `configStorePath`), or `None` if the
+    /// change lasts only until the process exits.
     pub file: Option<PathBuf>,
 }
 
@@ -51,7 +53,7 @@ impl Broker {
     /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Returns every problem with the request. In that case nothing changes.
+    /// Returns the problems that were found in the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Broker, Vec<Change>), Errors> {
         let (values, mut changes) = update_values(&self.values, text, self.unshared_conf_file())?;
         let mut errors = Errors::default();
@@ -89,7 +91,7 @@ impl Container {
     /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Returns every problem with the request. In that case nothing changes.
+    /// Returns the problems that were found in the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Container, Vec<Change>), Errors> {
         let (values, changes) = update_values(&self.values, text, None)?;
         Ok((Container::from_values(values), changes))
@@ -100,7 +102,7 @@ impl Controller {
     /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Returns every problem with the request. In that case nothing changes.
+    /// Returns the problems that were found in the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Controller, Vec<Change>), Errors> {
         let (values, mut changes) = update_values(&self.values, text, None)?;
         changes.iter_mut().for_each(|change| change.file.clone_from(&self.changes_file));
@@ -112,7 +114,7 @@ impl Namesrv {
     /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
-    /// Returns every problem with the request. In that case nothing changes.
+    /// Returns the problems that were found in the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Namesrv, Vec<Change>), Errors> {
         let (values, changes) = update_values(&self.values, text, None)?;
         Ok((Namesrv::from_values(values), changes))

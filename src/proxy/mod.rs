@@ -66,7 +66,7 @@ pub use receipts::{Receipt, TransactionId};
 /// calls this function for each NameServer query, because the list can change at run time.
 pub type NameServerAddresses = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// How long a shutdown waits for calls in progress.
+/// How long a shutdown waits for each of two steps: the last renewal of invisible times, and the calls in progress.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running Proxy.

@@ -1,8 +1,8 @@
 //! A listening port of the remoting server: binding it, accepting connections and draining them at shutdown.
 //!
-//! A `Greeter` inspects each new connection first, for example to perform the TLS handshake. A `Driver` is the task of
-//! one connection. The sweep is the periodic check of all connections for timeouts. `owner` is the name of the broker
-//! or other component to which the port belongs.
+//! If the port has a `Greeter`, it inspects each new connection first, for example to perform the TLS handshake. A
+//! `Driver` is the task of one connection. The sweep is the periodic check of all connections for timeouts. `owner` is
+//! the name of the broker or other component to which the port belongs.
 
 use std::io;
 use std::net::SocketAddr;

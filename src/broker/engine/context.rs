@@ -30,7 +30,8 @@ pub struct BrokerContext {
     pub started: Now,
     /// Set while the process is close to its memory limit. The actor updates it before each turn.
     pub memory_shortage: Option<MemoryShortage>,
-    /// The encoded properties that the broker adds to every message: its region, trace switch and cluster.
+    /// The encoded properties that the broker adds to the messages that producers send: its region, trace switch and
+    /// cluster.
     added_properties: String,
 }
 
@@ -56,8 +57,8 @@ impl BrokerContext {
         }
     }
 
-    /// Returns whether `name` is a light message queue and `enableLmq` is set. Such a queue needs no entry in the topic
-    /// table, and can be read before its first message.
+    /// Returns whether `name` is a light message queue, other than a lite topic, and `enableLmq` is set. Such a queue
+    /// needs no entry in the topic table, and can be read before its first message.
     #[must_use]
     pub fn serves_lmq(&self, name: &str) -> bool {
         self.config.store.lmq && crate::protocol::lmq::is_non_lite_lmq(name)
@@ -75,7 +76,7 @@ impl BrokerContext {
         (self.added_properties, self.config) = (added_properties(&config), config);
     }
 
-    /// Returns the properties that the broker adds to every message.
+    /// Returns the properties that the broker adds to the messages that producers send.
     #[must_use]
     pub fn added_properties(&self) -> &str {
         &self.added_properties
@@ -86,8 +87,9 @@ impl BrokerContext {
         (self.role, self.identity.id) = (role, id);
     }
 
-    /// Returns whether this broker is a slave. A slave accepts no sends, delivers no delayed messages, and gets its
-    /// topics and groups from its master.
+    /// Returns whether this broker is a slave. A slave accepts no sends and gets its topics and groups from its master.
+    /// DLedger followers and acting masters count as slaves. An acting master forwards due delayed messages to another
+    /// master; other slaves do not deliver them.
     #[must_use]
     pub fn is_slave(&self) -> bool {
         self.role == Role::Slave
@@ -134,7 +136,8 @@ fn added_properties(config: &Broker) -> String {
     text
 }
 
-/// Returns the role and id with which a broker starts. A DLedger member starts as a follower.
+/// Returns the role and id with which a broker starts. A DLedger member starts as a follower, and a broker in
+/// Controller mode as a slave.
 #[must_use]
 pub fn initial_role(config: &Broker) -> (Role, BrokerId) {
     match &config.dledger {

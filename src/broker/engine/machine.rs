@@ -61,7 +61,8 @@ pub enum LogWrite {
 pub trait Host {
     /// Runs `work`, which may block on the disk, and returns its result and duration.
     fn run_log_write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration);
-    /// Carries out an action that is external to the machine. Its result becomes an input of a later turn.
+    /// Carries out an action that is external to the machine. Its result, if it has one, becomes an input of a later
+    /// turn, unless `poll_event` returns it first.
     fn execute(&mut self, core: &Core, action: Action);
     /// Responds to a send. The host may leave building the response to another task, which saves time in the turn.
     fn respond_lazily(&mut self, core: &Core, to: RequestId, response: Box<dyn LazyResponse>) {

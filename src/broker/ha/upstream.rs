@@ -3,8 +3,8 @@
 use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
-/// The last known addresses of a slave's master, the "upstream" broker that it replicates from. Both addresses are kept
-/// when the master goes down.
+/// The last known addresses of a slave's master, the "upstream" broker that it replicates from. Having an address does
+/// not mean that the master is up. A pre-online master uses this type for the replica from which it catches up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MasterAddresses {
     /// The address for remoting requests, as `ip:port`.

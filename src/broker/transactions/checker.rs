@@ -1,9 +1,9 @@
 //! Transaction check-backs (Java: `TransactionalMessageServiceImpl.check`).
 //!
-//! Every `transactionCheckInterval`, a *check round* copies each open half message to the end of the commit log and
-//! asks its producer group for the outcome. The copy carries the check count and replaces the original, so the
-//! transaction no longer needs the commit log file that holds the original. While the disk is too full for sends,
-//! producers are asked without a copy, and those checks are not counted.
+//! Every `transactionCheckInterval`, a *check round* takes each open half message whose check is due, copies it to the
+//! end of the commit log and asks its producer group for the outcome. The copy carries the check count and replaces the
+//! original, so the transaction no longer needs the commit log file that holds the original. While the disk is too full
+//! for sends, producers are asked without a copy, and those checks are not counted.
 //!
 //! A *rescue round* only copies the half messages that retention is about to delete, without asking producers. A slave
 //! acting as master cannot write, so it forwards each half message to another master (an *escape*).

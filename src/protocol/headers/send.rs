@@ -38,7 +38,7 @@ header! {
         max_reconsume_times: Option<i32> => "maxReconsumeTimes" | "l",
         /// Whether the body is a batch of messages (see `protocol::batch`).
         batch: bool => "batch" | "m" or false,
-        /// The name of the broker that the client is addressing. Only 5.x clients send it, in the field `n`.
+        /// The name of the broker that the client is addressing. Older clients do not send it.
         broker_name: Option<&'a str> => "bname" | "n",
     }
 }

@@ -4,7 +4,8 @@
 //! (units), which are buffered in memory and not yet in a file. A hole is a range of a file for which no disk space is
 //! allocated.
 //!
-//! The checkpoint is the file that records up to which log position the queues are durable.
+//! The checkpoint is the file that records up to which log position the queues are durable. In DLedger and Controller
+//! mode, a log also has a commit offset, up to which enough replicas hold it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub(in crate::store) struct RecoveredStore {
     pub(in crate::store) end: PhysicalOffset,
     /// All records below this position are in the consume queues.
     pub(in crate::store) dispatched: PhysicalOffset,
-    /// Lower bound of the position that the DLedger group has committed; `None` for a log without a group.
+    /// Lower bound of the commit offset; `None` outside DLedger and Controller mode.
     pub(in crate::store) committed: Option<PhysicalOffset>,
     /// Store time of the newest dispatched record.
     pub(in crate::store) newest_time: Millis,
@@ -83,7 +84,7 @@ pub(super) struct Recovery<'a> {
     /// Set when the disk is full. Queue entries and index keys then stay in memory, so that the store can still open
     /// and serve reads.
     is_out_of_space: bool,
-    /// The position that the DLedger group is known to have committed; `None` for a log without a group.
+    /// The position up to which the log is known to be committed; `None` outside DLedger and Controller mode.
     pub(super) committed: Option<PhysicalOffset>,
     /// All records below this position are in the consume queues.
     dispatched: PhysicalOffset,
@@ -205,9 +206,9 @@ impl Recovery<'_> {
             match scan_end {
                 Some(ScanEnd::LogEnd { position, newest_time }) => {
                     self.finish(plan.start, position)?;
-                    // If no record was dispatched, the newest store time comes from the checkpoint. In a DLedger group
-                    // the queues may lag behind the log, so the checkpoint's timestamp for the queues is used, not that
-                    // for the log.
+                    // If no record was dispatched, the newest store time comes from the checkpoint. With a commit
+                    // offset, the queues may lag behind the log, so the checkpoint's timestamp for the queues is used,
+                    // not that for the log.
                     let checkpoint_time = match self.committed {
                         Some(_) => self.checkpoint.queues_flushed_time,
                         None => self.checkpoint.log_time,
@@ -273,8 +274,8 @@ impl Recovery<'_> {
         let (mut position, mut newest_time, mut record_count) = (start, None, 0);
         let (mut window, mut expected_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
         self.progress.begin_replay(files_end - start);
-        // In a DLedger group, dispatch only the records known to be committed, which restores any entries that the
-        // queues have lost. Later records are only validated here, and are dispatched after recovery.
+        // If the log has a commit offset, dispatch only the records known to be committed, which restores any entries
+        // that the queues have lost. Later records are only validated here, and are dispatched after recovery.
         let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
         self.dispatched = start;
         while position < files_end {
@@ -534,9 +535,10 @@ impl Recovery<'_> {
 
     /// Lowers the checkpoint so that queues and log are trusted only below `position`.
     ///
-    /// The commit offset of a DLedger group (`confirm_offset`) is not lowered. A commit offset beyond the end of the
-    /// log shows that this member has lost committed records. Until the member has recorded that loss in its Raft
-    /// state, there is no other evidence of it, so the offset must survive in case this startup fails.
+    /// In DLedger and Controller mode, the commit offset (`confirm_offset`) is not lowered. A commit offset beyond the
+    /// end of the log shows that this member has lost committed records. Until the member has recorded that loss (a
+    /// DLedger member does so in its Raft state), there is no other evidence of it, so the offset must survive in case
+    /// this startup fails.
     fn lower_checkpoint(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         let old = self.checkpoint;
         self.checkpoint = old.lowered_to(position);

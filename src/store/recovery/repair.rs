@@ -44,8 +44,9 @@ const LOOK_AHEAD_BYTES: i64 = 16 << 20;
 /// The result of checking an out-of-sequence queue offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OffsetCheck {
-    /// The offset is not corrupt: the master or an earlier run of this broker really assigned it. It is out of sequence
-    /// because queue entries are missing or the topic was recreated.
+    /// The offset is accepted, because nothing shows that it is corrupt or because `SUSPECT_OFFSETS_MAX` checks have
+    /// already been made. An intact offset can be out of sequence if queue entries are missing or the topic was
+    /// recreated.
     Valid,
     /// The record was corrupt and has been rewritten. The caller must read it again.
     Repaired,
@@ -57,9 +58,9 @@ pub(super) enum OffsetCheck {
 pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
-    /// Checks the queue offset of a record that the DLedger group is not known to have committed. Such a record is
-    /// added to its queue only after recovery, without any further check, and a corrupt offset would then make the
-    /// queue drop all its older messages.
+    /// Checks the queue offset of a record that is not known to be committed (DLedger and Controller mode). Such a
+    /// record is added to its queue only after recovery, without any further check, and a corrupt offset would then
+    /// make the queue drop all its older messages.
     pub(super) fn check_and_repair_uncommitted_offset(
         &mut self,
         record: &RecordView<'_>,
@@ -91,8 +92,8 @@ impl Recovery<'_> {
     }
 
     /// Returns whether a flipped bit in the record's queue offset is the only explanation for the gap. That is the case
-    /// if the found and the expected offset differ in one bit, and the log is a DLedger log that has lost no record. In
-    /// such a log, queue offsets are always consecutive.
+    /// if the found and the expected offset differ in one bit, and the log has a commit offset (DLedger or Controller
+    /// mode) and has lost no record. In such a log, queue offsets are always consecutive.
     ///
     /// A difference in the lowest bit does not count. An offset is also off by one if an earlier message is missing
     /// from the queue because its topic or queue id is corrupt.

@@ -31,7 +31,7 @@ use crate::store::recovery::corruption;
 /// Maximum number of timers in a batch that the broker appends. The whole batch goes into one write, together with
 /// producers' sends.
 const APPEND_BATCH_TIMERS_MAX: usize = 512;
-/// Maximum total size of the records in a batch.
+/// A batch is full once its records reach this total size. The last record may exceed it.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of timers that a slave escapes (sends to other masters) at a time.
 const ESCAPE_BATCH_TIMERS_MAX: usize = 32;

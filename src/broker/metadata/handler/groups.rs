@@ -1,6 +1,6 @@
 //! Handlers of the consumer group admin requests (Java: `AdminBrokerProcessor`, `SubscriptionGroupManager`).
 //!
-//! A handler that changes a group returns a `GatedResponse`, which is held back until the change is durable.
+//! The handlers that update or delete a group return a `GatedResponse`, which is held back until the change is durable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -232,8 +232,8 @@ pub(crate) fn is_subscribed_or_offline(clients: &Clients, group: &str, topic: &s
 }
 
 /// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that `filterGroups` does not list,
-/// or `i64::MAX` if `compareGroup` is behind that offset. (Java deletes the offsets of the groups in `filterGroups` as
-/// a side effect.)
+/// or `i64::MAX` if `compareGroup` is behind that offset. Offsets below the queue's min offset do not count as the
+/// smallest. (Java deletes the offsets of the groups in `filterGroups` as a side effect.)
 pub(crate) fn correction_offsets(
     consumer_state: &ConsumerState,
     context: &BrokerContext,

@@ -194,7 +194,8 @@ impl Brokers {
         Ok(server.broker_count)
     }
 
-    /// Shuts the processes down gracefully.
+    /// Asks the server processes to shut down, and waits for them for up to `STOP_TIMEOUT`. Dropping `self` then ends
+    /// the NameServer and any server that is still running.
     pub(super) async fn stop(mut self) {
         self.servers.iter().for_each(|server| server.process.terminate());
         let started_at = self.env.clock.monotonic();
