@@ -24,10 +24,12 @@ use crate::protocol::ids::Millis;
 use crate::proxy;
 use crate::tools::{bench, commands, import, mqadmin, secure};
 
-/// The configuration is invalid, or its store directories do not match it. The same code also reports a failed `health`
-/// check and output that could not be written.
+/// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
+/// filter, a failed `health` check, output that could not be written, and a Java command (such as `mqbroker` or
+/// `mqshutdown`) that fails without running a server.
 const EXIT_CONFIG: u8 = 1;
-/// The process could not start, none of its brokers could start, or a command failed.
+/// The process could not start, none of its brokers could start, or a shell command, `mqadmin`, `bench`, `import` or
+/// `secure` failed.
 const EXIT_FAILED: u8 = 2;
 /// The process shut down on request, but some data could not be saved.
 const EXIT_UNSAVED: u8 = 3;

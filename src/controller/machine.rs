@@ -2,9 +2,10 @@
 //! inputs and emits the resulting outputs. This file defines the order of the steps in a turn.
 //!
 //! A lease is a period, renewed by heartbeat responses, during which an mqcontainer master may accept writes and no
-//! other master is elected. A handover replaces a live master once its lease has expired. A probe is a connection
-//! attempt that checks whether a disconnected process has ended. Each log entry is a snapshot of all broker groups, and
-//! its index has the type `PhysicalOffset`. "Leader" means the Raft leader of the Controllers.
+//! other master is elected. A handover replaces a live master once it has given up its epoch or its lease has expired.
+//! A probe is a connection attempt that checks whether a disconnected process has ended. Each log entry is a snapshot
+//! of all broker groups, and its index has the type `PhysicalOffset`. "Leader" means the Raft leader of the
+//! Controllers.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +46,8 @@ pub struct ProbeId(pub u64);
 /// An input event of the state machine. `R` is the handle through which a request's response is sent.
 #[derive(Debug)]
 pub enum Input<R> {
-    /// A request from a broker, a tool or another Controller. Each gets one [`Output::Respond`].
+    /// A request from a broker, a tool or another Controller. Its `reply` comes back in one [`Output::Respond`] or
+    /// `Output::SaveConfigChanges`.
     Request {
         /// Id of the connection on which the request arrived.
         connection: u64,
@@ -123,9 +125,11 @@ pub struct Machine<R> {
     peers: BTreeMap<MemberId, ConnectionState>,
     /// The term in which this Controller is leader, and the index of that term's first entry.
     leadership: Option<(Term, PhysicalOffset)>,
-    /// Requests that only the leader can handle: those of this turn, and election requests waiting for a handover.
+    /// Requests that only the leader can handle: those of this turn, those that wait until the leader is certain of its
+    /// leadership, and election requests waiting for a handover.
     leader_requests: Vec<(Command, R)>,
-    /// Broker names whose state has changed and must be checked in this turn.
+    /// Broker names that the leader must check in this turn because of a request, a heartbeat, a closed connection or a
+    /// probe result. A scan adds all names.
     dirty_groups: Vec<String>,
     /// Whether the broker groups have changed since the newest log entry, so that this turn must append another.
     has_changes: bool,

@@ -180,7 +180,8 @@ impl<T: Write> Writer<T> {
     }
 
     /// Waits for text and moves all of it into `text`. Returns the number of lines dropped since the previous call, or
-    /// `None` once the output is closed. If `flush_interval` passes first, `text` stays empty.
+    /// `None` once the output is closed and nothing is left to write. If `flush_interval` passes first, `text` stays
+    /// empty.
     fn wait_for_text(&self, text: &mut Vec<u8>) -> Option<u64> {
         let mut pending = self.queue.lock_pending();
         while !pending.has_output() {

@@ -30,7 +30,8 @@ pub enum Error {
     /// The request is rejected with this code and message.
     #[error("{1}")]
     Refused(Code, String),
-    /// A configurable limit has been reached. The value is the limit's configuration key.
+    /// A configurable limit has been reached. The value is the limit's configuration key or, for a limit that is
+    /// derived from a key, a description that names the key.
     #[error("the Proxy has reached {0}, try again later")]
     ConfiguredLimitReached(&'static str),
     /// A fixed limit, which has no configuration key, has been reached. The fields are the limit and what it counts.

@@ -2,7 +2,7 @@
 //!
 //! Topics and groups are written as soon as they change, offsets at their flush intervals. Each file has at most one
 //! write in progress. A request that changed a file gets its response once the change is on disk, so no acknowledged
-//! topic is lost.
+//! topic is lost. The exception is `respond_when_saved`, which does not wait while a failed write awaits its retry.
 
 use std::collections::BTreeMap;
 

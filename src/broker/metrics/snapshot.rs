@@ -164,7 +164,7 @@ pub struct ProducerConnections {
 pub struct ConsumerConnections {
     /// `consumer_group`.
     pub group: Arc<str>,
-    /// `consume_mode`: pull or push.
+    /// `consume_mode`: pull, push or pop.
     pub consume_type: ConsumeType,
     /// Whether the group's members share the messages (clustering) or each receives all of them (broadcasting).
     pub message_model: MessageModel,

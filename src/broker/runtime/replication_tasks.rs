@@ -52,8 +52,9 @@ impl ReplicationTaskSpawner<'_> {
         *id
     }
 
-    /// On a slave, spawns the task that syncs metadata from the current master. In Controller mode, `users_synced_with`
-    /// names the master from which this slave has already copied the ACL users.
+    /// Spawns the task that syncs metadata from the current master, if the broker starts as a slave. Every broker in
+    /// DLedger or Controller mode starts as one. In Controller mode, `users_synced_with` names the master from which
+    /// this slave has already copied the ACL users.
     pub(super) fn spawn_slave_sync(
         &self,
         client: Client,
@@ -75,8 +76,8 @@ impl ReplicationTaskSpawner<'_> {
         }
     }
 
-    /// On a slave, spawns the task that polls the master's max commit log offset. DLedger members get that offset from
-    /// their leader instead.
+    /// Spawns the task that polls the master's max commit log offset, if the broker starts as a slave. DLedger members
+    /// get that offset from their leader instead.
     pub(super) fn spawn_master_poller(
         &self,
         client: Client,

@@ -69,7 +69,7 @@ const COPY_PAUSE_CHECKS: i64 = 60;
 
 /// Tracks data that is buffered, written but not yet fsynced, or waiting to be deleted.
 pub(crate) struct Maintenance {
-    /// Whether a job that writes or deletes queue and index files is running.
+    /// Whether a job from `Store::take_maintenance_work` is running. Such a job writes or deletes files.
     pub(crate) is_job_running: bool,
     pub(crate) is_checking_disk: bool,
     /// Whether log files are chosen for deletion but still exist. No disk usage check runs meanwhile, because it would
@@ -143,7 +143,8 @@ struct CheckpointTarget {
 }
 
 impl Maintenance {
-    /// Creates the state after recovery up to `end`, taking over the files that recovery wrote but did not fsync.
+    /// Creates the state after recovery has dispatched the log up to `end`, taking over the files that recovery wrote
+    /// but did not fsync.
     pub(crate) fn new(
         shared: &Shared,
         checkpoint: Checkpoint,

@@ -64,7 +64,7 @@ impl Workload {
 /// Runs the load and prints the result.
 ///
 /// # Errors
-/// Fails if nothing could be measured, a server process exited, or the result could not be written.
+/// Fails if nothing could be measured, a server process exited, or the JSON report could not be written.
 pub fn run(arguments: &Arguments) -> Result<(), Error> {
     let mut arguments = arguments.clone();
     arguments.resolve_connection(&host_env())?;
@@ -264,7 +264,7 @@ pub(super) fn now_rfc3339(clock: &dyn Clock) -> String {
     chrono::DateTime::from_timestamp_millis(clock.now_millis()).unwrap_or_default().to_rfc3339()
 }
 
-/// Writes to stdout. A reader that closes the pipe early is not an error.
+/// Writes to stdout. A failure, such as a reader that closes the pipe early, is only logged.
 pub(super) fn print(text: &str) {
     if let Err(error) = io::stdout().write_all(text.as_bytes()) {
         tracing::debug!(%error, "cannot write to stdout");

@@ -20,7 +20,7 @@ use crate::protocol::json;
 use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::requests::body::decode_body;
 
-/// How long to wait for another broker's vote. Java uses the same timeout.
+/// How long to wait for another broker's vote. Java uses the same timeout. It also applies to forwarded unlocks.
 const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 
 /// Handles LOCK_BATCH_MQ: locks the available queues and responds with the requested queues that the client now holds.
