@@ -44,7 +44,7 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
 /// Returns a leadership transfer for a leader whose disk is full, or whose log has lost messages to corruption. Of the
 /// members that pass `is_ready_successor`, the one with the longest log is chosen. If there is none, the leader keeps
 /// its role, so that it can serve consumers.
-pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
+pub(super) fn transfer_from_unfit_leader(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
     let candidates =
         raft.progress().filter(|(member, progress)| is_ready_successor(raft, now, min_matched, (*member, *progress)));
     candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::TransferLeadership { to })
@@ -184,7 +184,7 @@ mod tests {
         let check = |followers: [(bool, bool); 2], expected: Option<u32>| {
             let expected = expected.map(|to| Event::TransferLeadership { to: MemberId(to) });
             let raft = elected_leader(followers);
-            assert_eq!(transfer_for_disk_space(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
+            assert_eq!(transfer_from_unfit_leader(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
             let config = Dledger { preferred: vec![1], ..config(&[0, 1, 2], &[]) };
             let transfer_to_preferred =
                 transfer_to_preferred(&raft, Moment(10), MemberId(0), &config, PhysicalOffset(50));

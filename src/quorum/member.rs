@@ -357,7 +357,7 @@ impl Member {
         let min_matched = PhysicalOffset(log_end.end.0 - TRANSFER_LAG_BYTES_MAX);
         let learner_change_or_transfer = learner_change.or_else(|| match self.is_fit_to_lead {
             true => desired_membership::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),
-            false => desired_membership::transfer_for_disk_space(&self.raft, self.now, min_matched),
+            false => desired_membership::transfer_from_unfit_leader(&self.raft, self.now, min_matched),
         });
         if let Some(event) = learner_change_or_transfer {
             let has_disk_space = self.is_fit_to_lead;

@@ -35,7 +35,7 @@ fn broker_with_sql_enabled() -> TestBroker {
 }
 
 /// Stores one message for each name, with that name as its `shop` property, all in a single turn.
-fn produce<'s>(broker: &mut TestBroker, shop_names: impl Iterator<Item = &'s str>) {
+fn store_messages<'s>(broker: &mut TestBroker, shop_names: impl Iterator<Item = &'s str>) {
     let send = |shop| command(SEND_MESSAGE_V2, &send_fields("t", "0", &format!("shop\u{1}{shop}\u{2}")), "m");
     broker.send_together(&shop_names.map(send).collect::<Vec<_>>(), USE_FAST_PATH);
     assert!(broker.replies.iter().all(|(_, response)| response.code == 0));

@@ -100,8 +100,8 @@ impl Recovery<'_> {
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let (differing_bits, lost_messages_path) =
             (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
-        let is_dledger_log = self.committed.is_some();
-        let looks_like_bit_flip = is_dledger_log && differing_bits.count_ones() == 1 && differing_bits != 1;
+        let has_commit_offset = self.committed.is_some();
+        let looks_like_bit_flip = has_commit_offset && differing_bits.count_ones() == 1 && differing_bits != 1;
         Ok(looks_like_bit_flip
             && !lost_messages::has_loss_at_or_after(self.disk, &lost_messages_path, PhysicalOffset(0))?
             && !self.has_filler_record(gap, position)?)
