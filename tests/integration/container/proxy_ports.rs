@@ -71,20 +71,26 @@ fn send_to(broker: &str, body: &str) -> Command {
 trait Socket: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
-/// Writes all requests, and only then reads the responses.
+/// Writes all requests, and only then reads the responses. Notifications that a broker sends in between are skipped.
 async fn exchange(socket: &mut dyn Socket, requests: &[Command]) -> TestResult<Vec<Command>> {
     let (mut bytes, mut responses) = (BytesMut::new(), Vec::new());
     requests.iter().for_each(|request| frame::encode(request, &mut bytes));
-    socket.write_all(&bytes.split()).await?;
+    socket.write_all(&bytes).await?;
     socket.flush().await?;
     while responses.len() < requests.iter().filter(|request| !request.is_oneway()).count() {
-        match frame::decode(&mut bytes)? {
-            Some(response) => responses.push(response),
-            None if tokio::time::timeout(DEADLINE, (*socket).read_buf(&mut bytes)).await?? > 0 => {}
-            None => return Err("closed".into()),
-        }
+        let received = tokio::time::timeout(DEADLINE, read_frame(socket)).await??;
+        responses.extend(received.is_response().then_some(received));
     }
     Ok(responses)
+}
+
+/// Reads exactly one frame, so that later frames stay in the socket for the next exchange.
+async fn read_frame(socket: &mut dyn Socket) -> TestResult<Command> {
+    let length = (*socket).read_u32().await?;
+    let mut bytes = BytesMut::from(&length.to_be_bytes()[..]);
+    bytes.resize(4 + length as usize, 0);
+    (*socket).read_exact(&mut bytes[4..]).await?;
+    Ok(frame::decode(&mut bytes)?.expect("the frame is complete"))
 }
 
 async fn connect(address: &str, tls: Option<&TestCertificate>) -> TestResult<Box<dyn Socket>> {
