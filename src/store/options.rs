@@ -1,7 +1,7 @@
 //! The options with which a store is opened.
 
 use super::files::owner::StoreOwner;
-use crate::config::{DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers};
+use crate::config::{DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Transfer};
 
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -62,8 +62,9 @@ impl Options {
     }
 
     /// Returns how many bytes at the end of the log are assumed to be in memory (Java: `estimateInMemByCommitOffset`).
-    pub(super) fn hot_bytes(&self) -> i64 {
-        let percent = u64::from(self.store.transfer.memory_percent);
+    /// `transfer` must hold the current settings, because they can change at run time.
+    pub(super) fn hot_bytes(&self, transfer: &Transfer) -> i64 {
+        let percent = u64::from(transfer.memory_percent);
         i64::try_from(self.physical_memory_bytes / 100 * percent).unwrap_or(i64::MAX)
     }
 

@@ -114,6 +114,20 @@ fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
 }
 
 #[test]
+fn a_changed_memory_ratio_applies_to_the_next_pull() {
+    let mut broker = broker_with_consumer();
+    for body in ["one", "two", "three"] {
+        broker.produce("t", 0, body, "");
+    }
+    let mut batch_size_after = |change: &str| {
+        assert_eq!(broker.call(UPDATE_BROKER_CONFIG, &[], change).code, 0);
+        records(&pull(&mut broker, "0", "0").body.to_bytes(), BodyCrc::Check).count()
+    };
+    assert_eq!(batch_size_after("maxTransferCountOnMessageInDisk=1"), 3);
+    assert_eq!(batch_size_after("accessMessageInMemoryMaxRatio=0"), 1, "every message now counts as on disk");
+}
+
+#[test]
 fn a_pull_without_read_permission_is_rejected() {
     let mut broker = broker_with_consumer();
     broker.call(UPDATE_AND_GET_GROUP_FORBIDDEN, &[("group", "g"), ("topic", "t"), ("readable", "false")], "");

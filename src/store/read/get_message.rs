@@ -163,7 +163,7 @@ impl View {
     /// Selects queue entries until the batch is full.
     fn select_entries(&self, request: &ReadRequest<'_>, entries: &[ConsumeQueueEntry], limits: &Limits) -> Selection {
         let log_end = self.shared.log.written();
-        let hot_bytes = self.shared.options.hot_bytes();
+        let hot_bytes = self.shared.options.hot_bytes(&limits.transfer);
         let entries_max = entries.len().min(limits.largest_message_limit());
         let mut selection =
             Selection { entries: Vec::with_capacity(entries_max), bytes: 0, next: request.from, is_cold: false };

@@ -246,7 +246,8 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<Option<bool>, ReadError> {
         let entry = self.queue_entry(topic, queue, offset, read_mode)?;
-        Ok(entry.map(|entry| self.shared.dispatched() - entry.physical_offset <= self.shared.options.hot_bytes()))
+        let hot_bytes = self.shared.options.hot_bytes(&self.shared.settings().transfer);
+        Ok(entry.map(|entry| self.shared.dispatched() - entry.physical_offset <= hot_bytes))
     }
 
     /// Returns when a message was stored (Java: `getMessageStoreTimeStamp`), or `None` if there is no such message.
