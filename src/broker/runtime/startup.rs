@@ -531,7 +531,7 @@ fn load_epochs(
 ) -> Result<(Epochs, bool), StartError> {
     let path = config.epoch_file();
     let to_error = |reason: String| StartError::EpochOrSlavesFile { path: path.display().to_string(), reason };
-    let backup = path.with_extension("bak");
+    let backup = path.with_added_extension("bak");
     let read = |path: &Path| match disk.exists(path) {
         false => Ok(None),
         true => {

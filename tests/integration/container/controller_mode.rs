@@ -294,6 +294,22 @@ async fn elections_without_writes_keep_their_epochs_and_http_endpoints_show_them
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_epoch_file_is_restored_from_its_backup_whatever_its_name() -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    let tables =
+        group_tables(dir.path(), 1, &format!("storePathEpochFile = \"{}/epochs.txt\"\n", dir.path().display()));
+    let running = start(dir, |_| tables.clone()).await?;
+    send(&running, "before").await;
+    let dir = running.stop().await;
+    std::fs::copy(dir.path().join("epochs.txt"), dir.path().join("epochs.txt.bak"))?;
+    std::fs::write(dir.path().join("epochs.txt"), "not an epoch file")?;
+    let running = start(dir, |_| tables).await?;
+    until_all_replicas_have(&running, &["before"]).await;
+    running.stop().await;
+    Ok(())
+}
+
 /// Injects a disk fault into the master and asserts that its slave takes over. `set_fault` switches the fault on or
 /// off, and `timeout` is the configuration line that sets the heartbeat timeout.
 async fn assert_master_is_replaced(set_fault: fn(&Faults, bool), timeout: &str) -> TestResult<()> {

@@ -97,7 +97,7 @@ pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> 
         disk.remove(&log.join(entry.name)).map_err(io_error)?;
     }
     disk.sync_dir(log).map_err(io_error)?;
-    disk.remove(&epochs.with_extension("bak")).and_then(|()| disk.remove(&epochs)).map_err(io_error)
+    disk.remove(&epochs.with_added_extension("bak")).and_then(|()| disk.remove(&epochs)).map_err(io_error)
 }
 
 /// Loads the member's Raft state (term, vote and membership) from `path`. `epochs` are the epochs of its log, and
