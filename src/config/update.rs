@@ -1,5 +1,5 @@
-//! Configuration changes at run time: UPDATE_BROKER_CONFIG (25), UPDATE_NAMESRV_CONFIG (318) and
-//! UPDATE_CONTROLLER_CONFIG.
+//! Configuration changes at run time: UPDATE_BROKER_CONFIG (25) and UPDATE_CONTROLLER_CONFIG. `Namesrv::update` is
+//! offered to library users; the NameServer itself handles UPDATE_NAMESRV_CONFIG in `namesrv/settings.rs`.
 //!
 //! Java accepts any key that has a setter, although it reads most keys only at startup. It then rewrites the whole
 //! configuration file. The functions here reject the whole request unless every key in it takes effect immediately. For

@@ -55,7 +55,8 @@ pub struct Metadata {
     pub topics: Topics,
     /// The consumer group table, which is saved in `subscriptionGroup.json`.
     pub groups: Groups,
-    /// Changes that the DLedger group has not committed yet.
+    /// A DLedger member's changes that are not yet committed by the group or saved to a file. This includes topic
+    /// deletions in progress, and what the member needs to apply them to a store converted from master-slave mode.
     pub uncommitted: UncommittedChanges,
     /// Latency of the admin requests that create or update topics and groups.
     pub creation_latency: CreationLatency,
