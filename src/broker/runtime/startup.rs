@@ -156,8 +156,7 @@ pub async fn start(
     progress: Arc<Progress>,
     peers: PeerChannels,
 ) -> Result<StartedBroker, StartError> {
-    let io_weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
-    let io_share = env.pool.create_share(io_weight, POOL_JOBS_PER_IO_WEIGHT * io_weight);
+    let (io_share, io_weight) = create_io_share(&config, env);
     let (store, mut core, device) = open_on_pool(&config, env, &io_share, progress).await?;
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
@@ -230,6 +229,12 @@ pub async fn start(
         replication_tasks: replication_env.tasks,
         join_handle: spawn_actor(Machine::new(store, core), resources),
     })
+}
+
+/// Creates the broker's share of the I/O pool, and returns it with its weight.
+fn create_io_share(config: &Broker, env: &Env) -> (PoolShare, usize) {
+    let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
+    (env.pool.create_share(weight, POOL_JOBS_PER_IO_WEIGHT * weight), weight)
 }
 
 /// Returns the broker's name in logs, which includes the broker id that it has at startup.
