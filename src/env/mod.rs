@@ -51,7 +51,7 @@ pub use host_name::host_name;
 pub use local_address::local_address;
 pub use memory_guard::{MemoryGuard, MemoryShortage};
 pub use output::Output;
-pub use pool::{Device, IoPool, Job, PoolError, PoolFull, PoolShare, RejectedJob};
+pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
 pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
 pub use rotated_file::RotatedFile;
 pub use server_status::{PublishedStatus, ServerProcess, StatusFile};

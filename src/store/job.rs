@@ -24,13 +24,17 @@ use super::retention::disk_usage::{DiskCheckInput, DiskReport, check_disk};
 use super::retention::reserve;
 use super::shared::Shared;
 use super::timers::{TimerStep, TimerStepResult};
-use crate::env::{DeviceId, Disk, File, LockGuard};
+use crate::env::{DeviceId, Disk, File, JobLength, LockGuard};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 use super::commit_log::append::Chunk;
 
 /// With more queue files than this, one sync of the whole file system replaces the individual fsyncs.
 const INDIVIDUAL_FSYNCS_MAX: usize = 64;
+
+/// With more queues than this, a job that may visit each queue's files counts as long. Creating the directories and the
+/// first file of a queue can take a millisecond.
+const SHORT_JOB_QUEUES_MAX: u64 = 256;
 
 /// One piece of blocking work. Jobs of one store may run concurrently and finish in any order.
 #[must_use]
@@ -174,6 +178,21 @@ impl Job {
     #[must_use]
     pub fn log_sync_device(&self) -> Option<DeviceId> {
         self.log_sync_device
+    }
+
+    /// Returns how long the job can run. The jobs of a role change or a shutdown always count as short, so that they
+    /// do not wait for the maintenance of other brokers.
+    #[must_use]
+    pub fn length(&self) -> JobLength {
+        let visits_queues = matches!(
+            self.work,
+            Work::WriteTails(_) | Work::DeleteSegments { .. } | Work::CleanQueues { .. } | Work::DeleteTopics { .. }
+        );
+        if visits_queues && self.shared.queues.created_count() > SHORT_JOB_QUEUES_MAX {
+            JobLength::Long
+        } else {
+            JobLength::Short
+        }
     }
 
     /// Returns a short name for the job, for diagnostics and tests.

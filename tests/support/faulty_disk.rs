@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
 use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, OpenMode, SystemDisk, Volume};
 
@@ -26,6 +26,8 @@ pub struct Faults {
     pub is_full: AtomicBool,
     /// Simulates a cold page cache: every cache-only read misses.
     pub is_cold: AtomicBool,
+    /// While the disk is stuck, the creation of any directory whose path contains this text blocks too.
+    pub stuck_directories: OnceLock<&'static str>,
     /// While true, lock, write and fsync calls block.
     stuck: Mutex<bool>,
     stuck_changed: Condvar,
@@ -56,8 +58,8 @@ impl Faults {
     }
 }
 
-/// The real disk, with the faults that are switched on in `faults` applied to the files under `dir`. The exception is
-/// the sync of a whole file system, which `syncs_fail` makes fail for any path.
+/// The real disk, with the faults that are switched on in `faults` applied to the files under `dir`. Two faults apply
+/// to any path: `stuck_directories`, and `syncs_fail` for the sync of a whole file system.
 pub struct FaultyDisk {
     pub dir: PathBuf,
     pub faults: Arc<Faults>,
@@ -126,6 +128,9 @@ impl Disk for FaultyDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        if self.faults.stuck_directories.get().is_some_and(|text| path.to_string_lossy().contains(text)) {
+            self.faults.block_while_stuck();
+        }
         SystemDisk.create_dir(path)
     }
 

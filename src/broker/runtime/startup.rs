@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::config::{Broker, Dledger, Role};
-use crate::env::{Device, Disk, Env, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
+use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::raft::{Envelope, MemberId};
@@ -329,7 +329,7 @@ async fn open_on_pool(
 ) -> Result<(Store, Core, Arc<Device>), StartError> {
     let (config, disk, pool) = (Arc::clone(config), Arc::clone(&env.disk), env.pool.clone());
     let (now, seed) = (Now::new(env.clock.now_millis(), env.clock.monotonic()), env.entropy.next_u64());
-    let opened = share.run(move || {
+    let opened = share.run_with_length(JobLength::Long, move || {
         let (store, core) = open(&config, &disk, now, seed, &progress)?;
         let path = &config.store.commit_log;
         let to_error = |source| store::Error::Io { action: "open", path: path.clone(), source };

@@ -10,7 +10,8 @@
 //! running. The next job is chosen by weight and by the thread time that each share has used (`scheduler.rs`). When
 //! there are several shares or disks and more than two threads, no single share or disk may occupy all threads. One
 //! broker's uncached reads therefore delay another's fsync by at most one job, and a hung disk stalls only its own
-//! brokers. Waiting fsyncs of several brokers are combined (`device.rs`).
+//! brokers. Jobs that can run for seconds ([`JobLength::Long`]) may not occupy all threads either. Waiting fsyncs of
+//! several brokers are combined (`device.rs`).
 
 mod device;
 mod scheduler;
@@ -28,6 +29,7 @@ use device::Devices;
 use scheduler::{FairScheduler, ShareId};
 
 pub use device::Device;
+pub use scheduler::JobLength;
 
 use super::Disk;
 
@@ -61,7 +63,7 @@ impl Queue {
     }
 
     /// Runs a job on the calling thread and charges its share for the time.
-    fn run(&self, (share, work): (ShareId, QueuedJob)) {
+    fn run(&self, (share, length, work): (ShareId, JobLength, QueuedJob)) {
         let started_at = now();
         self.running_count.fetch_add(1, Ordering::Relaxed);
         // A panic in a job must not kill the thread. The job's caller sees its result channel close and fails its own
@@ -73,7 +75,7 @@ impl Queue {
             tracing::error!("a job of the i/o pool panicked");
         }
         let nanos = u64::try_from(started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.scheduler().finish_job(share, nanos);
+        self.scheduler().finish_job(share, length, nanos);
         drop(work.permit);
     }
 }
@@ -209,7 +211,7 @@ impl IoPool {
 fn run_worker(queue: &std::sync::Weak<Queue>, wakeups: &Receiver<()>) {
     while wakeups.recv().is_ok() {
         let Some(queue) = queue.upgrade() else { return };
-        // Drain the queue. This also runs jobs that were skipped earlier because their share was at its thread limit.
+        // Drain the queue. This also runs jobs that were skipped earlier because they were at a thread limit.
         loop {
             let next = queue.scheduler().pop();
             let Some(next) = next else { break };
@@ -219,13 +221,18 @@ fn run_worker(queue: &std::sync::Weak<Queue>, wakeups: &Receiver<()>) {
 }
 
 impl PoolShare {
-    /// Hands a job to the pool.
+    /// Hands a short job to the pool.
     ///
     /// # Errors
     /// [`RejectedJob`] with the job when the share's limit or the queue's is reached; it may be submitted again later.
     pub fn submit(&self, job: Job) -> Result<(), RejectedJob> {
+        self.submit_with_length(JobLength::Short, job)
+    }
+
+    /// Like [`PoolShare::submit`], for a job of any length.
+    pub(crate) fn submit_with_length(&self, length: JobLength, job: Job) -> Result<(), RejectedJob> {
         match self.try_acquire() {
-            Ok(permit) => self.enqueue(QueuedJob { job, permit: Some(permit) }),
+            Ok(permit) => self.enqueue(length, QueuedJob { job, permit: Some(permit) }),
             Err(full) => Err(RejectedJob { full, job }),
         }
     }
@@ -236,7 +243,7 @@ impl PoolShare {
         if in_flight >= self.limit { Err(PoolFull { in_flight, limit: self.limit }) } else { Ok(permit) }
     }
 
-    fn enqueue(&self, work: QueuedJob) -> Result<(), RejectedJob> {
+    fn enqueue(&self, length: JobLength, work: QueuedJob) -> Result<(), RejectedJob> {
         let queue = &self.registration.queue;
         {
             let mut scheduler = queue.scheduler();
@@ -244,18 +251,27 @@ impl PoolShare {
                 let full = PoolFull { in_flight: self.in_flight(), limit: self.limit };
                 return Err(RejectedJob { full, job: work.job });
             }
-            scheduler.push(self.registration.id, work);
+            scheduler.push(self.registration.id, length, work);
         }
         // If the channel is full, enough wakeups are already pending.
         let _send_result = queue.wake.try_send(());
         Ok(())
     }
 
-    /// Runs a job on the pool and waits for its result.
+    /// Runs a short job on the pool and waits for its result.
     ///
     /// # Errors
     /// The job was rejected as with [`PoolShare::submit`], or it panicked.
     pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, PoolError> {
+        self.run_with_length(JobLength::Short, job).await
+    }
+
+    /// Like [`PoolShare::run`], for a job of any length.
+    pub(crate) async fn run_with_length<T: Send + 'static>(
+        &self,
+        length: JobLength,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, PoolError> {
         let (sender, result) = tokio::sync::oneshot::channel();
         let permit = self.try_acquire()?;
         let job = Box::new(move || {
@@ -265,7 +281,7 @@ impl PoolShare {
             // The caller may have stopped waiting for the result.
             let _send_result = sender.send(outcome);
         });
-        self.enqueue(QueuedJob { job, permit: None }).map_err(|rejected| rejected.full)?;
+        self.enqueue(length, QueuedJob { job, permit: None }).map_err(|rejected| rejected.full)?;
         result.await.map_err(|_| PoolError::Panicked)
     }
 

@@ -16,15 +16,26 @@ const ESTIMATED_JOB_NANOS: u64 = 100_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ShareId(u64);
 
+/// How long a job can occupy its thread on a healthy disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobLength {
+    /// A few reads, writes or fsyncs. A request is often waiting for the result.
+    Short,
+    /// Seconds or more, as when a job visits the files of thousands of queues.
+    Long,
+}
+
 /// One share's queued jobs and scheduling state.
 #[derive(Debug)]
 struct ShareQueue<T> {
     weight: u64,
     /// Thread time used in nanoseconds, divided by the weight.
     virtual_time: u64,
-    jobs: VecDeque<T>,
+    jobs: VecDeque<(JobLength, T)>,
     /// Number of the share's jobs that are running.
     running: usize,
+    /// Number of long jobs among them.
+    running_long: usize,
     /// The device that the share's jobs use, once it is known.
     device: Option<DeviceId>,
     /// Whether the share's last handle was dropped, so that no more jobs arrive.
@@ -63,7 +74,10 @@ impl<T> FairScheduler<T> {
         let id = ShareId(self.last_id);
         let weight = u64::try_from(weight).unwrap_or(u64::MAX).max(1);
         let (virtual_time, jobs) = (self.virtual_now, VecDeque::new());
-        self.queues.insert(id, ShareQueue { weight, virtual_time, jobs, running: 0, device: None, is_closed: false });
+        self.queues.insert(
+            id,
+            ShareQueue { weight, virtual_time, jobs, running: 0, running_long: 0, device: None, is_closed: false },
+        );
         id
     }
 
@@ -86,29 +100,38 @@ impl<T> FairScheduler<T> {
         self.waiting
     }
 
-    pub(super) fn push(&mut self, id: ShareId, job: T) {
+    pub(super) fn push(&mut self, id: ShareId, length: JobLength, job: T) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         if queue.jobs.is_empty() {
             queue.virtual_time = queue.virtual_time.max(self.virtual_now);
             self.ready.insert((queue.virtual_time, id));
         }
-        queue.jobs.push_back(job);
+        queue.jobs.push_back((length, job));
         self.waiting += 1;
     }
 
     /// Takes the next job and charges its share an estimate. [`FairScheduler::finish_job`] charges the rest of the
     /// actual time.
-    pub(super) fn pop(&mut self) -> Option<(ShareId, T)> {
-        let is_eligible =
-            |(_, id): &&(u64, ShareId)| self.queues.get(id).is_some_and(|queue| self.may_use_another_thread(queue));
-        let (virtual_time, id) = self.ready.iter().find(is_eligible).copied()?;
+    pub(super) fn pop(&mut self) -> Option<(ShareId, JobLength, T)> {
+        let (virtual_time, id, index) = self.ready.iter().find_map(|&(virtual_time, id)| {
+            Some((virtual_time, id, self.first_startable_job(self.queues.get(&id)?)?))
+        })?;
         let queue = self.queues.get_mut(&id)?;
-        let job = queue.jobs.pop_front()?;
+        let (length, job) = queue.jobs.remove(index)?;
         self.waiting -= 1;
         self.virtual_now = self.virtual_now.max(virtual_time);
         queue.running += 1;
+        queue.running_long += usize::from(length == JobLength::Long);
         self.charge(id, ESTIMATED_JOB_NANOS);
-        Some((id, job))
+        Some((id, length, job))
+    }
+
+    /// Returns the index of the share's oldest job that may start now. Short jobs overtake a long one that must wait.
+    fn first_startable_job(&self, queue: &ShareQueue<T>) -> Option<usize> {
+        if !self.may_use_another_thread(queue) {
+            return None;
+        }
+        queue.jobs.iter().position(|(length, _)| *length == JobLength::Short || self.may_start_long_job(queue))
     }
 
     /// Returns whether the share may use another thread.
@@ -117,19 +140,43 @@ impl<T> FairScheduler<T> {
     /// are in use, the shares of one disk may not occupy all threads together, because that disk may hang. A pool of
     /// one or two threads has neither restriction.
     fn may_use_another_thread(&self, queue: &ShareQueue<T>) -> bool {
-        let thread_limit = |has_competitors: bool| self.threads - usize::from(has_competitors && self.threads > 2);
+        queue.running < self.thread_limit(self.queues.len() > 1)
+            && self.shares_on_disk_of(queue).map(|other| other.running).sum::<usize>() < self.disk_thread_limit(queue)
+    }
+
+    /// Returns whether the share may start a long job.
+    ///
+    /// Long jobs of several shares could otherwise occupy every thread, and delay the fsyncs of all brokers for as long
+    /// as they run. They leave one of the pool's threads to short jobs, and also one of the threads that their disk may
+    /// use. A pool of one or two threads has no such restriction.
+    fn may_start_long_job(&self, queue: &ShareQueue<T>) -> bool {
+        let in_pool: usize = self.queues.values().map(|other| other.running_long).sum();
+        let on_disk: usize = self.shares_on_disk_of(queue).map(|other| other.running_long).sum();
+        self.threads <= 2 || (in_pool < self.threads - 1 && on_disk < self.disk_thread_limit(queue) - 1)
+    }
+
+    /// Returns how many threads a share or a disk may use.
+    fn thread_limit(&self, has_competitors: bool) -> usize {
+        self.threads - usize::from(has_competitors && self.threads > 2)
+    }
+
+    /// Returns how many threads the shares on the disk of `queue` may use together.
+    fn disk_thread_limit(&self, queue: &ShareQueue<T>) -> usize {
         let is_on_other_disk =
             |other: &ShareQueue<T>| queue.device.is_some() && other.device.is_some() && other.device != queue.device;
-        let running_on_disk =
-            self.queues.values().filter(|other| other.device == queue.device).map(|other| other.running);
-        queue.running < thread_limit(self.queues.len() > 1)
-            && running_on_disk.sum::<usize>() < thread_limit(self.queues.values().any(is_on_other_disk))
+        self.thread_limit(self.queues.values().any(is_on_other_disk))
+    }
+
+    fn shares_on_disk_of(&self, queue: &ShareQueue<T>) -> impl Iterator<Item = &ShareQueue<T>> {
+        let device = queue.device;
+        self.queues.values().filter(move |other| other.device == device)
     }
 
     /// Records that a job of the share has finished after `nanos` of thread time.
-    pub(super) fn finish_job(&mut self, id: ShareId, nanos: u64) {
+    pub(super) fn finish_job(&mut self, id: ShareId, length: JobLength, nanos: u64) {
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.running -= 1;
+            queue.running_long -= usize::from(length == JobLength::Long);
         }
         self.charge(id, nanos.saturating_sub(ESTIMATED_JOB_NANOS));
         self.remove_if_done(id);
@@ -155,6 +202,7 @@ impl<T> FairScheduler<T> {
 
 #[cfg(test)]
 mod tests {
+    use super::JobLength::{Long, Short};
     use super::*;
 
     const JOB_NANOS: u64 = 1_000_000;
@@ -166,14 +214,14 @@ mod tests {
         let ids: Vec<ShareId> = shares.iter().map(|(weight, _)| scheduler.add_share(*weight)).collect();
         for (id, (_, jobs)) in ids.iter().zip(shares) {
             for _ in 0..*jobs {
-                scheduler.push(*id, ());
+                scheduler.push(*id, Short, ());
             }
         }
         let mut counts = vec![0; shares.len()];
         for _ in 0..jobs_to_run {
-            let (id, ()) = scheduler.pop().unwrap();
+            let (id, _, ()) = scheduler.pop().unwrap();
             counts[ids.iter().position(|other| *other == id).unwrap()] += 1;
-            scheduler.finish_job(id, JOB_NANOS);
+            scheduler.finish_job(id, Short, JOB_NANOS);
         }
         assert_eq!(counts, expected, "{shares:?}");
     }
@@ -192,17 +240,17 @@ mod tests {
         let mut scheduler = FairScheduler::new(1);
         let (busy, idle) = (scheduler.add_share(1), scheduler.add_share(1));
         for number in 0..50 {
-            scheduler.push(busy, number);
+            scheduler.push(busy, Short, number);
         }
         for _ in 0..30 {
-            let (id, _) = scheduler.pop().unwrap();
-            scheduler.finish_job(id, JOB_NANOS);
+            let (id, ..) = scheduler.pop().unwrap();
+            scheduler.finish_job(id, Short, JOB_NANOS);
         }
-        scheduler.push(idle, 100);
-        scheduler.push(idle, 101);
+        scheduler.push(idle, Short, 100);
+        scheduler.push(idle, Short, 101);
         let order: Vec<i32> = std::iter::from_fn(|| {
-            let (id, number) = scheduler.pop()?;
-            scheduler.finish_job(id, JOB_NANOS);
+            let (id, _, number) = scheduler.pop()?;
+            scheduler.finish_job(id, Short, JOB_NANOS);
             Some(number)
         })
         .take(5)
@@ -215,14 +263,14 @@ mod tests {
         let mut scheduler = FairScheduler::new(1);
         let (long, short) = (scheduler.add_share(1), scheduler.add_share(1));
         for _ in 0..100 {
-            scheduler.push(long, 10 * JOB_NANOS);
-            scheduler.push(short, JOB_NANOS);
+            scheduler.push(long, Short, 10 * JOB_NANOS);
+            scheduler.push(short, Short, JOB_NANOS);
         }
         let mut counts = [0, 0];
         for _ in 0..44 {
-            let (id, nanos) = scheduler.pop().unwrap();
+            let (id, _, nanos) = scheduler.pop().unwrap();
             counts[usize::from(id == short)] += 1;
-            scheduler.finish_job(id, nanos);
+            scheduler.finish_job(id, Short, nanos);
         }
         assert_eq!(counts, [4, 40]);
     }
@@ -231,20 +279,24 @@ mod tests {
     fn one_of_several_shares_cannot_use_all_threads() {
         let mut scheduler = FairScheduler::new(3);
         let busy = scheduler.add_share(1);
-        (0..10).for_each(|number| scheduler.push(busy, number));
+        (0..10).for_each(|number| scheduler.push(busy, Short, number));
         let mut start_jobs = || std::iter::from_fn(|| scheduler.pop()).count();
         assert_eq!(start_jobs(), 3);
         let other = scheduler.add_share(1);
-        (0..3).for_each(|_| scheduler.finish_job(busy, 1));
+        (0..3).for_each(|_| scheduler.finish_job(busy, Short, 1));
         let started = std::iter::from_fn(|| scheduler.pop()).count();
         assert_eq!((started, scheduler.waiting_jobs()), (2, 5));
-        scheduler.push(other, 100);
-        assert_eq!(scheduler.pop(), Some((other, 100)));
+        scheduler.push(other, Short, 100);
+        assert_eq!(scheduler.pop(), Some((other, Short, 100)));
         scheduler.close_share(other);
         assert_eq!(scheduler.queues.len(), 2, "a closed share stays while its last job runs");
-        scheduler.finish_job(other, 1);
+        scheduler.finish_job(other, Short, 1);
         assert_eq!(scheduler.queues.len(), 1);
-        assert_eq!(scheduler.pop().map(|(id, _)| id), Some(busy), "the remaining share may use the third thread again");
+        assert_eq!(
+            scheduler.pop().map(|(id, ..)| id),
+            Some(busy),
+            "the remaining share may use the third thread again"
+        );
     }
 
     #[test]
@@ -256,9 +308,51 @@ mod tests {
             scheduler.set_device(id, DeviceId(disk));
             id
         });
-        ids[..2].iter().for_each(|id| (0..5).for_each(|_| scheduler.push(*id, ())));
+        ids[..2].iter().for_each(|id| (0..5).for_each(|_| scheduler.push(*id, Short, ())));
         assert_eq!(std::iter::from_fn(|| scheduler.pop()).count(), 3);
-        scheduler.push(ids[2], ());
-        assert_eq!(scheduler.pop(), Some((ids[2], ())));
+        scheduler.push(ids[2], Short, ());
+        assert_eq!(scheduler.pop(), Some((ids[2], Short, ())));
+    }
+
+    /// Returns a scheduler of four threads with one share for each entry of `disks`. Every share has queued a long job.
+    fn with_long_jobs(disks: &[u64]) -> (FairScheduler<()>, Vec<ShareId>) {
+        let mut scheduler = FairScheduler::new(4);
+        let ids: Vec<ShareId> = disks.iter().map(|_| scheduler.add_share(1)).collect();
+        for (id, disk) in ids.iter().zip(disks) {
+            scheduler.set_device(*id, DeviceId(*disk));
+            scheduler.push(*id, Long, ());
+        }
+        (scheduler, ids)
+    }
+
+    #[test]
+    fn long_jobs_leave_a_thread_for_short_jobs_on_any_disk() {
+        for disks in [[1, 1, 1, 1], [1, 1, 1, 2], [1, 1, 2, 2], [1, 2, 3, 4]] {
+            let (mut scheduler, ids) = with_long_jobs(&disks);
+            assert_eq!(std::iter::from_fn(|| scheduler.pop()).count(), 3, "{disks:?}");
+            // This includes the share whose long job is still waiting.
+            for id in ids {
+                scheduler.push(id, Short, ());
+                assert_eq!(scheduler.pop(), Some((id, Short, ())), "{disks:?}");
+                scheduler.finish_job(id, Short, JOB_NANOS);
+            }
+        }
+    }
+
+    #[test]
+    fn a_waiting_long_job_starts_when_another_finishes() {
+        let (mut scheduler, ids) = with_long_jobs(&[1; 4]);
+        while scheduler.pop().is_some() {}
+        scheduler.finish_job(ids[0], Long, JOB_NANOS);
+        scheduler.push(ids[0], Long, ());
+        assert_eq!(scheduler.pop(), Some((ids[3], Long, ())));
+        assert_eq!(scheduler.pop(), None);
+    }
+
+    #[test]
+    fn long_jobs_on_a_hung_disk_do_not_block_those_on_another() {
+        let (mut scheduler, ids) = with_long_jobs(&[1, 1, 1, 1, 2]);
+        let started: Vec<ShareId> = std::iter::from_fn(|| scheduler.pop()).map(|(id, ..)| id).collect();
+        assert_eq!(started, [ids[0], ids[1], ids[4]]);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqcontainer::env::INLINE_ITEMS_MAX;
+use mqcontainer::env::{Env, INLINE_ITEMS_MAX};
 use mqcontainer::namesrv::{self, Options, Settings};
 use mqcontainer::protocol::body::progress::ConsumeStats;
 use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigList, TopicConfigTable};
@@ -13,6 +13,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::json;
 use mqcontainer::remoting::{self, Limits, Transport};
 
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
     free_port, until,
@@ -118,5 +119,43 @@ async fn a_registration_beyond_a_size_limit_fails_readiness_and_keeps_the_routes
     client.route_data(&address, "t20").await?;
     running.stop().await;
     host.stop().await;
+    Ok(())
+}
+
+/// Four brokers with many queues each start a checkpoint that does not end, and the pool has four threads. A fifth
+/// broker on the same disk must still get a thread to save a new topic.
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoints_of_many_queues_leave_an_io_thread_for_a_neighbor() -> TestResult<()> {
+    let (dir, faults, client) = (tempfile::tempdir()?, Arc::new(Faults::default()), TestClient::new());
+    let (large, quiet_port) = (["a", "b", "c", "d"].map(|name| (name, free_port())), free_port());
+    let settings = format!("{NO_FAST_FAILURE}flushConsumeQueueThoroughInterval = \"100ms\"\n");
+    let tables: String = large.iter().map(|(name, port)| broker_table(name, *port) + &settings).collect();
+    let disk = FaultyDisk { dir: dir.path().join("unused"), faults: Arc::clone(&faults) };
+    let tables = tables + &broker_table("quiet", quiet_port);
+    let running = TestContainer::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    for (name, port) in large {
+        let broker = format!("127.0.0.1:{port}");
+        client.call(&broker, create_topics()).await?;
+        for index in 1..TOPICS {
+            client.send(&broker, &format!("t{index}"), "creates a queue").await?;
+        }
+        let last_queue = running.file(&format!("{name}/consumequeue/t{}/0", TOPICS - 1));
+        until("the queues have directories", || async { last_queue.exists() }).await;
+    }
+
+    faults.stuck_directories.set("consumequeue/t0/").unwrap();
+    faults.set_stuck(true);
+    for (_, port) in large {
+        client.send(&format!("127.0.0.1:{port}"), "t0", "blocks the next checkpoint").await?;
+    }
+    let pool = &running.env.pool;
+    until("all four checkpoints are running or waiting", || async {
+        faults.blocked_calls() >= 3 && faults.blocked_calls() + pool.waiting_jobs() >= 4
+    })
+    .await;
+    client.call(&format!("127.0.0.1:{quiet_port}"), create_topic_command("new", "NORMAL", 1)).await?;
+    assert_eq!(faults.blocked_calls(), 3);
+    faults.set_stuck(false);
+    running.stop().await;
     Ok(())
 }

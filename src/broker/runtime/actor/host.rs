@@ -44,8 +44,7 @@ impl Host for ActorHost {
     }
 
     fn submit_job(&mut self, job: crate::store::Job) {
-        let job = self.wrap_store_job(job);
-        self.unsubmitted_jobs.push_back(job);
+        self.unsubmitted_jobs.push_back((job.length(), self.wrap_store_job(job)));
     }
 
     fn respond_lazily(&mut self, _: &Core, to: RequestId, response: Box<dyn LazyResponse>) {

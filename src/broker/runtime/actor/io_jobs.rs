@@ -15,7 +15,7 @@ use crate::broker::engine::machine::PrePersistHook;
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::config::Change;
 use crate::env::mailbox::Sender;
-use crate::env::{Computation, Disk, Job, TaskKind};
+use crate::env::{Computation, Disk, Job, JobLength, TaskKind};
 
 impl ActorHost {
     /// Computes the content of a metadata file and then writes it. A large table is serialized on the compute pool.
@@ -104,31 +104,33 @@ impl ActorHost {
     ) {
         let (disk, task_result_sender) =
             (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
-        self.unsubmitted_jobs.push_back(Box::new(move || {
+        let job = Box::new(move || {
             let mut guard = CompletionGuard::new(task_result_sender);
             let result = write(&*disk);
             guard.send(TaskResult::Event(to_event(result)));
-        }));
+        });
+        self.unsubmitted_jobs.push_back((JobLength::Short, job));
     }
 
     /// Writes changed settings to the broker's `.conf` file.
     pub(super) fn rewrite_config(&mut self, path: PathBuf, changes: Vec<Change>) {
         let (disk, task_result_sender) =
             (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
-        self.unsubmitted_jobs.push_back(Box::new(move || {
+        let job = Box::new(move || {
             let mut guard = CompletionGuard::new(task_result_sender);
             let result = rewrite_file(&*disk, &path, &changes);
             let result = result.map_err(|error| format!("{}: {error}", path.display()));
             guard.send(TaskResult::Event(Event::ConfigWritten { result }));
-        }));
+        });
+        self.unsubmitted_jobs.push_back((JobLength::Short, job));
     }
 
     /// Submits queued jobs to the pool. Jobs that the pool rejects stay queued until the actor has handled its next
     /// batch of inputs.
     pub(super) fn submit_jobs(&mut self) {
-        while let Some(job) = self.unsubmitted_jobs.pop_front() {
-            if let Err(refused) = self.resources.io_share.submit(job) {
-                self.unsubmitted_jobs.push_front(refused.job);
+        while let Some((length, job)) = self.unsubmitted_jobs.pop_front() {
+            if let Err(refused) = self.resources.io_share.submit_with_length(length, job) {
+                self.unsubmitted_jobs.push_front((length, refused.job));
                 return;
             }
             self.jobs_in_flight += 1;

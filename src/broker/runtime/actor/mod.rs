@@ -36,7 +36,7 @@ use hashbrown::HashMap;
 use tokio::sync::watch;
 
 use crate::env::mailbox::{Receiver, Sender, oneshot};
-use crate::env::{Device, Env, Job, PoolShare, let_others_run};
+use crate::env::{Device, Env, Job, JobLength, PoolShare, let_others_run};
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Moment, Now};
@@ -202,7 +202,7 @@ struct ActorHost {
     time_slice: TimeSlice,
     low_load: LowLoadPath,
     /// Jobs that the I/O pool has not accepted yet.
-    unsubmitted_jobs: VecDeque<Job>,
+    unsubmitted_jobs: VecDeque<(JobLength, Job)>,
     /// The number of store jobs and file writes that are queued or running on the I/O pool.
     jobs_in_flight: usize,
     /// The log state last published to the replication links.
