@@ -146,6 +146,10 @@ pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
     }
     if values.bool("enableDLegerCommitLog") {
         warn_dledger(values, warnings);
+    } else if values.is_set("dLegerPeers") && !values.is_set("enableDLegerCommitLog") {
+        const WARNING: &str =
+            "ignored without enableDLegerCommitLog = true: this broker is not a member of a DLedger group";
+        warnings.push(&values.location("dLegerPeers"), "dLegerPeers", WARNING);
     }
     const ACTING_MASTER_KEY: &str = "enableSlaveActingMaster";
     if values.bool(ACTING_MASTER_KEY) && values.text("brokerRole") == "SLAVE" && !values.bool("slaveReadEnable") {

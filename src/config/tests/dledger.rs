@@ -166,6 +166,16 @@ fn peers_and_member_ids_are_validated() {
 }
 
 #[test]
+fn peers_cause_a_warning_unless_dledger_is_switched_on_or_off_explicitly() {
+    let warnings = |line: &str| {
+        let text = format!("[[broker]]\nbrokerName = \"g\"\ndLegerPeers = \"n0-h:1\"\n{line}");
+        diagnostic_lines(load(&text, &fake_host(&[], &[]))).join("\n")
+    };
+    assert!(warnings("").contains("container.toml:3: dLegerPeers: ignored without enableDLegerCommitLog = true"));
+    assert_eq!(warnings("enableDLegerCommitLog = false"), "");
+}
+
+#[test]
 fn role_keys_are_ignored_and_conflicting_settings_rejected() {
     check(
         "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nbrokerRole = \"SLAVE\"\nbrokerId = 3\nhaListenPort = \
