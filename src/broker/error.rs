@@ -129,8 +129,8 @@ pub enum Error {
     /// This DLedger member is not the leader, or is unsure whether it is. Only the leader accepts messages and metadata
     /// changes.
     #[error(
-        "broker {broker} ({member}) does not lead its DLedger group in term {term}, {leader} does: ask the \
-         NameServer for the route again"
+        "broker {broker} ({member}) does not lead its DLedger group in term {term}; the leader is {leader}: ask \
+         the NameServer for the route again"
     )]
     NotLeader {
         /// The broker name.

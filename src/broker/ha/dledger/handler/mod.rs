@@ -11,6 +11,8 @@ pub(crate) mod metadata;
 pub(crate) mod offsets;
 pub(crate) mod shutdown;
 
+use std::collections::BTreeSet;
+
 use smallvec::smallvec;
 
 use super::{MARKER_TOPIC, Member, RaftStatus, UNCOMMITTED_MESSAGES_MAX};
@@ -95,19 +97,23 @@ impl Core {
                     self.step_down_as_leader(now, (term, has_led), is_handover, actions);
                 }
                 Effect::Elected { term } => {
-                    tracing::info!(broker = %self.context.identity, %term, "elected as leader");
+                    tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "elected as leader");
                     actions.push(Action::FollowMember { term, leader: None, request_address: None });
                 }
                 Effect::Follow { term, leader } => {
                     let leader_name = leader.map(|leader| leader.to_string());
-                    tracing::info!(broker = %self.context.identity, %term, leader = leader_name.as_deref(), "now a follower");
+                    tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, leader = leader_name.as_deref(), "now a follower");
                     self.ha.links.leader_address = None;
                     actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
                 Effect::AppendMarker { term, text } => actions.push(append_marker_action(&self.context, term, text)),
                 Effect::BecameLeader { term } => self.become_master(now, term, actions),
                 Effect::MembershipChanged { membership } => {
-                    tracing::info!(broker = %self.context.identity, ?membership, "the members of the group have changed");
+                    let names = |members: &BTreeSet<MemberId>| {
+                        Vec::from_iter(members.iter().map(MemberId::to_string)).join(",")
+                    };
+                    let (voters, learners) = (names(&membership.voters), names(&membership.learners));
+                    tracing::info!(broker = %self.context.identity, voters, learners, "adopted a new version of the group's membership");
                 }
                 Effect::Fail { reason } => actions.push(Action::Fail { reason }),
             }
@@ -132,12 +138,14 @@ impl Core {
         }
         match self.ha.links.shutdown_deadline {
             Some(_) => {
-                tracing::info!(broker = %self.context.identity, %term, "stepped down as leader because the broker is shutting down")
+                tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "stepped down as leader because the broker is shutting down")
             }
             None if is_handover => {
-                tracing::info!(broker = %self.context.identity, %term, "stepped down as leader to hand over to another replica")
+                tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "stepped down as leader to hand over to another replica")
             }
-            None => tracing::warn!(broker = %self.context.identity, %term, "stepped down as leader"),
+            None => {
+                tracing::warn!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
+            }
         }
         self.release_watches_and_pulls(actions);
         self.consumer_state.offsets.set_change_logging(false);
@@ -166,7 +174,7 @@ impl Core {
     /// Makes this broker the master, with the metadata that the group has agreed on.
     pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
         self.context.set_role(Role::SyncMaster, BrokerId::MASTER);
-        tracing::info!(broker = %self.context.identity, %term, "now the leader of its group");
+        tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
             recreate_topics_from_queues(&mut self.metadata, &self.context, now);
             self.consumer_state.offsets.set_change_logging(true);
@@ -302,6 +310,11 @@ impl HaState {
         }
     }
 
+    /// Returns this broker's name in its DLedger group, such as `n0`. Unlike the broker id, it never changes.
+    fn member_name(&self) -> Option<String> {
+        self.log.raft_member.as_ref().map(|member| member.me().to_string())
+    }
+
     /// Returns the error for a request that needs the leader. It names the current leader, if known.
     pub(in crate::broker) fn not_leader_error(&self, context: &BrokerContext) -> Error {
         if let Some(replica) = self.controller_replica() {
@@ -310,11 +323,11 @@ impl HaState {
         let raft_status = self.raft_status();
         Error::NotLeader {
             broker: context.identity.name.clone(),
-            member: self.log.raft_member.as_ref().map(|member| member.me().to_string()).unwrap_or_default(),
+            member: self.member_name().unwrap_or_default(),
             term: raft_status.map_or(0, |raft_status| raft_status.term.0),
             leader: raft_status
                 .and_then(|raft_status| raft_status.leader)
-                .map_or_else(|| "an unknown member".to_owned(), |leader| leader.to_string()),
+                .map_or_else(|| "not known yet".to_owned(), |leader| leader.to_string()),
         }
     }
 }
