@@ -109,7 +109,7 @@ pub(super) enum Workload {
 pub(super) struct CommonArguments {
     /// NameServer addresses, separated by ";"; the first that responds is used. Default: those of the --connection file
     /// if given, otherwise those of the container configuration (./container.toml or the built-in one)
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(short, long, value_name = "HOST:PORT")]
     pub(super) namesrv: Option<String>,
     /// Topic to use; if it does not exist, it is created on every master with --queues queues
     #[arg(long, default_value = "bench")]
