@@ -29,21 +29,28 @@ fn run(number: u64) -> Result<Consumers, String> {
                 consumers.consume(world.clock(0).wall, !world.is_fault_phase())
             };
             world.trace(|| format!("broker {master} receives {purpose:?}"));
-            let responses = Rc::clone(&responses);
-            world.request_broker(
-                master,
-                command,
-                Box::new(move |_, response| responses.borrow_mut().push((purpose, response))),
-            );
+            let (responses, was_short) = (Rc::clone(&responses), is_short_of_replicas(&world, master));
+            let on_response = move |world: &mut World, response| {
+                responses.borrow_mut().push((purpose, response, was_short || is_short_of_replicas(world, master)));
+            };
+            world.request_broker(master, command, Box::new(on_response));
         }
         let pause = world.random_below(30);
         world.run_until(world.now + pause);
-        for (purpose, response) in responses.take() {
+        for (purpose, response, is_short) in responses.take() {
             world.trace(|| format!("{purpose:?} gets response {} {:?}", response.code, response.ext));
+            consumers.is_master_short_of_replicas = is_short;
             consumers.on_response(purpose, &response, world.clock(0).wall)?;
         }
     }
     consumers.check_done().map(|()| consumers)
+}
+
+/// Returns whether the broker's SyncStateSet has fewer than `minInSyncReplicas` members.
+fn is_short_of_replicas(world: &World, broker: usize) -> bool {
+    let set_size =
+        world.brokers[broker].running.as_ref().map(|running| running.replica().status().sync_state_set.len());
+    set_size.is_some_and(|size| size < world.scenario.min_in_sync as usize)
 }
 
 #[test]
@@ -56,4 +63,11 @@ fn pop_seeds_under_controllers() {
 #[test]
 fn an_ack_that_timed_out_waiting_for_a_slave_may_be_lost_in_a_failover() {
     assert_eq!(run(100_559).err(), None);
+}
+
+/// Regression seed in which the master is below `minInSyncReplicas` and responds to an ack without a slave. The
+/// Controller has meanwhile added that slave to the SyncStateSet and elects it. The redelivery is allowed.
+#[test]
+fn an_ack_to_a_master_that_is_short_of_replicas_may_be_lost_in_a_failover() {
+    assert_eq!(run(764).err(), None);
 }

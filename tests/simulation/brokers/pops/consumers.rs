@@ -87,6 +87,9 @@ pub struct Consumers {
     /// Whether the effect of a successful request survives the faults of this simulation. No message may be lost either
     /// way.
     pub responses_are_durable: bool,
+    /// Whether the next response comes from a master with fewer than `minInSyncReplicas` replicas. Such a master does
+    /// not wait for its slaves, so a failover may undo the request. The response must still honor earlier guarantees.
+    pub is_master_short_of_replicas: bool,
     messages: Vec<Message>,
     unacked: Vec<Delivery>,
     /// Offsets that were consumed in each queue of the ordered topic.
@@ -112,6 +115,7 @@ impl Consumers {
             rng,
             bug,
             responses_are_durable: true,
+            is_master_short_of_replicas: false,
             messages: Vec::new(),
             unacked: Vec::new(),
             consumed,
@@ -258,9 +262,12 @@ impl Consumers {
             }
             _ if response.code != response::SUCCESS => {}
             RequestPurpose::Send(number) => self.messages[number].is_stored = true,
+            RequestPurpose::Ack(_) if self.is_master_short_of_replicas => {}
             RequestPurpose::Ack(delivery) => self.on_acked(&delivery, now),
             RequestPurpose::ChangeInvisibleTime(delivery, until) => {
-                if let Some(message) = self.current_message(&delivery, now) {
+                if !self.is_master_short_of_replicas
+                    && let Some(message) = self.current_message(&delivery, now)
+                {
                     message.invisible_until = until;
                 }
                 self.unacked.extend(self.rng.percent(70).then_some(delivery));
@@ -298,9 +305,10 @@ impl Consumers {
             }
             if topic == TOPICS[1] {
                 // A batch begins at the first message that the broker does not count as acknowledged. The earlier acks
-                // are known to be durable only if the master did not time out waiting for its slaves.
-                let confirms_earlier_acks =
-                    batch_offsets[0] == handle.offset && now.since(handle.pop_time) < REPLICATION_TIMEOUT_MILLIS;
+                // are known to be durable only if the master waited for its slaves and did not time out.
+                let confirms_earlier_acks = batch_offsets[0] == handle.offset
+                    && now.since(handle.pop_time) < REPLICATION_TIMEOUT_MILLIS
+                    && !self.is_master_short_of_replicas;
                 self.on_ordered_delivery(&handle, number, confirms_earlier_acks);
             }
             let message = &mut self.messages[number];
@@ -316,7 +324,8 @@ impl Consumers {
             // A master that times out waiting for its slaves responds after the invisible time has passed, and then
             // guarantees no invisibility.
             let until = handle.pop_time.plus(handle.invisible_time * GUARANTEED_INVISIBLE_PERCENT / 100);
-            message.invisible_until = if now < until { until } else { handle.pop_time };
+            let is_guaranteed = now < until && !self.is_master_short_of_replicas;
+            message.invisible_until = if is_guaranteed { until } else { handle.pop_time };
             self.unacked.push(Delivery { number, topic, handle: handle.to_string() });
         }
         Ok(())
