@@ -96,7 +96,7 @@ fn message(number: usize) -> NewMessage {
         queue: QueueId(i32::try_from(number).unwrap() % QUEUES),
         flag: 0,
         sys_flag: 0,
-        born_timestamp: Millis(1_700_000_000_000),
+        born: Millis(1_700_000_000_000),
         born_host: host,
         store_host: host,
         reconsume_times: 0,

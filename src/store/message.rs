@@ -22,8 +22,8 @@ pub struct NewMessage {
     pub flag: i32,
     /// Bits of `protocol::sys_flag`. The IPv6 bits are set when the record is encoded.
     pub sys_flag: i32,
-    /// The time at which the client created the message.
-    pub born_timestamp: Millis,
+    /// The time at which the client created the message (Java: `bornTimestamp`).
+    pub born: Millis,
     /// The client's address.
     pub born_host: SocketAddr,
     /// This broker's address.
@@ -48,7 +48,7 @@ impl NewMessage {
             queue: record.queue_id,
             flag: record.flag,
             sys_flag: record.sys_flag,
-            born_timestamp: record.born_timestamp,
+            born: record.born_timestamp,
             born_host: record.born_host,
             store_host: record.store_host,
             reconsume_times: record.reconsume_times,
@@ -66,7 +66,7 @@ impl NewMessage {
             queue_id: self.queue,
             flag: self.flag,
             sys_flag: self.sys_flag,
-            born_timestamp: self.born_timestamp,
+            born_timestamp: self.born,
             born_host: self.born_host,
             store_host: self.store_host,
             reconsume_times: self.reconsume_times,

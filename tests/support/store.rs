@@ -20,7 +20,7 @@ pub fn message(topic: &str, queue: i32, properties: Bytes) -> NewMessage {
         queue: QueueId(queue),
         flag: 0,
         sys_flag: 0,
-        born_timestamp: Millis(1_700_000_000_000),
+        born: Millis(1_700_000_000_000),
         born_host: host,
         store_host: host,
         reconsume_times: 0,

@@ -24,7 +24,7 @@ pub(in crate::broker) fn system_message(
         queue: QueueId(0),
         flag: 0,
         sys_flag: 0,
-        born_timestamp: now,
+        born: now,
         born_host: host,
         store_host: host,
         reconsume_times: 0,

@@ -321,7 +321,7 @@ impl Transactions {
                 // Each check of a transaction goes to the next producer of the group, because perhaps only one producer
                 // knows the outcome.
                 let checks: usize = records::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
-                let member_index = usize::try_from(copy.born_timestamp.0)
+                let member_index = usize::try_from(copy.born.0)
                     .unwrap_or(0)
                     .wrapping_add(checks)
                     .wrapping_add(self.checker.rounds_without_copy);
@@ -377,7 +377,7 @@ impl Transactions {
 /// time. The message's age is measured from its born timestamp, as an absolute value because the producer's clock may
 /// be ahead.
 fn is_immune(context: &BrokerContext, half: &NewMessage) -> bool {
-    let age = context.time.wall.since(half.born_timestamp).saturating_abs();
+    let age = context.time.wall.since(half.born).saturating_abs();
     let retention_millis = i64::try_from(context.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);
     TransactionProperties::parse(&half.properties)
         .immunity_millis()

@@ -291,7 +291,7 @@ impl Transactions {
             Decision::Commit => {
                 let write_kind = WriteKind::Commit {
                     topic,
-                    born: half.message.born_timestamp,
+                    born: half.message.born,
                     ended: ended_with(TransactionOutcome::Committed),
                 };
                 (Some(half.into_committed(request.physical_offset)), write_kind)
@@ -316,7 +316,7 @@ fn validate_end(context: &BrokerContext, end_request: &EndRequest, half: &Parsed
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
     let has_expired = |immunity: i64| {
-        context.time.wall.since(half.message.born_timestamp) > immunity.max(context.config.transactions.timeout_millis)
+        context.time.wall.since(half.message.born) > immunity.max(context.config.transactions.timeout_millis)
     };
     if !end_request.is_check_response && half.immunity_millis.is_some_and(has_expired) {
         return Err(Error::TransactionClosed {

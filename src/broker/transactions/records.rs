@@ -211,7 +211,7 @@ impl RecordBuilder {
             queue: TRANSACTION_QUEUE_ID,
             flag: 0,
             sys_flag: 0,
-            born_timestamp: context.time.wall,
+            born: context.time.wall,
             born_host: context.store_host(),
             store_host: context.store_host(),
             reconsume_times: 0,

@@ -74,7 +74,7 @@ impl EscapeMessage {
             // Clear the IPv6 flags. They describe the host fields of the stored record, and the new record has other
             // hosts.
             sys_flag: message.sys_flag & !(sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6),
-            born_timestamp: message.born_timestamp,
+            born_timestamp: message.born,
             flag: message.flag,
             properties,
             is_dead_letter,

@@ -13,7 +13,7 @@ pub(crate) fn message(topic: &str, properties: &[(&str, &str)]) -> NewMessage {
         queue: QueueId(2),
         flag: 7,
         sys_flag: sys_flag::COMPRESSED | sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6,
-        born_timestamp: Millis(5),
+        born: Millis(5),
         born_host: ([127, 0, 0, 1], 1).into(),
         store_host: ([127, 0, 0, 1], 2).into(),
         reconsume_times: 3,

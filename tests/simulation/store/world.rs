@@ -81,7 +81,7 @@ pub fn message(topic: &str, queue: i32, body: &[u8], properties: &str) -> NewMes
         queue: QueueId(queue),
         flag: 7,
         sys_flag: 0,
-        born_timestamp: Millis(1_600_000_000_000),
+        born: Millis(1_600_000_000_000),
         born_host: host,
         store_host: host,
         reconsume_times: 0,

@@ -83,7 +83,7 @@ fn new_message(broker: &TestBroker, topic: &str, properties: String) -> NewMessa
         queue: QueueId(0),
         flag: 0,
         sys_flag: 0,
-        born_timestamp: START,
+        born: START,
         born_host: client(1).remote,
         store_host: broker.machine.core.context.store_host(),
         reconsume_times: 0,

@@ -179,7 +179,7 @@ impl RecordBuilder<'_> {
             queue,
             flag: 0,
             sys_flag: 0,
-            born_timestamp: self.now,
+            born: self.now,
             born_host: self.host,
             store_host: self.host,
             reconsume_times: 0,

@@ -211,7 +211,7 @@ pub(in crate::broker) fn on_send_back_record(
         queue,
         flag: message.flag,
         sys_flag: message.sys_flag,
-        born_timestamp: message.born_timestamp,
+        born: message.born_timestamp,
         born_host: message.born_host,
         store_host: context.store_host(),
         reconsume_times: message.reconsume_times.saturating_add(1),

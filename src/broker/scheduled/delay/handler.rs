@@ -315,7 +315,7 @@ pub(crate) fn due_message(
         queue,
         flag: message.flag,
         sys_flag: message.sys_flag,
-        born_timestamp: message.born_timestamp,
+        born: message.born_timestamp,
         born_host: message.born_host,
         store_host: context.store_host(),
         reconsume_times: message.reconsume_times,

@@ -80,7 +80,7 @@ impl Core {
             queue,
             flag: header.flag,
             sys_flag: stored_sys_flag(header.sys_flag, &config),
-            born_timestamp: header.born_timestamp,
+            born: header.born_timestamp,
             born_host: client.remote,
             store_host: self.context.store_host(),
             reconsume_times: header.reconsume_times.unwrap_or(0),

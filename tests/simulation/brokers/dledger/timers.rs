@@ -210,7 +210,7 @@ fn delivery_append(timer: &DueTimer) -> Append {
         queue: QueueId(0),
         flag: 0,
         sys_flag: 0,
-        born_timestamp: record.born_timestamp,
+        born: record.born_timestamp,
         born_host: record.born_host,
         store_host: record.store_host,
         reconsume_times: 0,

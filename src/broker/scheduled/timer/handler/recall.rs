@@ -214,7 +214,7 @@ impl Recall {
             queue: QueueId(0),
             flag: 0,
             sys_flag: 0,
-            born_timestamp: context.time.wall,
+            born: context.time.wall,
             born_host: self.client,
             store_host: context.store_host(),
             reconsume_times: 0,
