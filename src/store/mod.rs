@@ -96,6 +96,7 @@ pub use job::{Job, JobDone};
 pub use message::{Append, AppendItem, Appended, NewMessage};
 pub use options::{CommitOffsetSource, Options};
 pub use read::get_message::{GetStatus, ReadBatch, ReadRequest, ReadResult};
+pub use read::message_at::MessageLookup;
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read::view::{KeyQuery, KeyRecords, Usage, View};
 pub use recovery::{Phase, Progress, check_log_not_missing};

@@ -91,7 +91,7 @@ pub enum Action {
         /// The parameters that determine the client's queues.
         assignment: crate::broker::pop::handler::assignment::AssignmentPlan,
     },
-    /// Reads one record. The result is `Event::RecordRead`.
+    /// Reads the message at an offset that a request names. The result is `Event::RecordRead`.
     ReadRecord {
         /// The record's commit log offset.
         at: PhysicalOffset,

@@ -21,7 +21,7 @@ use crate::quorum::epoch_log::EpochLog;
 use crate::raft;
 use crate::remoting::ConnectionId;
 use crate::replication::epochs::{EpochSeed, Epochs};
-use crate::store::{AppendError, Appended, Arrival, View};
+use crate::store::{AppendError, Appended, Arrival, MessageLookup, View};
 
 use super::action::{Action, AfterAppend, AfterCall, AfterRecordRead};
 use super::consumption::ConsumerState;
@@ -68,7 +68,7 @@ use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::responses::slave_sync_waiters::SlaveSyncWaiters;
 use crate::broker::responses::waiters::DurabilityWaiters;
 use crate::broker::responses::{GatedResponse, PendingResponses, ResponseGate};
-use crate::broker::retry::handler::send_back::{on_send_back_record, warn_dead_letter_failed};
+use crate::broker::retry::handler::send_back::warn_dead_letter_failed;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::{count_delivery, on_escaped};
 use crate::broker::scheduled::delay::levels::Delays;
@@ -491,27 +491,19 @@ impl Core {
     fn on_record_read(
         &mut self,
         then: AfterRecordRead,
-        record: Result<Option<bytes::Bytes>, String>,
+        record: Result<MessageLookup, String>,
         actions: &mut Vec<Action>,
     ) {
         let (to, outcome) = match then {
             AfterRecordRead::SendBack(send_back) => {
-                let outcome = record.map_err(|reason| Error::Read { reason }).and_then(|record| {
-                    let record = record.filter(|record| send_back.is_authorized_for_record(record, self.pop.leases()));
-                    on_send_back_record(
-                        &mut self.metadata,
-                        &self.schedule,
-                        &self.ha,
-                        &self.context,
-                        &send_back,
-                        record,
-                        actions,
-                    )
-                });
-                (send_back.request_id(), outcome)
+                let lookup = record.map_err(|reason| Error::Read { reason });
+                (
+                    send_back.request_id(),
+                    lookup.and_then(|lookup| self.on_send_back_lookup(&send_back, lookup, actions)),
+                )
             }
             AfterRecordRead::ConsumeDirectly { to, client, command } => {
-                (to, on_consume_directly_record(to, client, *command, record, actions))
+                (to, on_consume_directly_record(to, client, *command, record.map(MessageLookup::into_record), actions))
             }
         };
         if let Err(error) = outcome {

@@ -12,7 +12,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
 use crate::replication::LinkEvent;
-use crate::store::{Arrival, ReadResult};
+use crate::store::{Arrival, MessageLookup, ReadResult};
 
 use super::action::{AfterCall, AfterEscape, AfterRecordRead};
 use crate::broker::clients::heartbeat::DecodedHeartbeat;
@@ -61,7 +61,7 @@ pub enum Event {
         /// The operation that needs the record.
         then: AfterRecordRead,
         /// The record, or why it could not be read.
-        record: Result<Option<Bytes>, String>,
+        record: Result<MessageLookup, String>,
     },
     /// A read of half messages, or of their transaction state in the log, finished.
     TransactionsRead(Box<crate::broker::transactions::TransactionReadResult>),

@@ -7,14 +7,15 @@
 use crate::auth::{ACCESS_KEY_FIELD, Credentials, SIGNATURE_FIELD, require_topic_match};
 use crate::broker::engine::action::Action;
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, expire_first_file, send};
-use crate::broker::testing::{TestBroker, command};
+use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::broker::transactions::tests::{COMMIT, end_request, send_half_message};
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::PopRequest;
-use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::message_id;
-use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
+use crate::protocol::topic_name::TRANSACTION_HALF;
 use crate::store::{ReadMode, ScanLimit};
 
 /// Binds a request to the topic that it names, sends it and returns the response.
@@ -27,6 +28,59 @@ fn call_bound(broker: &mut TestBroker, mut request: Command) -> Command {
 /// Returns whether the message at commit log offset `offset` can be viewed under the name `topic`.
 fn can_view(broker: &mut TestBroker, offset: &str, topic: &str) -> bool {
     call_bound(broker, command(VIEW_MESSAGE_BY_ID, &[("offset", offset), ("topic", topic)], "")).code == 0
+}
+
+/// Sends a message to topic `t` whose body is a well-formed record of `topic` at its true position, which is returned.
+fn send_forged_record(broker: &mut TestBroker, topic: &str, properties: &str) -> PhysicalOffset {
+    let host = broker.machine.core.context.store_host();
+    let forged = NewRecord {
+        topic,
+        queue_id: QueueId(0),
+        flag: 0,
+        sys_flag: 0,
+        born_timestamp: Millis(1),
+        born_host: host,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: PhysicalOffset(0),
+        body: b"forged",
+        properties: properties.as_bytes(),
+    };
+    // A body starts 88 bytes into its record.
+    let position = broker.machine.store.written() + 88;
+    let mut body = bytes::BytesMut::new();
+    record::encode(&forged, &mut body).unwrap();
+    record::patch(&mut body, QueueOffset(0), position, broker.now.wall);
+    broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", ""), body));
+    assert!(broker.machine.store.view().record_at(position, ReadMode::Blocking).unwrap().is_some());
+    position
+}
+
+#[test]
+fn no_request_accepts_an_offset_inside_a_body() {
+    let mut broker = broker_with_topic("");
+    broker.heartbeat(1, "g", &["t"]);
+    send_half_message(&mut broker, "real", &[]);
+    let half_properties = "REAL_TOPIC\u{1}t\u{2}REAL_QID\u{1}0\u{2}PGROUP\u{1}p\u{2}UNIQ_KEY\u{1}id\u{2}";
+    for topic in ["t", TRANSACTION_HALF, crate::protocol::topic_name::TRANSACTION_CHECK_MAX_TIME] {
+        let position = send_forged_record(&mut broker, topic, half_properties);
+        let offset = position.to_string();
+        let id = message_id::encode(broker.machine.core.context.store_host(), position);
+        let fields = [
+            ("offset", &*offset),
+            ("msgId", &id),
+            ("topic", "t"),
+            ("group", "g"),
+            ("delayLevel", "-1"),
+            ("consumerGroup", "g"),
+            ("clientId", "client-1"),
+        ];
+        let end_before = broker.machine.store.written();
+        for code in [VIEW_MESSAGE_BY_ID, CONSUMER_SEND_MSG_BACK, CONSUME_MESSAGE_DIRECTLY, RESUME_CHECK_HALF_MESSAGE] {
+            assert_ne!(broker.call(code, &fields, "").code, 0, "request {code} for a forged record of {topic}");
+        }
+        assert_eq!(broker.machine.store.written(), end_before);
+    }
 }
 
 #[test]

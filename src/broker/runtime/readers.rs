@@ -10,6 +10,7 @@
 //! permit* reserves part of a connection's *outbound capacity*, the memory for responses that it has not sent yet.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
@@ -53,6 +54,12 @@ const DELAYED_ENTRIES_MAX: i64 = 64;
 
 /// A pull is read inline, without its own task, only if at most this many messages are left in its queue.
 const INLINE_READ_MESSAGES_MAX: i64 = 4;
+
+/// How long a lookup by commit log offset waits for a message that is written but not dispatched yet.
+const DISPATCH_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The interval at which such a lookup checks the progress of dispatch.
+const DISPATCH_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The result of trying to read a pull inline.
 pub(crate) enum InlineRead {
@@ -186,6 +193,9 @@ impl Readers {
     pub(crate) fn query(&self, query: Box<Query>, mut slot: ReplySlot) {
         let readers = self.clone();
         self.spawn(async move {
+            if let Query::Message { physical_offset, .. } = &*query {
+                readers.wait_for_dispatch(*physical_offset).await;
+            }
             if !slot.acquire_read_permit().await {
                 return;
             }
@@ -233,10 +243,21 @@ impl Readers {
     pub(crate) fn read_record(&self, at: PhysicalOffset, then: AfterRecordRead) {
         let readers = self.clone();
         self.spawn(async move {
-            let record = readers.read(move |view, read_mode| view.record_at(at, read_mode)).await;
+            readers.wait_for_dispatch(at).await;
+            let record = readers.read(move |view, read_mode| view.message_at(at, read_mode)).await;
             let record = record.map_err(|error| error.to_string());
             readers.report(TaskResult::Event(Event::RecordRead { then, record })).await;
         });
+    }
+
+    /// Waits for the dispatch of the message at `at`. A send can be acknowledged before its message has the consume
+    /// queue entry that a lookup by offset needs.
+    async fn wait_for_dispatch(&self, at: PhysicalOffset) {
+        let mut waited = Duration::ZERO;
+        while waited < DISPATCH_WAIT_MAX && (self.view.dispatched()..self.view.log_range().1).contains(&at) {
+            tokio::time::sleep(DISPATCH_CHECK_INTERVAL).await;
+            waited += DISPATCH_CHECK_INTERVAL;
+        }
     }
 
     /// Reads the next entries of a delay level and reports them to the Core.
@@ -487,8 +508,33 @@ pub fn offsets_by_time(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::auth::RecordScope;
     use crate::broker::testing::TestBroker;
+    use crate::broker::testing::messages::{broker_with_topic, send};
     use crate::env::{IoPool, mailbox};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lookup_finds_a_message_that_was_acknowledged_before_its_dispatch() {
+        let mut broker = broker_with_topic("flushDiskType = \"SYNC_FLUSH\"");
+        // Without the fsync, the message is not confirmed and so is not dispatched.
+        broker.store_jobs_enabled = false;
+        send(&mut broker, "t", "a", &[("WAIT", "false")]);
+        let view = broker.machine.store.view();
+        assert_eq!(view.dispatched(), PhysicalOffset(0));
+
+        let io_pool = IoPool::start(1, 16).unwrap();
+        let (task_result_sender, _task_results) = mailbox::bounded(1);
+        let readers =
+            Readers::new(view, Tasks::new(), (io_pool.create_share(1, 1), 1), task_result_sender, "test".into());
+        let (slot, response) = ReplySlot::local(&Command::default());
+        let query = Query::Message { physical_offset: PhysicalOffset(0), scope: RecordScope::default() };
+        readers.query(Box::new(query), slot);
+        // The paused clock advances only once the reader has run as far as it can.
+        tokio::time::sleep(DISPATCH_WAIT_MAX / 2).await;
+        broker.store_jobs_enabled = true;
+        broker.advance_millis(1_000);
+        assert_eq!(response.await.unwrap().code, 0);
+    }
 
     #[tokio::test]
     async fn a_large_query_that_reads_from_disk_does_not_block_table_responses() {

@@ -428,7 +428,7 @@ impl TestHost<'_> {
                 })
             }
             Action::ReadRecord { at, then } => {
-                let record = view.record_at(at, read_mode).map_err(|error| error.to_string());
+                let record = view.message_at(at, read_mode).map_err(|error| error.to_string());
                 Event::RecordRead { then, record }
             }
             Action::ReadDelayed { level, from } => {

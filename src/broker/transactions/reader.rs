@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::TransactionEffect;
 use super::Transactions;
 use super::end_transaction::Request;
@@ -110,7 +112,9 @@ impl Scan for TransactionScan {
                 ReadPayload::ReplayChunk(Ok(replay::read_chunk(view, *start, *end, read_mode)?))
             }
             ReadTarget::RequestedHalf(request, lookup) => {
-                ReadPayload::RequestedHalf(request.clone(), Ok(read_half(view, *lookup, read_mode)?.map(Box::new)))
+                let record = view.message_at(lookup.physical_offset, read_mode)?.into_record();
+                let half = load_half(view, record, *lookup, read_mode)?;
+                ReadPayload::RequestedHalf(request.clone(), Ok(half.map(Box::new)))
             }
             ReadTarget::DueHalves(lookups) => ReadPayload::DueHalves(Ok(read_due_halves(view, lookups, read_mode)?)),
         }))
@@ -132,7 +136,7 @@ fn read_due_halves(
 ) -> Result<DueHalves, ReadError> {
     let (mut halves, mut bytes) = (Vec::new(), 0);
     for (offset, lookup) in lookups {
-        let half = read_half(view, *lookup, read_mode)?;
+        let half = load_half(view, view.record_at(lookup.physical_offset, read_mode)?, *lookup, read_mode)?;
         bytes += half.as_ref().map_or(0, |half| half.message.body.len());
         halves.push((*offset, half));
         if bytes >= DUE_BYTES_MAX {
@@ -142,12 +146,18 @@ fn read_due_halves(
     Ok(halves)
 }
 
-fn read_half(view: &View, lookup: HalfLookup, read_mode: ReadMode) -> Result<Option<StoredHalf>, ReadError> {
+/// Returns the half message in `record`, if it is one, with its outcome if `lookup` needs that.
+fn load_half(
+    view: &View,
+    record: Option<Bytes>,
+    lookup: HalfLookup,
+    read_mode: ReadMode,
+) -> Result<Option<StoredHalf>, ReadError> {
     // A key index lookup may block, so it must run on the I/O pool.
     if lookup.needs_outcome && read_mode == ReadMode::CacheOnly {
         return Err(ReadError::WouldBlock);
     }
-    let Some(bytes) = view.record_at(lookup.physical_offset, read_mode)? else { return Ok(None) };
+    let Some(bytes) = record else { return Ok(None) };
     let Ok(record) = RecordView::parse(&bytes, BodyCrc::Trust) else { return Ok(None) };
     let is_half = matches!(record.topic, topic_name::TRANSACTION_HALF | topic_name::TRANSACTION_CHECK_MAX_TIME);
     let Some(topic) = record.property(key::REAL_TOPIC).filter(|_| is_half) else { return Ok(None) };

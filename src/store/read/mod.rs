@@ -2,7 +2,7 @@
 //!
 //! `view` is the handle that readers share. `get_message` reads for a consumer, `queue_scan` reads for the broker's own
 //! services, and `time_search` finds a queue offset by timestamp. `gather` copies records into one buffer, using
-//! `block_cache` to share file reads between consumers.
+//! `block_cache` to share file reads between consumers. `message_at` reads at an offset that a request supplies.
 //!
 //! Invariants:
 //!
@@ -14,6 +14,7 @@
 pub(super) mod block_cache;
 mod gather;
 pub(super) mod get_message;
+pub(super) mod message_at;
 pub(super) mod queue_scan;
 mod time_search;
 pub(super) mod view;

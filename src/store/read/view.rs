@@ -125,6 +125,9 @@ impl View {
     /// the placeholder for a lost message. The CRC is checked because the caller may build a new message from the
     /// record.
     ///
+    /// `position` must come from the store itself, because a message body can imitate a record. Use
+    /// [`View::message_at`] for any other offset.
+    ///
     /// # Errors
     /// [`ReadError::WouldBlock`] if a `ReadMode::CacheOnly` read would wait for the disk, or the error of a failed
     /// read.

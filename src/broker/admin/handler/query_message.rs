@@ -18,7 +18,7 @@ use crate::protocol::headers::offset::{
 use crate::protocol::headers::query::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::lite;
-use crate::store::{KeyQuery, ReadError, ReadMode, View};
+use crate::store::{KeyQuery, MessageLookup, ReadError, ReadMode, View};
 
 /// Maximum number of messages returned for a unique key (Java: `defaultQueryMaxNum`).
 const UNIQUE_KEY_MESSAGES_MAX: usize = 32;
@@ -131,8 +131,10 @@ impl Query {
     /// runs the query again on a thread that may block.
     pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
-            Query::Message { physical_offset, scope } => Ok(match view.record_at(*physical_offset, read_mode)? {
-                Some(record) if scope.contains_record(&record) => Command { body: record.into(), ..ok() },
+            Query::Message { physical_offset, scope } => Ok(match view.message_at(*physical_offset, read_mode)? {
+                MessageLookup::Found(record) if scope.contains_record(&record) => {
+                    Command { body: record.into(), ..ok() }
+                }
                 _ => Error::Failed { reason: format!("can not find message by the offset, {physical_offset}") }
                     .to_response(),
             }),

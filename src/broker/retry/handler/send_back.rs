@@ -36,7 +36,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sys_flag::{self, perm};
 use crate::protocol::topic_name;
-use crate::store::{Append, NewMessage};
+use crate::store::{Append, MessageLookup, NewMessage};
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::lookup::TOPICS_FULL;
@@ -71,7 +71,7 @@ impl SendBack {
     /// made before retention deleted the originals, and do not name their original topic. That topic is therefore
     /// looked up in `leases`, the table of in-flight POP messages: the group must hold a lease on the copy, and the
     /// request must be authorized for the lease's topic.
-    pub(in crate::broker) fn is_authorized_for_record(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
+    fn is_authorized_for_record(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
         if self.scope.contains_record(record) {
             return true;
         }
@@ -95,7 +95,7 @@ impl SendBack {
 }
 
 impl Core {
-    /// Validates a send-back and starts to read its message from the commit log. `on_send_back_record` continues.
+    /// Validates a send-back and starts to read its message from the commit log. `on_send_back_lookup` continues.
     pub(in crate::broker) fn send_back(
         &mut self,
         request_id: RequestId,
@@ -132,6 +132,23 @@ impl Core {
         actions.push(Action::ReadRecord { at: header.offset, then: AfterRecordRead::SendBack(Box::new(send_back)) });
         Ok(())
     }
+
+    /// Continues a send-back once the store has looked up its offset.
+    pub(in crate::broker) fn on_send_back_lookup(
+        &mut self,
+        send_back: &SendBack,
+        lookup: MessageLookup,
+        actions: &mut Vec<Action>,
+    ) -> Result<(), Error> {
+        // After an error, the client would store the retry of the deleted message itself.
+        if lookup == MessageLookup::TopicDeleted {
+            actions.push(Action::Reply { to: send_back.request_id, response: crate::broker::engine::request::ok() });
+            return Ok(());
+        }
+        let record =
+            lookup.into_record().filter(|record| send_back.is_authorized_for_record(record, self.pop.leases()));
+        on_send_back_record(&mut self.metadata, &self.schedule, &self.ha, &self.context, send_back, record, actions)
+    }
 }
 
 /// Returns the retry topic of a group, creating it if needed. A slave creates no topic; the master that receives the
@@ -158,7 +175,7 @@ fn retry_topic(metadata: &mut Metadata, context: &BrokerContext, send_back: &Sen
 }
 
 /// Continues a send-back once its message has been read, and writes the copy to the retry or dead letter topic.
-pub(in crate::broker) fn on_send_back_record(
+fn on_send_back_record(
     metadata: &mut Metadata,
     schedule: &ScheduledMessages,
     ha: &HaState,
