@@ -23,4 +23,4 @@ mod secure_command;
 mod setup;
 mod stored_users;
 mod tls;
-mod user_admin;
+pub mod user_admin;

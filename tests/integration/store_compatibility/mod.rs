@@ -16,6 +16,8 @@
 //! and open transactions (`pending/`). `handles.json` holds what their clients needed to finish that work: a recall
 //! handle, a POP receipt handle and the offsets of a half message.
 //!
+//! Version 3 was written by revision bf0b6357. From that version on, the stores also hold users and light queues.
+//!
 //! The tests set the broker's wall clock relative to the time of writing, so their results do not depend on the date.
 //!
 //! To add a version, run the command below. `WRITER` names the binary that writes the stores (default: this build).
@@ -25,8 +27,10 @@
 //! ```
 
 mod contents;
+mod light_queues;
 mod pending;
 mod server;
+mod users;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -131,6 +135,26 @@ async fn broker_and_controller_stores_open_intact() -> TestResult<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn users_and_light_queues_are_intact() -> TestResult<()> {
+    let groups: [(&str, &[&str]); 3] =
+        [("pair", &["master"]), ("group", &MEMBERS), ("controlled", &["controller", "replica"])];
+    for version in versions(3) {
+        for (broker_name, stores) in groups {
+            let server = Server::open(StoreDirs::copy(&version)?, stores, AGE_NOTHING_DUE).await?;
+            let client = TestClient::new();
+            let master = contents::leader(&client, server.namesrv(), broker_name).await?;
+            users::check(&master).await?;
+            light_queues::check(&client, &master).await?;
+            server.stop().await;
+        }
+        let server = Server::open(StoreDirs::copy(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
+        users::check(&server.addresses["slave"]).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
 /// Opens the stores when all their pending work is overdue.
 async fn assert_overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
     for version in versions(2) {
@@ -200,12 +224,15 @@ async fn this_release_writes_the_same() -> TestResult<()> {
         let master = contents::leader(&client, &writer.namesrv, broker_name).await?;
         contents::write(&client, &master).await?;
         contents::check_all(&client, &master).await?;
+        users::write(&master).await;
+        light_queues::write(&client, &master).await?;
         handles.insert(broker_name, pending::write(&client, &master, broker_name).await?);
     }
     for name in ["slave", "n0", "n1", "n2"] {
         // A replica refuses pulls until it knows the topic.
         contents::wait_for_metadata(&client, &writer.addresses[name]).await;
         contents::check_messages(&client, &writer.addresses[name]).await?;
+        users::wait_until_replicated(&writer.addresses[name]).await;
     }
     for name in ["master", "n0", "n1", "n2"] {
         pending::wait_until_saved(&dir.path().join(name)).await;

@@ -12,8 +12,11 @@ use mqcontainer::env::{Clock, Env, SystemClock};
 use mqcontainer::protocol::record::{BodyCrc, records};
 use tempfile::TempDir;
 
+use super::users;
 use crate::support::process::Process;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, configuration, free_port, until};
+use crate::support::{
+    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until,
+};
 
 /// The store directories of one format version.
 const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "replica"];
@@ -36,9 +39,21 @@ transactionCheckInterval = 200
 transactionCheckMax = 100000
 "#;
 
+/// The format version that this build writes.
+const CURRENT_VERSION: u32 = 3;
+
+/// Returns the broker settings with which the stores of a format version were written.
+fn settings(version: u32) -> String {
+    match version {
+        ..3 => SETTINGS.to_owned(),
+        _ => [SETTINGS, light_queues::CONFIG_LINES, users::CONFIG_LINE].concat(),
+    }
+}
+
 /// A copy of the stores of one version, which a test may change.
 pub struct StoreDirs {
     dir: TempDir,
+    version: u32,
     /// When the stores were written, in milliseconds since 1970.
     written_at: i64,
 }
@@ -49,7 +64,8 @@ impl StoreDirs {
         copy_dir(fixture_dir, dir.path())?;
         let log = fs::read(fixture_dir.join("master/commitlog/00000000000000000000"))?;
         let first = records(&log, BodyCrc::Check).next().ok_or("the master's log is empty")??;
-        Ok(StoreDirs { dir, written_at: first.store_timestamp.0 })
+        let version = fixture_dir.file_name().ok_or("no version")?.to_string_lossy().parse()?;
+        Ok(StoreDirs { dir, version, written_at: first.store_timestamp.0 })
     }
 }
 
@@ -80,7 +96,8 @@ fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
 type Addresses = BTreeMap<&'static str, String>;
 
 /// Builds the configuration tables for the stores `names`, on free ports.
-fn config_tables(dir: &Path, names: &[&'static str]) -> (String, Addresses) {
+fn config_tables(dir: &Path, version: u32, names: &[&'static str]) -> (String, Addresses) {
+    let settings = settings(version);
     let ports: BTreeMap<&str, u16> = STORES.into_iter().map(|name| (name, free_port())).collect();
     let members = ["n0", "n1", "n2"].map(|name| format!("{name}-127.0.0.1:{}", ports[name] + 1)).join(";");
     let controller = format!("127.0.0.1:{}", ports["controller"]);
@@ -102,7 +119,7 @@ fn config_tables(dir: &Path, names: &[&'static str]) -> (String, Addresses) {
                  dLegerPeers = \"{members}\"\nraft.election_timeout_millis = [2500, 3500]\n"
             ),
         };
-        format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{SETTINGS}{NO_FAST_FAILURE}")
+        format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{settings}{NO_FAST_FAILURE}")
     };
     let addresses = names.iter().map(|name| (*name, format!("127.0.0.1:{}", ports[name]))).collect();
     (names.iter().map(table).collect(), addresses)
@@ -125,17 +142,18 @@ impl Clock for OffsetClock {
 pub struct Server {
     pub running: TestContainer,
     pub addresses: Addresses,
+    version: u32,
     written_at: i64,
 }
 
 impl Server {
     /// Opens these stores as if `age` had passed since they were written. Waits for a master, if one is among them.
     pub async fn open(
-        StoreDirs { dir, written_at }: StoreDirs,
+        StoreDirs { dir, version, written_at }: StoreDirs,
         names: &[&'static str],
         age: Duration,
     ) -> TestResult<Server> {
-        let (config_tables, addresses) = config_tables(dir.path(), names);
+        let (config_tables, addresses) = config_tables(dir.path(), version, names);
         let clock = Arc::new(OffsetClock(written_at + i64::try_from(age.as_millis())?, SystemClock::new()));
         let running = TestContainer::start_in(dir, &config_tables, |env| Env { clock, ..env }).await?;
         if !matches!(names, ["slave" | "controller"]) {
@@ -145,7 +163,7 @@ impl Server {
             })
             .await;
         }
-        Ok(Server { running, addresses, written_at })
+        Ok(Server { running, addresses, version, written_at })
     }
 
     pub fn namesrv(&self) -> &str {
@@ -153,7 +171,7 @@ impl Server {
     }
 
     pub async fn stop(self) -> StoreDirs {
-        StoreDirs { dir: self.running.stop().await, written_at: self.written_at }
+        StoreDirs { dir: self.running.stop().await, version: self.version, written_at: self.written_at }
     }
 }
 
@@ -168,7 +186,7 @@ pub struct Writer {
 
 impl Writer {
     pub fn start(dir: &Path) -> TestResult<Writer> {
-        let (config_tables, addresses) = config_tables(dir, &STORES);
+        let (config_tables, addresses) = config_tables(dir, CURRENT_VERSION, &STORES);
         let (admin, namesrv) = (free_port(), free_port());
         let file = dir.join("container.toml");
         fs::write(&file, configuration(dir, admin, namesrv, &config_tables))?;

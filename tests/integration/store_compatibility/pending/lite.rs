@@ -17,7 +17,7 @@ use crate::support::{TestClient, TestResult, create_topic_command, send_command}
 const TOPIC: &str = "chat";
 const GROUP: &str = "gateways";
 
-/// The group's entry for the lite topic `read` in `consumerOffset.json`.
+/// The group's entry for the lite topic `read` in the file of consumer offsets.
 pub const OFFSET_KEY: &str = "%LMQ%$chat$read@gateways";
 
 async fn send(client: &TestClient, broker: &str, lite_topic: &str, body: &'static str) -> TestResult<()> {

@@ -54,7 +54,7 @@ pub async fn write(client: &TestClient, broker: &str, broker_name: &str) -> Test
 /// is lost if the broker is killed before saving it.
 pub async fn wait_until_saved(store: &Path) {
     until("the consumer offsets are saved", || async {
-        let file = std::fs::read(store.join("config/consumerOffset.json")).unwrap_or_default();
+        let file = std::fs::read(store.join("config/lmqConsumerOffset.json")).unwrap_or_default();
         serde_json::from_slice::<Value>(&file).is_ok_and(|offsets| offsets["offsetTable"][lite::OFFSET_KEY]["0"] == 1)
     })
     .await;
