@@ -15,6 +15,7 @@
 
 mod address;
 pub mod audit;
+mod basic_header;
 mod binding;
 pub mod challenge;
 mod edit;
@@ -31,6 +32,7 @@ mod table;
 mod tests;
 
 pub use address::{AddressError, AddressList};
+pub use basic_header::parse_basic_header;
 pub use binding::{RecordScope, require_topic_match};
 pub use edit::{
     ADDRESSES_PER_ENTRY_MAX, ENTRIES_PER_USER_MAX, EditError, NAME_BYTES_MAX, SECRET_BYTES_MAX, TABLE_BYTES_MAX,

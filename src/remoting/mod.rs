@@ -51,7 +51,8 @@ mod local_ports;
 mod open_set;
 mod outbound;
 mod outgoing;
-mod proxy_header;
+#[doc(hidden)]
+pub mod proxy_header;
 mod request;
 mod reservation;
 mod security;

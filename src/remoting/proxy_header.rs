@@ -19,18 +19,25 @@ const V2_REST_BYTES_MAX: usize = 4096;
 
 /// The result of checking a connection's first bytes for a PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HeaderDetection {
+pub enum HeaderDetection {
     /// The connection starts with something other than a PROXY header, such as a frame.
     Absent,
     /// The bytes so far are a prefix of a header.
     Incomplete,
-    /// A header of `length` bytes. `source` is absent for health checks of the balancer (LOCAL, UNKNOWN, unix sockets).
-    Header { length: usize, source: Option<SocketAddr> },
+    /// A complete header.
+    Header {
+        /// The header's length in bytes.
+        length: usize,
+        /// The client's address. It is absent for health checks of the balancer (LOCAL, UNKNOWN, unix sockets).
+        source: Option<SocketAddr>,
+    },
     /// The bytes start like a header but are malformed.
     Invalid(&'static str),
 }
 
-pub(super) fn detect(input: &[u8]) -> HeaderDetection {
+/// Checks the first bytes of a connection.
+#[must_use]
+pub fn detect(input: &[u8]) -> HeaderDetection {
     if matches_prefix(input, V1_START) {
         detect_v1(input)
     } else if matches_prefix(input, V2_START) {

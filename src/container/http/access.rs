@@ -2,10 +2,7 @@
 
 use std::net::IpAddr;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
-use crate::auth::Secret;
+use crate::auth::{Credentials, parse_basic_header};
 use crate::config::Security;
 
 /// The result of authenticating one request.
@@ -29,8 +26,11 @@ pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &
     if authorization.is_empty() {
         return AuthOutcome::MissingCredentials;
     }
-    let Some((user, password)) = parse_basic(authorization) else { return AuthOutcome::Invalid { user: None } };
-    let (mut is_known_user, mut is_valid) = (false, false);
+    let Some(Credentials { access_key: user, secret_key: password }) = parse_basic_header(authorization) else {
+        return AuthOutcome::Invalid { user: None };
+    };
+    let mut is_known_user = false;
+    let mut is_valid = false;
     // Compare every password, so that the response time does not show which names exist.
     for credentials in security.accepted_credentials().chain(&security.http_user) {
         let name_matches = credentials.access_key == user;
@@ -38,11 +38,4 @@ pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &
         is_valid |= name_matches & (credentials.secret_key == password);
     }
     if is_valid { AuthOutcome::Admitted } else { AuthOutcome::Invalid { user: is_known_user.then_some(user) } }
-}
-
-fn parse_basic(authorization: &str) -> Option<(String, Secret)> {
-    let (_, encoded) = authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
-    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
-    let (user, password) = decoded.split_once(':')?;
-    Some((user.to_owned(), Secret::new(password)))
 }

@@ -13,11 +13,11 @@
 
 use std::io;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::auth::Credentials;
 use crate::auth::challenge::{Side, Transcript, nonce};
-use crate::env::{Entropy, Stream};
+use crate::env::Entropy;
 
 /// The first byte of a challenge. A port that requires credentials also sends this single byte to a peer that has not
 /// started a challenge, to ask the peer to start one. No other protocol on these ports starts with this byte, and one
@@ -28,9 +28,13 @@ pub const CHALLENGE_START_BYTE: u8 = 0xA7;
 /// negative offset, which is harmless.
 const PREAMBLE: [u8; 8] = [CHALLENGE_START_BYTE, b'M', b'Q', b'A', b'U', b'T', b'H', 1];
 
-/// Runs the dialer's side.
-pub(super) async fn run_as_dialer(
-    stream: &mut Stream,
+/// Runs the dialer's side. `channel_binding` is a value that both ends derive from their connection.
+///
+/// # Errors
+/// The acceptor does not prove that it has `credentials`, or the connection ends.
+pub async fn run_as_dialer(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    channel_binding: [u8; 32],
     credentials: &Credentials,
     entropy: &dyn Entropy,
 ) -> io::Result<()> {
@@ -41,7 +45,7 @@ pub(super) async fn run_as_dialer(
     if receive(stream).await.ok() != Some(PREAMBLE) {
         return Err(denied(UNSUPPORTED));
     }
-    let (acceptor_nonce, channel_binding) = (receive(stream).await?, stream.channel_binding()?);
+    let acceptor_nonce = receive(stream).await?;
     let transcript = Transcript { dialer_nonce: nonce(entropy), acceptor_nonce, channel_binding };
     send(stream, &[&transcript.dialer_nonce, &transcript.proof(Side::Dialer, credentials)]).await?;
     match receive(stream).await {
@@ -52,8 +56,12 @@ pub(super) async fn run_as_dialer(
 
 /// Runs the acceptor's side. The dialer may use any of the `accepted` credentials, and the acceptor then proves that it
 /// has the same ones.
-pub(super) async fn run_as_acceptor(
-    stream: &mut Stream,
+///
+/// # Errors
+/// The dialer does not prove that it has accepted credentials, or the connection ends.
+pub async fn run_as_acceptor(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    channel_binding: [u8; 32],
     accepted: &[Credentials],
     entropy: &dyn Entropy,
 ) -> io::Result<()> {
@@ -65,8 +73,9 @@ pub(super) async fn run_as_acceptor(
     }
     let acceptor_nonce = nonce(entropy);
     send(stream, &[&PREAMBLE, &acceptor_nonce]).await?;
-    let (dialer_nonce, proof) = (receive(stream).await?, receive(stream).await?);
-    let transcript = Transcript { dialer_nonce, acceptor_nonce, channel_binding: stream.channel_binding()? };
+    let dialer_nonce = receive(stream).await?;
+    let proof = receive(stream).await?;
+    let transcript = Transcript { dialer_nonce, acceptor_nonce, channel_binding };
     let credentials = accepted.iter().find(|credentials| transcript.is_valid_proof(&proof, Side::Dialer, credentials));
     let credentials = credentials.ok_or_else(|| denied("the peer has other credentials in [security]"))?;
     send(stream, &[&transcript.proof(Side::Acceptor, credentials)]).await
@@ -76,12 +85,12 @@ pub(super) fn denied(reason: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, reason)
 }
 
-async fn send(stream: &mut Stream, parts: &[&[u8]]) -> io::Result<()> {
+async fn send(stream: &mut (impl AsyncWrite + Unpin), parts: &[&[u8]]) -> io::Result<()> {
     stream.write_all(&parts.concat()).await?;
     stream.flush().await
 }
 
-async fn receive<const BYTES: usize>(stream: &mut Stream) -> io::Result<[u8; BYTES]> {
+async fn receive<const BYTES: usize>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; BYTES]> {
     let mut bytes = [0; BYTES];
     stream.read_exact(&mut bytes).await?;
     Ok(bytes)

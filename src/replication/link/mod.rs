@@ -12,7 +12,7 @@
 //! Receiving and flushing are cancellation safe, so a task can wait for several operations at once.
 
 pub mod auto_switch;
-mod challenge;
+pub mod challenge;
 pub mod local;
 pub mod security;
 pub mod tcp;

@@ -131,7 +131,9 @@ impl LinkSecurity {
         }
         let starts_challenge = stream.first_byte().await? == CHALLENGE_START_BYTE;
         if starts_challenge {
-            challenge::run_as_acceptor(&mut stream, &self.0.accepted_credentials, &*self.0.env.entropy).await?;
+            let binding = stream.channel_binding()?;
+            challenge::run_as_acceptor(&mut stream, binding, &self.0.accepted_credentials, &*self.0.env.entropy)
+                .await?;
         }
         Ok(AcceptedLink { stream, is_authenticated: starts_challenge })
     }
@@ -173,7 +175,8 @@ impl LinkSecurity {
         if let Some(credentials) = &self.0.security.credentials
             && (peer_requires_credentials || self.needs_credentials(kind, stream.remote().ip()))
         {
-            challenge::run_as_dialer(&mut stream, credentials, &*self.0.env.entropy).await?;
+            let binding = stream.channel_binding()?;
+            challenge::run_as_dialer(&mut stream, binding, credentials, &*self.0.env.entropy).await?;
             self.remember_protected_peer(address);
         }
         Ok(stream)
