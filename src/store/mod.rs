@@ -100,6 +100,7 @@ pub use read::message_at::MessageLookup;
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read::view::{KeyQuery, KeyRecords, Usage, View};
 pub use recovery::{Phase, Progress, check_log_not_missing};
+pub use replica::quarantine::QuarantineKind;
 pub use retention::disk_limits::Priority;
 pub use retention::disk_usage::OldestPendingMessages;
 pub use store::{Event, Store};

@@ -247,7 +247,9 @@ impl Machine {
     fn handle_input(&mut self, now: Now, input: Input, actions: &mut Vec<Action>, host: &mut impl Host) {
         match input {
             Input::Event(event) => self.core.handle(now, event, actions),
-            Input::Replication(link_event @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. })) => {
+            Input::Replication(
+                link_event @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. } | LinkEvent::LogGap { .. }),
+            ) => {
                 let (core, store) = (&mut self.core, &mut self.store);
                 let (result, _) = host
                     .run_log_write(LogWrite::Replicated, || apply_replication((core, store), now, link_event, actions));

@@ -216,7 +216,7 @@ pub(super) fn mark_rolled_back(bytes: &mut [u8], record: &RecordView<'_>) {
 }
 
 /// Builds a filler record without topic or queue, for bytes that held an unknown number of messages of unknown queues.
-fn filler_record(corrupt: &[u8], position: PhysicalOffset) -> Vec<u8> {
+pub(crate) fn filler_record(corrupt: &[u8], position: PhysicalOffset) -> Vec<u8> {
     let mut record = corrupt.to_vec();
     let body_len = record.len().saturating_sub(RECORD_SIZE_MIN);
     let header_len = HEADER_BYTES.min(record.len());

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Each subdirectory of `set-aside`, except `unfinished`, is a valid store: a broker with it as `storePathRootDir`
-//! rebuilds the queues and serves the messages. Its log starts with the file that held the first discarded byte, so it
-//! also contains some earlier messages.
+//! rebuilds the queues and serves the messages. Its log starts with the file that held the first discarded byte. Sparse
+//! filler records take the place of that file's earlier messages, so a copy needs no more space than the discarded data.
 //!
 //! If a whole log is discarded and lives on a separate disk, it stays on that disk, in `set-aside` under the commit log
 //! directory.
@@ -18,28 +18,44 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::truncate::record_boundary;
 use crate::config::StoreOptions;
 use crate::env::{Disk, OpenMode, local_timestamp};
 use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::protocol::record::RECORD_SIZE_MIN;
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::owner;
+use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
 /// Name of the directory that holds all quarantined data of a store.
 const DIR_NAME: &str = "set-aside";
 /// Name of the subdirectory for a copy in progress. It is renamed when the copy is complete.
 const UNFINISHED_DIR_NAME: &str = "unfinished";
-/// Maximum number of quarantined logs. At this limit, the replica cannot truncate its log until an operator removes
-/// some of the quarantined logs.
+/// Maximum number of quarantined logs of each `QuarantineKind`.
 const QUARANTINED_LOGS_MAX: usize = 16;
+/// Ends the name of a directory of `QuarantineKind::Tail`.
+const TAIL_SUFFIX: &str = "-tail";
 /// The log is copied in pieces of this many bytes.
 const COPY_CHUNK_BYTES: usize = 1 << 20;
 
+/// What a replica knows about the data that it quarantines, which decides how long the copy is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuarantineKind {
+    /// The data was confirmed. Only an operator deletes the copy. At `QUARANTINED_LOGS_MAX` copies, the replica cannot
+    /// truncate its log until the operator has done so.
+    Confirmed,
+    /// The data lies above the confirmed offset that this replica knows. Ordinary failovers leave such data, so its
+    /// copies must never stop replication: at `QUARANTINED_LOGS_MAX` copies, the oldest one is deleted.
+    Tail,
+}
+
 /// Returns the quarantine directory for the part of the log that begins at position `from`.
-pub(crate) fn quarantine_dir(root: &Path, from: PhysicalOffset, now: Millis) -> PathBuf {
-    root.join(DIR_NAME).join(format!("{}-from-{from}", local_timestamp(now.0)))
+pub(crate) fn quarantine_dir(root: &Path, from: PhysicalOffset, kind: QuarantineKind, now: Millis) -> PathBuf {
+    let suffix = if kind == QuarantineKind::Tail { TAIL_SUFFIX } else { "" };
+    root.join(DIR_NAME).join(format!("{}-from-{from}{suffix}", local_timestamp(now.0)))
 }
 
 /// Removes an incomplete copy left by a crash. A failure is ignored here, because the next copy reports it.
@@ -47,7 +63,7 @@ pub(crate) fn remove_incomplete_quarantine(disk: &dyn Disk, root: &Path) {
     let _ignored_result = disk.remove_dir(&root.join(DIR_NAME).join(UNFINISHED_DIR_NAME));
 }
 
-/// Durably copies the log from position `from` to its end, in whole files. The log must not be written meanwhile. A
+/// Durably copies the log from position `from` to its end. The log must not be written meanwhile. A
 /// failed copy is removed to free its space for the next attempt, which follows a second later.
 pub(crate) fn quarantine_tail(
     shared: &Shared,
@@ -55,13 +71,12 @@ pub(crate) fn quarantine_tail(
     from: PhysicalOffset,
     quarantine_dir: &Path,
 ) -> Result<(), Error> {
+    // The truncation also removes a record that `from` lies within.
+    let from = record_boundary(shared, from)?;
     let parent = quarantine_dir.parent().unwrap_or(quarantine_dir);
     let unfinished = parent.join(UNFINISHED_DIR_NAME);
     disk.remove_dir(&unfinished).map_err(Error::io("delete", &unfinished))?;
-    let quarantined_logs = disk.list(parent).map_err(Error::io("list", parent))?.len();
-    if quarantined_logs >= QUARANTINED_LOGS_MAX {
-        return Err(Error::QuarantineFull { path: parent.to_owned(), kept: quarantined_logs });
-    }
+    enforce_limit(disk, parent, quarantine_dir)?;
     check_free_space(shared, disk, from, parent)?;
     let copied = copy_log_files(shared, disk, from, &unfinished).and_then(|()| {
         disk.rename(&unfinished, quarantine_dir).map_err(Error::io("rename", &unfinished))?;
@@ -74,10 +89,28 @@ pub(crate) fn quarantine_tail(
     copied
 }
 
+/// Makes sure that `parent` may take `new_dir`, by the rule for its [`QuarantineKind`].
+fn enforce_limit(disk: &dyn Disk, parent: &Path, new_dir: &Path) -> Result<(), Error> {
+    let is_tail = new_dir.to_string_lossy().ends_with(TAIL_SUFFIX);
+    let names = disk.list(parent).map_err(Error::io("list", parent))?.into_iter().map(|entry| entry.name);
+    let mut same_kind: Vec<String> = names.filter(|name| name.ends_with(TAIL_SUFFIX) == is_tail).collect();
+    if !is_tail && same_kind.len() >= QUARANTINED_LOGS_MAX {
+        return Err(Error::QuarantineFull { path: parent.to_owned(), kept: same_kind.len() });
+    }
+    // A name starts with the time of the copy.
+    same_kind.sort();
+    same_kind.truncate((same_kind.len() + 1).saturating_sub(QUARANTINED_LOGS_MAX));
+    for oldest in same_kind.iter().map(|name| parent.join(name)) {
+        tracing::info!(dir = %oldest.display(), "deleting the oldest quarantined log tail to make room for a new one");
+        disk.remove_dir(&oldest).map_err(Error::io("delete", &oldest))?;
+    }
+    Ok(())
+}
+
 /// Checks in advance that the copy fits, so that it does not fill a disk shared with other brokers.
 fn check_free_space(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, parent: &Path) -> Result<(), Error> {
     let (log, root) = (&shared.log, &shared.options.store.root);
-    let needed = log.written() - PhysicalOffset(log.file_start(from)).max(log.start());
+    let needed = log.written() - from.max(log.start());
     let available = disk.space(root).map_err(Error::io("measure", root))?.available;
     if available >= needed.unsigned_abs() {
         return Ok(());
@@ -96,7 +129,15 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
         let path = target.join(layout::file_name_for_offset(file_start));
         let len = log.segment_bytes().unsigned_abs();
         let file = disk.open(&path, OpenMode::Create { len }).map_err(Error::io("create", &path))?;
-        let mut position = PhysicalOffset(file_start).max(log.start());
+        let mut position = PhysicalOffset(file_start);
+        while position < from {
+            let filler_len = corruption::replacement_len(usize::try_from(from - position).unwrap_or(0));
+            let filler = corruption::filler_record(&vec![0; filler_len], position);
+            // The rest of the filler is zeros, like the new file.
+            let header = &filler[..RECORD_SIZE_MIN.min(filler_len)];
+            file.write_all_at((position.0 - file_start).unsigned_abs(), header).map_err(Error::io("write", &path))?;
+            position = position + i64::try_from(filler_len).unwrap_or(i64::MAX);
+        }
         while position < end && position.0 < file_start + log.segment_bytes() {
             let chunk = match log.read_up_to(position, end, COPY_CHUNK_BYTES, ReadMode::Blocking) {
                 Ok(chunk) => chunk.unwrap_or_default(),
@@ -133,7 +174,7 @@ pub(crate) fn quarantine_store_if_requested(
     disk.create_dir(log_dir).map_err(Error::io("create", log_dir))?;
     // Lock the log too, because another store root may share it.
     let _log_lock = disk.lock_dir(log_dir).map_err(Error::lock(log_dir, "storePathCommitLog"))?;
-    let quarantine_dir = root.join(DIR_NAME).join(whole_store_dir_name(disk, &marker, now));
+    let quarantine_dir = root.join(DIR_NAME).join(whole_store_dir_name(disk, &marker, now)?);
     disk.create_dir(&quarantine_dir).map_err(Error::io("create", &quarantine_dir))?;
     // These paths stay in the root: the lock, the resync marker, earlier quarantines, the list of known slaves and the
     // marker that records which broker the store belongs to.
@@ -164,18 +205,16 @@ pub(crate) fn quarantine_store_if_requested(
 
 /// Returns the name of the quarantine directory for a whole store. The name is saved in the resync marker before
 /// anything is moved, so that a move that is resumed after a crash does not split the store between two directories.
-fn whole_store_dir_name(disk: &dyn Disk, marker: &Path, now: Millis) -> String {
+fn whole_store_dir_name(disk: &dyn Disk, marker: &Path, now: Millis) -> Result<String, Error> {
     const SUFFIX: &str = "-whole";
     // The operator may have put anything into the marker.
     let saved = String::from_utf8(disk.read(marker).unwrap_or_default()).unwrap_or_default();
     if saved.strip_suffix(SUFFIX).is_some_and(|timestamp| timestamp.parse::<u64>().is_ok()) {
-        return saved;
+        return Ok(saved);
     }
     let name = format!("{}{SUFFIX}", local_timestamp(now.0));
-    if let Err(error) = disk.replace(marker, name.as_bytes(), None) {
-        tracing::warn!(path = %marker.display(), %error, "cannot write the resync marker; a crash during the resync may split the old store between two directories in set-aside");
-    }
-    name
+    disk.replace(marker, name.as_bytes(), None).map_err(Error::io("write", marker))?;
+    Ok(name)
 }
 
 /// Returns whether `path`, an entry of `root`, links to a directory elsewhere.

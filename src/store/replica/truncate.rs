@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::quarantine;
+use super::quarantine::{self, QuarantineKind};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BodyCrc;
@@ -82,8 +82,13 @@ impl Store {
     ///
     /// # Errors
     /// The same as for [`Store::truncate`].
-    pub fn quarantine_and_truncate(&mut self, to: PhysicalOffset, now: Millis) -> Result<PathBuf, AppendError> {
-        let dir = quarantine::quarantine_dir(&self.shared.options.store.root, to, now);
+    pub fn quarantine_and_truncate(
+        &mut self,
+        to: PhysicalOffset,
+        kind: QuarantineKind,
+        now: Millis,
+    ) -> Result<PathBuf, AppendError> {
+        let dir = quarantine::quarantine_dir(&self.shared.options.store.root, to, kind, now);
         self.request_truncation(to, Some(dir.clone()))?;
         Ok(dir)
     }
@@ -202,7 +207,7 @@ pub(crate) fn truncate(
 }
 
 /// Returns the last record boundary at or before `to`.
-fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset, Error> {
+pub(super) fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset, Error> {
     let written = shared.log.written();
     // If a valid record starts at `to`, there is no need to scan the file from its start.
     let data = match shared.log.read_up_to(to, written, 1 << 20, ReadMode::Blocking) {

@@ -545,9 +545,12 @@ async fn convert_to_controller_mode_and_back(
     let running = start(running.stop().await, &tables).await?;
     send(&running, "back").await;
     until_all_replicas_have(&running, &["before", "controlled", "back"]).await;
+    // Any change of the master may leave an unconfirmed tail.
+    let mut quarantined =
+        stores.iter().flat_map(|store| std::fs::read_dir(store.join("set-aside"))).flatten().flatten();
     assert!(
-        !stores.iter().any(|store| store.join("set-aside").exists()),
-        "a replica discarded its commit log and resynced"
+        quarantined.all(|dir| dir.file_name().to_string_lossy().ends_with("-tail")),
+        "a replica discarded confirmed data"
     );
     running.stop().await;
     Ok(())

@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
-use mqcontainer::store::{Event, Options, Progress, Store};
+use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::store::{Event, Options, Progress, QuarantineKind, ReadMode, Store};
 
 use crate::disk::{Crash, SimDisk};
 use crate::store::replication::{catch_up, follower};
@@ -32,6 +33,17 @@ fn filled_follower() -> World {
     follower
 }
 
+/// Builds a former master, whose log has several files and starts at offset 0.
+fn former_master() -> World {
+    let mut world = World::new(52, FlushDiskType::Async);
+    for index in 0..40 {
+        world.append_one("t", index % 2, 700).unwrap();
+    }
+    world.run_until_idle();
+    world.store().follow_master();
+    world
+}
+
 /// Lists the files under a directory of the store.
 fn files_in(world: &World, dir: &str) -> Vec<PathBuf> {
     world.disk.paths().into_iter().filter(|file| file.starts_with(path(dir))).collect()
@@ -39,9 +51,13 @@ fn files_in(world: &World, dir: &str) -> Vec<PathBuf> {
 
 /// Quarantines and truncates the log after `to`. Returns whether that succeeded.
 fn quarantine_from(world: &mut World, to: PhysicalOffset) -> bool {
+    quarantine_as(world, to, QuarantineKind::Confirmed)
+}
+
+fn quarantine_as(world: &mut World, to: PhysicalOffset, kind: QuarantineKind) -> bool {
     world.now += 1_000;
     let now = Millis(world.now);
-    world.store().quarantine_and_truncate(to, now).unwrap();
+    world.store().quarantine_and_truncate(to, kind, now).unwrap();
     world.events.clear();
     world.run_until_idle();
     assert!(world.events.iter().any(|event| matches!(event, Event::Truncated(_) | Event::QuarantineFailed(_))));
@@ -56,7 +72,7 @@ fn quarantine_on_a_full_disk_leaves_no_files_behind() {
     // Try more often than the number of quarantine directories that are kept. The disk reports free space but rejects
     // writes, as one with a quota does.
     for _ in 0..20 {
-        world.disk.limit_space(Some(4_000));
+        world.disk.limit_space(Some(1_000));
         assert!(!quarantine_from(&mut world, to));
         assert_eq!((files_in(&world, "set-aside"), world.store().written()), (Vec::new(), end));
     }
@@ -73,6 +89,72 @@ fn quarantine_on_a_full_disk_leaves_no_files_behind() {
     assert!(!files_in(&world, "set-aside").is_empty());
 }
 
+/// Returns the names of the directories in `set-aside`, oldest first.
+fn quarantine_names(world: &World) -> Vec<String> {
+    let mut names = Vec::from_iter(world.disk.list(&path("set-aside")).unwrap().into_iter().map(|entry| entry.name));
+    names.sort();
+    names
+}
+
+#[test]
+fn a_quarantine_directory_is_a_store_with_exactly_the_discarded_messages() {
+    for discarded_count in [1, 4, 17, 38] {
+        let mut world = former_master();
+        let discarded = world.model.split_off(world.model.len() - discarded_count);
+        assert!(quarantine_as(&mut world, PhysicalOffset(discarded[0].physical_offset), QuarantineKind::Tail));
+
+        let mut options = options(FlushDiskType::Async);
+        options.store.root = path("set-aside").join(&quarantine_names(&world)[0]);
+        options.store.commit_log = options.store.root.join("commitlog");
+        let now = Now { wall: Millis(world.now), steady: Moment(0) };
+        let copy = Store::open(options, Arc::new(world.disk.clone()), now, &Progress::default()).unwrap();
+        assert!(!copy.has_lost_messages());
+        let view = copy.view();
+        let read_queue = |queue| {
+            let range = view.queue_range("t", QueueId(queue));
+            let entry =
+                |offset| view.queue_entry("t", QueueId(queue), QueueOffset(offset), ReadMode::Blocking).unwrap();
+            let entries = (range.min.0..range.max.0).filter_map(entry);
+            let records = entries.filter_map(|entry| view.record_at(entry.physical_offset, ReadMode::Blocking).ok()?);
+            let bodies = records.map(|record| RecordView::parse(&record, BodyCrc::Check).unwrap().body.to_vec());
+            // A queue that starts at a later offset is padded with blank entries, which lead to a filler record.
+            Vec::from_iter(bodies.filter(|body| body.iter().any(|byte| *byte != 0)))
+        };
+        for queue in 0..2 {
+            let expected =
+                discarded.iter().filter(|message| message.queue == queue).map(|message| message.body.clone());
+            assert!(read_queue(queue) == Vec::from_iter(expected), "queue {queue} of {discarded_count} messages");
+        }
+    }
+}
+
+#[test]
+fn only_copies_of_tails_are_deleted_to_make_room() {
+    let mut world = former_master();
+    let mut discard_last = |kind| {
+        let to = PhysicalOffset(world.model.pop().unwrap().physical_offset);
+        (quarantine_as(&mut world, to, kind), quarantine_names(&world))
+    };
+    let confirmed = (0..16).map(|_| discard_last(QuarantineKind::Confirmed)).last().unwrap().1;
+    assert_eq!(discard_last(QuarantineKind::Confirmed), (false, confirmed.clone()));
+    let before = (0..16).map(|_| discard_last(QuarantineKind::Tail)).last().unwrap().1;
+    let (is_truncated, after) = discard_last(QuarantineKind::Tail);
+    assert!(is_truncated);
+    assert_eq!((&after[..16], &after[16..31], after.len()), (&confirmed[..], &before[17..], 32));
+}
+
+#[test]
+fn a_resync_moves_nothing_until_it_has_saved_the_name_of_its_directory() {
+    let mut world = filled_follower();
+    world.stop();
+    world.disk.replace(&path("give-way"), b"", None).unwrap();
+    world.disk.fail_writes(1);
+    assert!(world.try_open().is_err());
+    assert_eq!(files_in(&world, "set-aside"), Vec::<PathBuf>::new());
+    world.open();
+    assert_eq!(quarantine_names(&world).len(), 1);
+}
+
 #[test]
 fn unfinished_quarantine_is_removed_at_startup() {
     let mut world = filled_follower();
@@ -86,7 +168,7 @@ fn unfinished_quarantine_is_removed_at_startup() {
 
 #[test]
 fn a_resync_that_a_crash_interrupts_keeps_the_old_store_in_one_directory() {
-    for changes in 0..20 {
+    for (changes, crash) in (0..40).flat_map(|changes| [(changes, Crash::Process), (changes, Crash::Power)]) {
         let mut world = filled_follower();
         let log_file_count = files_in(&world, "commitlog").len();
         world.stop();
@@ -96,7 +178,7 @@ fn a_resync_that_a_crash_interrupts_keeps_the_old_store_in_one_directory() {
             Store::open(options(FlushDiskType::Async), Arc::new(disk.clone()), now, &Progress::default()).map(drop)
         };
         world.disk.crash_after_changes(changes, |disk| drop(open_at(disk, 1_700_000_000_000)));
-        world.disk.crash(Crash::Process);
+        world.disk.crash(crash);
         open_at(&world.disk, 1_700_000_001_000).unwrap();
 
         let files = files_in(&world, "set-aside");

@@ -6,8 +6,7 @@
 //! queues whose messages expired before a replica started.
 //!
 //! Invariants:
-//! - Before a slave truncates messages that consumers could see, it copies them to a quarantine directory
-//!   (`handler/slave.rs`).
+//! - Before a slave truncates messages, it copies them to a quarantine directory (`handler/slave.rs`).
 //! - Queue offsets never decrease, even on a replica that started after all messages of a queue had expired.
 //! - A master reports in `/readyz` that it is not ready while another broker with the same broker name has log data
 //!   that the master lacks.

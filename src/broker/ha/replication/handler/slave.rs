@@ -5,11 +5,12 @@
 //! empty log at a nonzero offset (the leader has deleted its older data) is refused until the max offsets of the
 //! leader's queues are known, and in DLedger mode until the leader's topics and groups are saved too.
 //!
-//! The outcome of a truncation depends on the mode. To quarantine data is to copy it to a separate directory first.
-//! - In DLedger mode, the log is truncated, because the data was never acknowledged.
-//! - In Controller mode, the log is truncated. The data is quarantined if consumers could see it or the master is a
-//!   Java broker. But if the truncation would remove the whole log, and its store times span more than a minute, the
-//!   log is kept: this replica has diverged from its leader.
+//! No truncation removes a record without quarantining it, that is, copying it to a separate directory first. A replica
+//! learns the confirmed offset later than its leader and saves it later still, so it can never prove that a record was
+//! not acknowledged. The mode decides whether the log is truncated at all:
+//! - In DLedger mode, the log is truncated, unless this member knows that the data is committed. The member then fails.
+//! - In Controller mode, the log is truncated. But if the truncation would remove the whole log, and its store times
+//!   span more than a minute, the log is kept: this replica has diverged from its leader.
 //! - In master-slave mode, the data is quarantined and truncated only if the master can have lost it in a power
 //!   failure. If the data spans more than a minute or is the whole log, it is kept: this replica has diverged from its
 //!   leader. This rule also applies in Controller mode if the local log has a later epoch than the master's.
@@ -23,9 +24,8 @@
 use bytes::Bytes;
 
 use crate::protocol::ids::{Millis, Now, PhysicalOffset};
-use crate::protocol::raft::Term;
 use crate::replication::LinkEvent;
-use crate::store::{AppendError, ReadMode, Store};
+use crate::store::{AppendError, QuarantineKind, ReadMode, Store};
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::BrokerContext;
@@ -67,11 +67,18 @@ pub struct LocalLog {
     /// The offset up to which consumers may have read the log.
     pub confirmed: PhysicalOffset,
     /// The store times of the oldest and the newest message that the truncation would remove. `None` if there is no
-    /// such message, or if the decision does not depend on store times.
+    /// such message.
     pub truncated_time_range: Option<(Millis, Millis)>,
     /// The end of the leader's commit log at the time when the leader reported the max offsets of its queues (the
     /// "queue ends"). `None` unless that report is saved on disk.
     pub leader_end_at_queue_report: Option<PhysicalOffset>,
+}
+
+impl LocalLog {
+    /// Classifies the data from `offset` to the end of the log.
+    fn kind_of_data_at(&self, offset: PhysicalOffset) -> QuarantineKind {
+        if offset < self.confirmed { QuarantineKind::Confirmed } else { QuarantineKind::Tail }
+    }
 }
 
 /// The decision on a `ReplicationRequest`.
@@ -79,10 +86,10 @@ pub struct LocalLog {
 pub enum ReplicationDecision {
     /// The data may be appended.
     Append,
-    /// The log may be truncated.
+    /// The log may be truncated, which removes no record.
     Truncate,
     /// The log may be truncated after the removed part has been copied to the quarantine directory.
-    Quarantine,
+    Quarantine(QuarantineKind),
     /// The log has diverged from the leader's and stays unchanged.
     Diverge,
     /// The request is refused for now, for the given reason.
@@ -128,7 +135,12 @@ impl Core {
             ReplicationRequest::Truncate { .. } if !may_truncate(&self.context) => {
                 ReplicationDecision::Refuse("a master never truncates its commit log")
             }
-            ReplicationRequest::Truncate { .. } if self.ha.log.raft_member.is_some() => ReplicationDecision::Truncate,
+            ReplicationRequest::Truncate { .. } if local.truncated_time_range.is_none() => {
+                ReplicationDecision::Truncate
+            }
+            ReplicationRequest::Truncate { to } if in_dledger => {
+                ReplicationDecision::Quarantine(local.kind_of_data_at(to))
+            }
             // In Controller mode, the elected master's log wins. This applies only if the local log has no epoch later
             // than the master's, which is `replica.term()`. Otherwise the Controller did not consider this log when it
             // elected the master.
@@ -146,17 +158,16 @@ impl Core {
                     {
                         ReplicationDecision::Diverge
                     }
-                    _ if master_is_java || to < local.confirmed => ReplicationDecision::Quarantine,
-                    _ => ReplicationDecision::Truncate,
+                    _ if master_is_java => ReplicationDecision::Quarantine(QuarantineKind::Confirmed),
+                    _ => ReplicationDecision::Quarantine(local.kind_of_data_at(to)),
                 }
             }
             // Master-slave mode, or Controller mode with a local epoch that is later than the master's.
             ReplicationRequest::Truncate { to } => match local.truncated_time_range {
-                None => ReplicationDecision::Truncate,
                 Some((oldest, newest)) if to > local.first && newest.since(oldest) <= POWER_FAILURE_LOSS_MILLIS_MAX => {
-                    ReplicationDecision::Quarantine
+                    ReplicationDecision::Quarantine(QuarantineKind::Confirmed)
                 }
-                Some(_) => ReplicationDecision::Diverge,
+                _ => ReplicationDecision::Diverge,
             },
         }
     }
@@ -226,8 +237,8 @@ impl HaState {
     }
 }
 
-/// Applies a [`LinkEvent::Received`] or [`LinkEvent::Truncate`] to the log, unless it comes from the link of a past
-/// term. Any other event is passed to the core. Blocks on disk I/O.
+/// Applies a [`LinkEvent::Received`], [`LinkEvent::Truncate`] or [`LinkEvent::LogGap`] to the log, unless it comes from
+/// the link of a past term. Any other event is passed to the core. Blocks on disk I/O.
 ///
 /// # Errors
 /// Returns a [`ReplicationError`] if the change was refused or failed. The log is then unchanged.
@@ -277,7 +288,15 @@ pub fn apply_replication(
             core.handle(now, Event::Replication(link_event), actions);
             Ok(())
         }
-        LinkEvent::Truncate { to, term } => truncate(core, store, now, (to, term)),
+        LinkEvent::Truncate { to, .. } => truncate(core, store, now, to),
+        // A DLedger member discards its log after a gap. The data before the start of the leader's log has expired,
+        // but any later data has not, so it is quarantined first. The next link then reports the gap again.
+        LinkEvent::LogGap { term, leader_start }
+            if core.ha.dledger_member().is_some_and(|member| member.is_following_in(term))
+                && (store.committed().max(store.view().log_range().0)..store.written()).contains(&leader_start) =>
+        {
+            truncate(core, store, now, leader_start)
+        }
         other => {
             core.handle(now, Event::Replication(other), actions);
             Ok(())
@@ -301,26 +320,18 @@ fn strip_overlap(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(Ph
 
 /// Decides on a truncation and starts it. The store truncates in a background job and reports the completion with an
 /// event.
-fn truncate(
-    core: &mut Core,
-    store: &mut Store,
-    now: Now,
-    (to, term): (PhysicalOffset, Option<Term>),
-) -> Result<(), ReplicationError> {
+fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) -> Result<(), ReplicationError> {
     let (first, end) = store.view().log_range();
-    // A link has no term in master-slave mode. Only that mode and Controller mode decide by store times.
-    let truncated_times =
-        if term.is_none() || core.ha.controller_replica().is_some() { store.store_time_range_from(to) } else { None };
     let local = LocalLog {
         first,
         end,
         confirmed: store.confirmed(),
-        truncated_time_range: truncated_times,
+        truncated_time_range: store.store_time_range_from(to),
         leader_end_at_queue_report: None,
     };
     let result = match core.decide_replication(ReplicationRequest::Truncate { to }, &local) {
         ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
-        ReplicationDecision::Quarantine => store.quarantine_and_truncate(to, now.wall).map(|dir| {
+        ReplicationDecision::Quarantine(kind) => store.quarantine_and_truncate(to, kind, now.wall).map(|dir| {
             let dir = dir.display();
             tracing::warn!(broker = %core.context.identity, %to, %end, %dir,
                 "the master has different data at the end of the commit log; quarantined the part that only this \
@@ -349,6 +360,7 @@ fn truncate(
 mod tests {
     use super::*;
     use crate::broker::testing::TestBroker;
+    use crate::protocol::ids::Moment;
 
     const TRUNCATE: ReplicationRequest = ReplicationRequest::Truncate { to: PhysicalOffset(500) };
 
@@ -372,7 +384,11 @@ mod tests {
             assert_eq!(slave.machine.core.decide_replication(request, &local), expected, "{request:?} {local:?}")
         };
         check(TRUNCATE, local_log(0, None), ReplicationDecision::Truncate);
-        check(TRUNCATE, local_log(0, Some((1_000, 61_000))), ReplicationDecision::Quarantine);
+        check(
+            TRUNCATE,
+            local_log(0, Some((1_000, 61_000))),
+            ReplicationDecision::Quarantine(QuarantineKind::Confirmed),
+        );
         check(TRUNCATE, local_log(0, Some((1_000, 61_001))), ReplicationDecision::Diverge);
         check(TRUNCATE, local_log(500, Some((1_000, 1_000))), ReplicationDecision::Diverge);
         check(
@@ -404,6 +420,18 @@ mod tests {
         };
         assert_eq!([may_start_at(0, None), may_start_at(500, None)], [true, false]);
         assert_eq!([may_start_at(500, Some(499)), may_start_at(500, Some(500))], [false, true]);
+    }
+
+    #[test]
+    fn a_dledger_member_quarantines_even_what_it_does_not_know_to_be_confirmed() {
+        let mut member = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
+        member.machine.core.ha.log = crate::quorum::testing::single_voter_leader(Moment(1_000_000)).0;
+        let decide = |confirmed| {
+            let local = LocalLog { confirmed: PhysicalOffset(confirmed), ..local_log(0, Some((1_000, 1_000))) };
+            member.machine.core.decide_replication(TRUNCATE, &local)
+        };
+        assert_eq!(decide(500), ReplicationDecision::Quarantine(QuarantineKind::Tail));
+        assert_eq!(decide(501), ReplicationDecision::Quarantine(QuarantineKind::Confirmed));
     }
 
     #[test]
