@@ -1,6 +1,6 @@
 //! Store benchmark: the cost per message of append, dispatch, background jobs and reading.
 //!
-//! Run it with `cargo bench --bench store`. Results are nanoseconds of wall time per 1 KiB message, on one thread, in
+//! Run it with `cargo bench --profile dist --bench store`. Results are nanoseconds of wall time per 1 KiB message, on one thread, in
 //! the page cache and without fsync. Reput (dispatch) builds the consume queues and the index from the commit log.
 //! Jobs are the disk work that the store hands to other threads in a broker.
 

@@ -35,8 +35,8 @@ command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps is missing; install
 
 cd "$repository"
 if [ -z "$binary" ]; then
-  cargo build --release --locked --target-dir "$target"
-  binary=$target/release/mqcontainer
+  cargo build --profile dist --locked --target-dir "$target"
+  binary=$target/dist/mqcontainer
 fi
 
 # Files get the time of the commit, so that the same program always gives the same archives.

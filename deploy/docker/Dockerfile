@@ -6,7 +6,7 @@ WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
-    cargo build --release --locked && cp target/release/mqcontainer /mqcontainer
+    cargo build --profile dist --locked && cp target/dist/mqcontainer /mqcontainer
 
 # Existing compose files and charts run `sh mqbroker` and probe ports with bash, so the image needs both shells.
 FROM debian:bookworm-slim

@@ -34,7 +34,7 @@ done
 cd "$repository"
 host=$(rustc -vV | sed -n 's/^host: //p')
 llvm_major=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
-binary=$target/$host/release/mqcontainer
+binary=$target/$host/dist/mqcontainer
 
 # Prints the first llvm-profdata that matches rustc's LLVM. The profile format changes between major versions.
 find_profdata() {
@@ -58,7 +58,7 @@ build() {
   flags+=("$1")
   # The encoded form allows spaces in paths. With --target, the flags do not apply to build scripts and macros.
   CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") \
-    cargo build --release --locked --bin mqcontainer --target "$host" --target-dir "$target" >&2
+    cargo build --profile dist --locked --bin mqcontainer --target "$host" --target-dir "$target" >&2
 }
 
 profdata=$(find_profdata)
