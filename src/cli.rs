@@ -210,6 +210,12 @@ fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log_filter: O
     {
         return fail(&error, EXIT_CONFIG);
     }
+    if cfg!(debug_assertions) {
+        logs::print_stderr(
+            "warning: this is a debug build, so its results say nothing about performance; build with \
+             `cargo build --profile dist`",
+        );
+    }
     let code = match bench::run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error, EXIT_FAILED),
