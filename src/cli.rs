@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -19,7 +19,7 @@ use crate::config::{self, Config, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
 use crate::env::{Clock, HandshakeLimiter, SystemClock, SystemDisk};
 use crate::java_commands::{self, CommandOutcome};
-use crate::observe::{catalogue, logs};
+use crate::observe::{build_info, catalogue, logs};
 use crate::protocol::ids::Millis;
 use crate::proxy;
 use crate::tools::{bench, commands, import, mqadmin, secure};
@@ -46,13 +46,16 @@ const CONFIG_HELP: &str = "The configuration: container.toml, the properties fil
 /// The clap argument id of `-c` after the `bench` subcommand, where the option is accepted but ignored.
 const IGNORED_CONFIG_ARG_ID: &str = "ignored_config";
 
+/// The output of `--version`, which clap borrows for the life of the process.
+static VERSION_TEXT: LazyLock<String> = LazyLock::new(build_info::summary);
+
 /// Many RocketMQ brokers in one process, with an embedded NameServer.
 ///
 /// Without arguments, mqcontainer reads ./container.toml. If that file does not exist, it runs a NameServer (9876), a
 /// Proxy (8081), a master (10911) with its slave and a DLedger group of three (20911, 20921, 20931) on loopback, with
 /// their data under ./data.
 #[derive(Parser)]
-#[command(version)]
+#[command(version = VERSION_TEXT.as_str())]
 struct Arguments {
     #[arg(short, long, value_name = "FILE", help = CONFIG_HELP)]
     config: Option<PathBuf>,
@@ -270,6 +273,7 @@ fn run(file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
     {
         return fail(&error, EXIT_CONFIG);
     }
+    build_info::log_start();
     for warning in &warnings.0 {
         tracing::warn!("{warning}");
     }

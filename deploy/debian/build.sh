@@ -35,7 +35,8 @@ command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps is missing; install
 
 cd "$repository"
 if [ -z "$binary" ]; then
-  cargo build --profile dist --locked --target-dir "$target"
+  MQCONTAINER_REVISION=$(git rev-parse --short HEAD 2>/dev/null || true) \
+    cargo build --profile dist --locked --target-dir "$target"
   binary=$target/dist/mqcontainer
 fi
 
@@ -43,7 +44,7 @@ fi
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 if [ -z "$version" ]; then
   version=$("$binary" --version | cut -d ' ' -f 2)
-  # Several releases share a version number. The time makes a later commit an upgrade for dpkg.
+  # The commits between two releases share a version number. The time makes a later commit an upgrade for dpkg.
   if commit=$(git rev-parse --short HEAD 2>/dev/null); then
     version+=+git$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).$commit
   fi

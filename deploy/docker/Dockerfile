@@ -4,6 +4,8 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# The commit that `mqcontainer --version` shows: --build-arg MQCONTAINER_REVISION="$(git rev-parse --short HEAD)"
+ARG MQCONTAINER_REVISION
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
     cargo build --profile dist --locked && cp target/dist/mqcontainer /mqcontainer

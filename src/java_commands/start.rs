@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::config::{self, Config, HostEnv, JavaOptions, JavaServer, LogFile, Warnings};
 use crate::container::{self, ProcessOptions};
 use crate::env::{self, Clock, SystemClock, SystemDisk};
-use crate::observe::logs;
+use crate::observe::{build_info, logs};
 use crate::store::owner;
 
 use super::arguments::{self, Arguments, HELP, PRINT_ALL, PRINT_IMPORTANT};
@@ -44,6 +44,7 @@ pub(super) fn run(
         return Ok(CommandOutcome::TextToPrint(config::properties_text(&values)));
     }
     start_logging(options.server, &config, &host_env, log_filter)?;
+    build_info::log_start();
     warnings.extend(config_warnings.0.iter().map(ToString::to_string));
     for warning in warnings {
         tracing::warn!("{warning}");

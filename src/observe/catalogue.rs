@@ -378,8 +378,8 @@ families! {
         "File descriptors allowed.";
     PROCESS_THREADS = "process_threads" Gauge Process []
         "Threads; their number does not depend on the number of brokers.";
-    BUILD_INFO = "mqcontainer_build_info" Gauge Process ["version"]
-        "1, with the version of the program.";
+    BUILD_INFO = "mqcontainer_build_info" Gauge Process ["version", "revision", "store_format"]
+        "1, with the version of the program, the commit from which it was built, and the store format that it writes.";
     AGGREGATED_SERIES = "mqcontainer_series_left_out" Gauge Process []
         "Topics and topic-group pairs that have no series of their own; their values are summed under (others).";
 }

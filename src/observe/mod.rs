@@ -16,6 +16,7 @@
 //! Invariants: only series in the catalogue can be written, docs/reference/metrics.md matches the catalogue, a response
 //! is bounded in size, and no recorder is global. This module must not depend on the components that it measures.
 
+pub mod build_info;
 pub mod catalogue;
 pub mod exposition;
 pub mod http;

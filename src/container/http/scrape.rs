@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::dispatch::access::Access;
 use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
 use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};
+use crate::observe::build_info;
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Buckets, Exposition, Format, MetricsSource, OwnerLabels, ScrapeResponse, to_sample};
 use crate::observe::recorder::ProcessMetrics;
@@ -221,7 +222,9 @@ impl Scraper {
     /// because the recorder's counters cannot hold fractions.
     fn record_process(&self) -> Option<MetricsSource> {
         let gauge = |family| self.metrics.gauge(family, &[]);
-        self.metrics.gauge(&series::BUILD_INFO, &[env!("CARGO_PKG_VERSION").into()]).set(1.0);
+        let build =
+            [build_info::VERSION.into(), build_info::revision().into(), build_info::STORE_FORMAT.to_string().into()];
+        self.metrics.gauge(&series::BUILD_INFO, &build).set(1.0);
         if let Ok(process) = ProcessInfo::of_this_process() {
             gauge(&series::PROCESS_START).set(process.start_time_seconds);
             gauge(&series::PROCESS_VIRTUAL_MEMORY).set(to_sample(process.virtual_bytes));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::observe::build_info::STORE_FORMAT;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use tempfile::TempDir;
 
@@ -38,9 +39,6 @@ transactionTimeOut = "1h"
 transactionCheckInterval = 200
 transactionCheckMax = 100000
 "#;
-
-/// The format version that this build writes.
-const CURRENT_VERSION: u32 = 3;
 
 /// Returns the broker settings with which the stores of a format version were written.
 fn settings(version: u32) -> String {
@@ -186,7 +184,7 @@ pub struct Writer {
 
 impl Writer {
     pub fn start(dir: &Path) -> TestResult<Writer> {
-        let (config_tables, addresses) = config_tables(dir, CURRENT_VERSION, &STORES);
+        let (config_tables, addresses) = config_tables(dir, STORE_FORMAT, &STORES);
         let (admin, namesrv) = (free_port(), free_port());
         let file = dir.join("container.toml");
         fs::write(&file, configuration(dir, admin, namesrv, &config_tables))?;
