@@ -19,6 +19,17 @@ pub struct Configuration {
     pub(crate) warnings: Warnings,
 }
 
+/// Omits the settings, because some of them are passwords.
+impl fmt::Debug for Configuration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let brokers: Vec<_> = self.config.brokers.iter().map(|broker| &broker.identity).collect();
+        f.debug_struct("Configuration")
+            .field("brokers", &brokers)
+            .field("warnings", &self.warnings)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Configuration {
     /// Reads a `container.toml`, or the properties file of a Java container, broker, NameServer or Controller, and the
     /// files that it refers to.

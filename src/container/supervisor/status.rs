@@ -3,6 +3,7 @@
 //! The state "joining" is RocketMQ's pre-online phase: the broker has started but waits for the other brokers of its
 //! group. A DLedger member is also "joining" whenever it knows no leader, at startup or later.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use super::display_name;
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// A snapshot of one broker's status.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct BrokerStatus {
     /// Cluster, name and id.
     pub identity: BrokerIdentity,
@@ -53,7 +54,7 @@ pub struct BrokerStatus {
 }
 
 /// The lifecycle state of a broker. Times are monotonic and come from `env::Clock`.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub enum State {
     /// The broker is opening its store.
     Starting {
@@ -100,7 +101,31 @@ pub struct Serving {
     pub apart: Option<Arc<str>>,
 }
 
+impl fmt::Debug for Serving {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Serving")
+            .field("startup_duration", &self.startup_duration())
+            .field("recovered", &self.recovered)
+            .field("messages", &self.messages)
+            .field("joining", &self.joining)
+            .field("divergence", &self.divergence())
+            .finish_non_exhaustive()
+    }
+}
+
 impl Serving {
+    /// Returns how long the broker's startup took.
+    #[must_use]
+    pub fn startup_duration(&self) -> Duration {
+        self.took
+    }
+
+    /// Returns the warning that the commit log has, or may have, diverged from that of another replica.
+    #[must_use]
+    pub fn divergence(&self) -> Option<&str> {
+        self.apart.as_deref()
+    }
+
     /// Returns the time since the broker's last turn if it has reached `STALL_THRESHOLD`.
     fn stall_duration(&self, now: Duration) -> Option<Duration> {
         Some(self.handle.stage_metrics().time_since_last_turn(now))
@@ -113,6 +138,12 @@ impl BrokerStatus {
     #[must_use]
     pub fn display_name(&self) -> String {
         display_name::format_name(&self.identity, self.member)
+    }
+
+    /// Returns the role, term and leader of a DLedger member while it is serving.
+    #[must_use]
+    pub fn raft_status(&self) -> Option<RaftStatus> {
+        self.standing
     }
 
     /// Former name of [`Self::display_name`].
