@@ -1,16 +1,25 @@
-//! Example of embedding a NameServer and a broker in your own program: `cargo run --example embed`
+//! Example of embedding a NameServer and a broker in your own program: `cargo run --example embed [PORT]`
 
 use mqcontainer::{Configuration, Container};
 
-const CONFIG: &str = r#"
-namesrv = { listenPort = 9976 }
-container = { bindAddress = "127.0.0.1", listenPort = 9811 }
-broker = [{ brokerName = "broker-a", brokerIP1 = "127.0.0.1", listenPort = 9911, storePathRootDir = "target/tmp/embedded" }]
-"#;
-
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let container = Container::launch(Configuration::from_text(CONFIG)?).await?;
+    // The container uses the ten ports from this one on.
+    let port: u16 = std::env::args().nth(1).map_or(Ok(9970), |argument| argument.parse())?;
+    let config = format!(
+        r#"
+        namesrv = {{ listenPort = {port}, kvConfigPath = "target/tmp/embedded/kvConfig.json" }}
+        container = {{ bindAddress = "127.0.0.1", listenPort = {container_port} }}
+        [[broker]]
+        brokerName = "broker-a"
+        brokerIP1 = "127.0.0.1"
+        listenPort = {broker_port}
+        storePathRootDir = "target/tmp/embedded/broker-a"
+        "#,
+        container_port = port + 4,
+        broker_port = port + 8,
+    );
+    let container = Container::launch(Configuration::from_text(&config)?).await?;
     container.ready().await?;
     for broker in container.brokers() {
         println!("{} is {} at {}", broker.display_name(), broker.state.name(), broker.endpoint);

@@ -4,13 +4,24 @@
 
 use std::process::Command;
 
+use crate::support::ports;
+
+/// Reserves the ten ports that an example uses from its argument on, and returns the first.
+fn free_ports() -> u16 {
+    ports::claim(&Vec::from_iter(0..10))
+}
+
 fn assert_example_prints(name: &str, expected: &[&str]) {
+    assert_run_prints(name, &[], expected);
+}
+
+fn assert_run_prints(name: &str, arguments: &[&str], expected: &[&str]) {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["run", "--quiet", "--locked", "--example", name]).current_dir(env!("CARGO_MANIFEST_DIR"));
     if !cfg!(debug_assertions) {
         cargo.arg("--release");
     }
-    let output = cargo.output().unwrap_or_else(|error| panic!("cannot run cargo: {error}"));
+    let output = cargo.arg("--").args(arguments).output().unwrap_or_else(|error| panic!("cannot run cargo: {error}"));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{name}: {}\n{text}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
     for fragment in expected {
@@ -28,10 +39,10 @@ fn two_masters() {
 
 #[test]
 fn embed() {
-    assert_example_prints(
-        "embed",
-        &["broker-a_0 is serving at 127.0.0.1:9911", "through Some(127.0.0.1:9976)", "not saved: []"],
-    );
+    let port = free_ports();
+    let broker = format!("broker-a_0 is serving at 127.0.0.1:{}", port + 8);
+    let namesrv = format!("through Some(127.0.0.1:{port})");
+    assert_run_prints("embed", &[&port.to_string()], &[&broker, &namesrv, "not saved: []"]);
 }
 
 #[test]
