@@ -6,8 +6,8 @@
 #![doc = include_str!("../examples/embed.rs")]
 //! ```
 //!
-//! The items at the crate root are a stable API, and so are the paths in `admin`, `config`, `container`, `protocol`,
-//! `namesrv`, `remoting` and `bench`: code that uses them keeps compiling with later releases. The other modules are
+//! Use the items at the crate root and [`admin`] in new code. The released paths in `config`, `container`, `protocol`,
+//! `namesrv`, `remoting` and `bench` keep compiling, but they expose the server's internals. The other modules are
 //! public only for tests and benchmarks. They are hidden from this documentation and may change at any time.
 //!
 //! The modules on the path of one message:

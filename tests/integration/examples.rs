@@ -46,6 +46,13 @@ fn embed() {
 }
 
 #[test]
+fn admin_client() {
+    let expected =
+        ["broker-a stored a message at offset 1", "read [\"first order\", \"second order\"]", "problems: []"];
+    assert_run_prints("admin_client", &[&free_ports().to_string()], &expected);
+}
+
+#[test]
 fn java_conf() {
     assert_example_prints("java_conf", &["the broker reports brokerRole=ASYNC_MASTER", "read back [\"a message\"]"]);
 }
