@@ -1,4 +1,4 @@
-//! Master election: decides when the master of a broker group is replaced, and by which replica.
+//! Master election: decides when the master of a broker group is replaced. `candidates.rs` chooses the successor.
 //!
 //! ```text
 //! master gave up its epoch, or its process ended (connections refused) -----> at once -------------.
@@ -17,12 +17,12 @@
 //! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
 //! dead broker.
 
-use std::cmp::Reverse;
-
+use super::candidates::rank;
 use super::error::Error;
 use super::groups::{Group, LEASE_MILLIS_MAX, Master};
 use super::liveness::{ConnectionState, GroupLiveness, Heartbeat, MasterState};
 use crate::protocol::command::Command;
+use crate::protocol::headers::incarnation::IncarnationResponse;
 use crate::protocol::headers::lease::LeaseResponse;
 use crate::protocol::ids::{BrokerId, Moment};
 
@@ -36,7 +36,7 @@ const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 /// How many epochs an election skips if a replica reports an epoch above the group's current one, for example an epoch
 /// that the replica used before it joined this Controller. The margin is added to the highest reported epoch, because
 /// offline replicas may have used even higher ones.
-const EPOCH_SAFETY_MARGIN: i32 = 1_000;
+pub(super) const EPOCH_SAFETY_MARGIN: i32 = 1_000;
 
 /// Inputs of the leader's election decisions other than the group's own state.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +48,8 @@ pub(super) struct ElectionContext {
     /// Latest possible start of a lease that this leader does not know about, such as one that an earlier leader
     /// granted.
     pub(super) inherited_lease_start: Moment,
+    /// Time since which this Controller has been able to receive heartbeats.
+    pub(super) running_since: Moment,
     /// Time at which a replica that has never sent a heartbeat is considered timed out.
     pub(super) first_heartbeat_deadline: Moment,
     /// `enableElectUncleanMaster`: whether a replica that may lack acknowledged messages can be elected.
@@ -66,21 +68,22 @@ pub(super) struct Election<'a> {
 impl Election<'_> {
     /// Replaces a failed master, or elects one if the group has none. Returns the time at which to check again.
     pub(super) fn elect_if_needed(&mut self) -> Option<Moment> {
+        self.review_replicas();
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
         let preferred = self.track_preferred_replica(master);
-        // An unfit replica should not be master, because its disk is full or hangs.
-        let is_unfit = |id| {
-            self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.report_satisfies(|report| report.unfit))
-        };
-        let has_fit_successor =
-            is_unfit(master.id) && self.best_in_sync_candidate().is_some_and(|other| !is_unfit(other));
+        let has_fit_successor = self.liveness.heartbeats.get(&master.id).is_some_and(Heartbeat::is_unfit)
+            && self.successors().any(|(id, _)| id != master.id);
         // A lease is granted only to the incarnation that was elected, and a Java Controller does not record
         // incarnations. A native master that a Java Controller elected therefore gets no lease. It must hand over, so
         // that a new election records an incarnation.
         let lacks_lease = master.incarnation.is_none()
             && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
-        self.liveness.master_state.is_handing_over =
-            self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease || preferred.is_some();
+        let needs_new_epoch = master.incarnation.is_some() && self.group.next_epoch_min.is_some();
+        self.liveness.master_state.is_handing_over = self.liveness.master_state.is_handover_requested
+            || has_fit_successor
+            || lacks_lease
+            || needs_new_epoch
+            || preferred.is_some();
         let (elect_at, reason) = match self.stopped_writing_reason(master) {
             Some(reason) => (self.request_fresh_heartbeats(master), reason),
             None if self.liveness.master_state.is_handing_over => {
@@ -91,12 +94,19 @@ impl Election<'_> {
         if self.context.now < elect_at {
             return Some(elect_at);
         }
-        if let Some(successor) =
-            preferred.or_else(|| self.best_in_sync_candidate()).or_else(|| self.best_unclean_candidate())
-        {
-            self.elect(successor, if preferred.is_some() { "the replica has a better priority" } else { reason });
-            return self.group.master.map(|master| self.heartbeat_deadline(master));
+        let has_resigned = self.has_resigned(master);
+        // If only the epoch must change, the master stays, so that clients need no new route.
+        let same_master =
+            (needs_new_epoch && has_resigned && self.successors().any(|(id, _)| id == master.id)).then_some(master.id);
+        let successor = preferred
+            .or(same_master)
+            .or_else(|| self.best_in_sync_candidate(has_resigned))
+            .or_else(|| self.best_unclean_candidate());
+        if let Some(successor) = successor {
+            let reason = if preferred.is_some() { "the replica has a better priority" } else { reason };
+            return self.elect_after_witnesses(successor, reason);
         }
+        self.group.record_confirmed(self.liveness.confirmed_by_master(self.group));
         self.group.clear_master();
         self.reset_master_state();
         self.liveness.elections.without_master += 1;
@@ -110,6 +120,22 @@ impl Election<'_> {
         None
     }
 
+    /// Returns the replicas to which a running master may hand over: they have every acknowledged message and a healthy
+    /// disk, and the other members of the SyncStateSet can reach them.
+    fn successors(&self) -> impl Iterator<Item = (i64, &Heartbeat)> {
+        self.in_sync_candidates()
+            .filter(|(id, heartbeat)| !heartbeat.is_unfit() && self.member_that_cannot_reach(*id).is_none())
+    }
+
+    /// Elects `successor`, unless heartbeats that could speak against it are still awaited. Returns the time at which
+    /// to check again.
+    fn elect_after_witnesses(&mut self, successor: i64, reason: &str) -> Option<Moment> {
+        self.witness_deadline(successor).or_else(|| {
+            self.elect(successor, reason);
+            self.group.master.map(|master| self.heartbeat_deadline(master))
+        })
+    }
+
     /// Records which replica is preferred to the master, and returns it once it has been preferred for the whole
     /// rebalance delay. The delay keeps a replica that fails repeatedly from causing an election each time it returns.
     fn track_preferred_replica(&mut self, master: Master) -> Option<i64> {
@@ -121,7 +147,7 @@ impl Election<'_> {
         (since.plus(delay_millis) <= now).then_some(id)
     }
 
-    /// Returns the healthy in-sync replica with the best priority, if that is better than the running master's. Both
+    /// Returns the possible successor with the best priority, if that is better than the running master's. Both
     /// must be mqcontainer brokers, because a Java master cannot be asked to stop writing and let its successor catch
     /// up first.
     fn preferred_replica(&self, master: Master) -> Option<i64> {
@@ -129,12 +155,10 @@ impl Election<'_> {
         if master.incarnation.is_none() || master_heartbeat.incarnation() != master.incarnation {
             return None;
         }
-        // A lower priority value is better. A replica that is `in_doubt` may have lost acknowledged messages.
-        let preferred = self.candidates().filter(|(id, heartbeat)| {
-            heartbeat.priority < master_heartbeat.priority
-                && self.group.in_sync.contains(id)
-                && heartbeat.report_satisfies(|report| !report.in_doubt && !report.unfit)
-        });
+        // A lower priority value is better.
+        let preferred = self
+            .successors()
+            .filter(|(_, heartbeat)| heartbeat.priority < master_heartbeat.priority && heartbeat.report.is_some());
         preferred.min_by_key(|(_, heartbeat)| heartbeat.priority).map(|(id, _)| id)
     }
 
@@ -173,20 +197,18 @@ impl Election<'_> {
             return self.run_first_election();
         }
         let successor = self
-            .best_in_sync_candidate()
-            .or_else(|| self.in_sync_candidate_with_longest_log())
+            .best_in_sync_candidate(false)
+            .or_else(|| self.candidate_with_longest_log())
             .or_else(|| self.best_unclean_candidate())?;
-        self.elect(successor, "there was no master");
-        self.group.master.map(|master| self.heartbeat_deadline(master))
+        self.elect_after_witnesses(successor, "there was no master")
     }
 
     /// Runs the group's first election if a mqcontainer replica is a candidate. In a group of only Java brokers, a
     /// broker requests that election (see `elect_first_requester`).
     fn run_first_election(&mut self) -> Option<Moment> {
         let (best_id, heartbeat) = self.candidates().max_by_key(rank).filter(|_| self.has_native_candidate())?;
-        let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
-        let (_epoch, end_offset) = heartbeat.log_end;
-        let wait = if end_offset.0 > 0 || is_heartbeat_missing { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
+        let wait =
+            if heartbeat.log_end.offset > 0 || self.has_unheard_replica() { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
         let elect_at =
             self.liveness.master_state.first_election_wait_started_at.get_or_insert(self.context.now).plus(wait);
         if self.context.now < elect_at {
@@ -208,13 +230,9 @@ impl Election<'_> {
     /// a lease, this method only requests a handover and returns `false`. A Java master holds no lease, and is replaced
     /// at once.
     pub(super) fn elect_designated(&mut self, id: i64) -> Result<bool, Error> {
-        let is_allowed =
-            self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.allows_unclean_election;
-        let is_eligible = is_allowed && self.candidates().any(|(other, _)| other == id);
-        self.liveness.master_state.is_handover_requested = is_eligible;
-        if !is_eligible {
-            return Err(Error::NotElected);
-        }
+        let eligibility = self.check_designated(id);
+        self.liveness.master_state.is_handover_requested = eligibility.is_ok();
+        eligibility?;
         let may_write = |master: Master| {
             master.incarnation.is_some()
                 && self.stopped_writing_reason(master).is_none()
@@ -227,19 +245,29 @@ impl Election<'_> {
         Ok(true)
     }
 
+    /// Returns why an operator may not make this replica the master. In a group without a master, the operator may
+    /// accept a replica that is in doubt or unreachable.
+    fn check_designated(&self, id: i64) -> Result<(), Error> {
+        let Group { in_sync, is_in_sync_unknown, .. } = &*self.group;
+        let is_allowed =
+            in_sync.contains(&id) || in_sync.is_empty() || *is_in_sync_unknown || self.context.allows_unclean_election;
+        if !is_allowed || !self.candidates().any(|(other, _)| other == id) {
+            return Err(Error::NotElected);
+        }
+        if self.group.master.is_none() {
+            return Ok(());
+        }
+        if self.group.is_in_doubt(id) {
+            return Err(Error::InDoubt(id));
+        }
+        self.member_that_cannot_reach(id).map_or(Ok(()), |from| Err(Error::Unreachable { from, to: id }))
+    }
+
     /// Builds the response to a mqcontainer replica's heartbeat, renewing the lease if the replica is the master.
     pub(super) fn renew_lease_and_respond(&mut self, id: i64, incarnation: i64) -> Command {
         let (now, hand_over) = (self.context.now, self.liveness.master_state.is_handing_over);
         let lease_holder =
             self.group.master.filter(|master| master.id == id && master.incarnation == Some(incarnation) && !hand_over);
-        // Refresh the master's address from its heartbeat. A delayed registration from the master's previous
-        // incarnation may have stored an old address, to which its slaves would then connect.
-        if let (Some(_), Some(heartbeat)) = (lease_holder, self.liveness.heartbeats.get(&id))
-            && heartbeat.incarnation() == Some(incarnation)
-            && let Some(replica) = self.group.replicas.iter_mut().find(|replica| replica.id == id)
-        {
-            replica.address.clone_from(&heartbeat.address);
-        }
         let until = lease_holder.map(|master| self.context.majority_acked_at.plus(master.lease_millis));
         self.liveness.master_state.leased_until = self.liveness.master_state.leased_until.max(until);
         let alive = self.group.ids().filter(|id| self.liveness.live_heartbeat(*id, now).is_some());
@@ -257,14 +285,36 @@ impl Election<'_> {
         };
         let mut response = self.group.sync_state_set_response();
         header.encode(&mut response.ext);
+        let peers = self.live_replicas().filter(|(other, _)| *other != id);
+        let peers = peers.filter_map(|(_, peer)| Some(format!("{}@{}", peer.incarnation()?, peer.address)));
+        IncarnationResponse {
+            log_origin: self.group.log_origin,
+            in_doubt: self.group.is_in_doubt(id),
+            rival: self.liveness.newcomers.get(&id).and_then(Heartbeat::incarnation),
+            peers: Some(&peers.collect::<Vec<_>>().join(";")),
+        }
+        .encode(&mut response.ext);
         response
+    }
+
+    /// Returns whether the incarnation that was elected has given up its epoch, which it does at the end of a handover.
+    fn has_resigned(&self, master: Master) -> bool {
+        self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| {
+            heartbeat.incarnation() == master.incarnation
+                && heartbeat.report_satisfies(|report| report.spent_epoch >= self.group.master_epoch)
+        })
     }
 
     /// Returns the reason why the master has certainly stopped writing, or `None` if it may still write.
     fn stopped_writing_reason(&self, master: Master) -> Option<&'static str> {
         let heartbeat = self.liveness.heartbeats.get(&master.id)?;
-        // `spent_epoch` is the highest epoch that the replica has given up and will never write in again.
-        if heartbeat.report_satisfies(|report| report.spent_epoch >= self.group.master_epoch) {
+        // `spent_epoch` is the highest epoch that the replica has given up and will never write in again. A later
+        // incarnation can say so for the elected one only if that has certainly ended. Otherwise the later one was
+        // admitted on the condition that it catches up in a new epoch.
+        let sync_epoch = self.group.replica(master.id).and_then(|replica| replica.must_sync_in_epoch);
+        let speaks_for_master =
+            heartbeat.incarnation() == master.incarnation || sync_epoch <= Some(self.group.master_epoch);
+        if speaks_for_master && heartbeat.report_satisfies(|report| report.spent_epoch >= self.group.master_epoch) {
             return Some("the master gave up its epoch");
         }
         let is_elected_process =
@@ -285,63 +335,23 @@ impl Election<'_> {
         self.liveness.heartbeats.get(&master.id).map_or(fallback, Heartbeat::expires_at)
     }
 
-    /// Returns the live replicas that may be elected. A replica whose connection is closed is excluded, because it may
-    /// have died with the master.
-    fn candidates(&self) -> impl Iterator<Item = (i64, &Heartbeat)> {
-        let alive = self.group.ids().filter_map(|id| Some((id, self.liveness.live_heartbeat(id, self.context.now)?)));
-        alive.filter(|(_, heartbeat)| {
-            matches!(heartbeat.connection_state, ConnectionState::Open(_))
-                && !heartbeat.report_satisfies(|report| report.learner)
-        })
-    }
-
-    fn has_native_candidate(&self) -> bool {
-        self.candidates().any(|(_, heartbeat)| heartbeat.report.is_some())
-    }
-
-    /// Returns the best candidate among the replicas known to have every acknowledged message.
-    fn best_in_sync_candidate(&self) -> Option<i64> {
-        let complete_replicas = self.candidates().filter(|(id, heartbeat)| {
-            self.group.in_sync.contains(id) && !heartbeat.report_satisfies(|report| report.in_doubt)
-        });
-        complete_replicas
-            .max_by_key(|candidate| (!candidate.1.report_satisfies(|report| report.unfit), rank(candidate)))
-            .map(|(id, _)| id)
-    }
-
-    /// Returns the SyncStateSet member with the longest log, as a fallback when no member is known to have every
-    /// acknowledged message. Returns `None` until all members are alive and know the current epoch, so that no log can
-    /// still grow.
-    fn in_sync_candidate_with_longest_log(&self) -> Option<i64> {
-        let has_stopped_writing =
-            |heartbeat: &Heartbeat| !heartbeat.report_satisfies(|report| report.known_epoch != self.group.master_epoch);
-        let all_stopped_writing = self
-            .group
-            .in_sync
-            .iter()
-            .all(|id| self.liveness.live_heartbeat(*id, self.context.now).is_some_and(has_stopped_writing));
-        let longest_log_end =
-            self.group.in_sync.iter().filter_map(|id| Some(self.liveness.heartbeats.get(id)?.log_end)).max();
-        let best = self
-            .candidates()
-            .filter(|(id, heartbeat)| self.group.in_sync.contains(id) && Some(heartbeat.log_end) == longest_log_end);
-        best.max_by_key(rank).filter(|_| all_stopped_writing).map(|(id, _)| id)
-    }
-
-    fn best_unclean_candidate(&self) -> Option<i64> {
-        self.candidates().max_by_key(rank).filter(|_| self.context.allows_unclean_election).map(|(id, _)| id)
-    }
-
     fn elect(&mut self, id: i64, reason: &str) {
         let heartbeat = self.liveness.heartbeats.get(&id);
         let incarnation = heartbeat.and_then(Heartbeat::incarnation);
-        let lease_millis =
-            heartbeat.map_or(LEASE_MILLIS_MAX, |heartbeat| heartbeat.timeout_millis.min(LEASE_MILLIS_MAX));
-        let was_in_sync = self.group.in_sync.contains(&id);
-        if !was_in_sync && !self.group.in_sync.is_empty() {
+        let lease_millis = heartbeat.map_or(LEASE_MILLIS_MAX, Heartbeat::lease_millis);
+        let was_in_sync = self.group.in_sync.contains(&id) && !self.group.is_in_sync_unknown;
+        let is_log_short = heartbeat.is_some_and(|heartbeat| {
+            heartbeat.has_never_synced()
+                && self.group.replicas.iter().any(|replica| replica.confirmed > Some(heartbeat.log_end))
+        });
+        if is_log_short {
+            tracing::warn!(broker = self.group.name, id, "the new master lacks messages that were confirmed");
+        } else if !was_in_sync && !self.group.in_sync.is_empty() {
             tracing::warn!(broker = self.group.name, id, "the new master was not in sync: messages may be lost");
         }
-        self.group.master_epoch = self.next_epoch();
+        self.group.record_confirmed(self.liveness.confirmed_by_master(self.group));
+        self.group.master_epoch = self.next_epoch(id);
+        (self.group.next_epoch_min, self.group.is_in_sync_unknown) = (None, false);
         self.group.master = Some(Master { id, incarnation, lease_millis });
         // If the new master is an in-sync mqcontainer broker, the SyncStateSet stays as it is. That master later asks
         // to shrink the set, once it has fsynced its own log. Any other new master becomes the only member of the set.
@@ -350,6 +360,7 @@ impl Election<'_> {
         } else {
             vec![id]
         });
+        self.choose_log_origin();
         self.reset_master_state();
         if !self.liveness.heartbeats.contains_key(&id) {
             // Allow time for the new master's first heartbeat to arrive.
@@ -362,26 +373,27 @@ impl Election<'_> {
 
     /// Returns an epoch above the group's current one and above every epoch that a replica has reported, which it may
     /// have used before it joined this Controller.
-    fn next_epoch(&self) -> i32 {
+    fn next_epoch(&self, successor: i64) -> i32 {
         let heartbeats = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
-        // A Java replica sends no report, so the epoch of the end of its log (`log_end.0`) is used.
+        // A Java replica sends no report, so the epoch of the end of its log is used.
         let highest_used = heartbeats
-            .map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.0, |report| report.spent_epoch))
+            .map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.epoch, |report| report.spent_epoch))
             .max();
-        match highest_used.filter(|highest_used| *highest_used > self.group.master_epoch) {
+        // If both the Controller and the successor have restarted, nothing shows whether the Controller was restored.
+        // A replica that is still down may then have used the epochs that follow.
+        let may_be_outdated = !self.group.in_sync.is_empty()
+            && self.has_unheard_replica()
+            && self.liveness.heartbeats.get(&successor).is_some_and(Heartbeat::has_never_synced);
+        let current = self.group.master_epoch;
+        let next = match highest_used.filter(|highest_used| *highest_used > current) {
             Some(highest_used) => highest_used.saturating_add(EPOCH_SAFETY_MARGIN),
-            None => self.group.master_epoch.saturating_add(1),
-        }
+            None => current.saturating_add(if may_be_outdated { EPOCH_SAFETY_MARGIN } else { 1 }),
+        };
+        self.group.next_epoch_min.map_or(next, |min| next.max(min))
     }
 
     fn reset_master_state(&mut self) {
         self.liveness.master_state =
             MasterState { last_change_index: self.liveness.master_state.last_change_index, ..MasterState::default() };
     }
-}
-
-/// Returns a candidate's sort key. The candidate with the greatest key is elected: the one with the longest log, then
-/// the lowest priority value, then the lowest id.
-fn rank((id, heartbeat): &(i64, &Heartbeat)) -> impl Ord + use<> {
-    (heartbeat.log_end, Reverse(heartbeat.priority), Reverse(*id))
 }

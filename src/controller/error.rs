@@ -8,6 +8,8 @@ use crate::config;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::headers::HeaderError;
+use crate::protocol::headers::incarnation::DuplicateId;
+use crate::protocol::ids::BrokerId;
 use crate::protocol::json::JsonError;
 
 /// An error that prevents a Controller from starting.
@@ -83,6 +85,19 @@ pub(super) enum Error {
     Unregistered(String),
     #[error("id {0} is not available; request the next free id")]
     IdTaken(i64),
+    #[error(
+        "replica {id} may still be running at {address}, and this process gets no role until that is known; if this \
+         store is a copy, stop the broker and delete its file brokerIdentity"
+    )]
+    IdInUse { id: i64, address: String },
+    #[error("replica {id} is running at {address}, so this process is a copy and needs an id of its own")]
+    DuplicateId { id: i64, address: String },
+    #[error(
+        "the commit log of this replica is unrelated to the one that {0} has now, so the replica keeps it and gets no \
+         role. To keep the group's log, touch give-way in this replica's storePathRootDir and restart it. To keep \
+         this one, stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
+    )]
+    UnrelatedLog(String),
     /// The values are the limit and what it counts.
     #[error("the Controller has reached its limit of {0} {1}: remove unused replicas with mqadmin cleanBrokerMetadata")]
     LimitReached(usize, &'static str),
@@ -104,6 +119,13 @@ pub(super) enum Error {
     NoMaster,
     #[error("no master was elected: a master must be alive and in the SyncStateSet, see mqadmin getSyncStateSet")]
     NotElected,
+    #[error(
+        "the master keeps its role, because replica {from} cannot reach replica {to} at its address; check the name \
+         resolution and the firewall, and try again"
+    )]
+    Unreachable { from: i64, to: i64 },
+    #[error("the master keeps its role, because replica {0} may lack messages; try again when it has caught up")]
+    InDoubt(i64),
     /// `mqadmin cleanBrokerMetadata` removed no replica, for this reason.
     #[error("nothing was cleaned: {0}")]
     NotCleaned(String),
@@ -121,7 +143,9 @@ impl Error {
             Error::NotLeader(_) | Error::NoLeader => response::CONTROLLER_NOT_LEADER,
             Error::UnknownBrokerName(_) => response::CONTROLLER_BROKER_METADATA_NOT_EXIST,
             Error::Unregistered(_) => response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED,
-            Error::IdTaken(_) => response::CONTROLLER_BROKER_ID_INVALID,
+            Error::IdTaken(_) | Error::IdInUse { .. } | Error::DuplicateId { .. } | Error::UnrelatedLog(_) => {
+                response::CONTROLLER_BROKER_ID_INVALID
+            }
             Error::NotMaster(_) => response::CONTROLLER_INVALID_MASTER,
             Error::FencedMasterEpoch(_) => response::CONTROLLER_FENCED_MASTER_EPOCH,
             Error::FencedSyncStateSet(_) => response::CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH,
@@ -129,9 +153,15 @@ impl Error {
             Error::NotAlive(_) => response::CONTROLLER_BROKER_NOT_ALIVE,
             Error::SyncStateSetNotAltered(_) => response::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED,
             Error::NoMaster => response::CONTROLLER_MASTER_NOT_AVAILABLE,
-            Error::NotElected => response::CONTROLLER_ELECT_MASTER_FAILED,
+            Error::NotElected | Error::Unreachable { .. } | Error::InDoubt(_) => {
+                response::CONTROLLER_ELECT_MASTER_FAILED
+            }
             Error::NotCleaned(_) => response::CONTROLLER_INVALID_CLEAN_BROKER_METADATA,
         };
-        Command { code, remark: Some(self.to_string()), ..Command::default() }
+        let mut response = Command { code, remark: Some(self.to_string()), ..Command::default() };
+        if let Error::DuplicateId { id, .. } = self {
+            DuplicateId { id: BrokerId(*id) }.encode(&mut response.ext);
+        }
+        response
     }
 }

@@ -12,11 +12,15 @@ use super::error::Error;
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::MasterInfo;
+use crate::protocol::headers::incarnation::ConfirmedEnd;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json::to_java;
 
 /// Maximum number of replicas per broker name, including decommissioned ones that were never removed.
 pub(super) const REPLICAS_MAX: usize = 256;
+
+/// Valid replica ids. Id 0 is reserved, because clients use it for whichever replica is master.
+pub(super) const REPLICA_IDS: std::ops::RangeInclusive<i64> = 1..=i32::MAX as i64;
 
 /// Maximum length in bytes of a name, an address or a check code (`registerCheckCode`).
 const TEXT_BYTES_MAX: usize = 300;
@@ -28,6 +32,9 @@ pub(super) const LEASE_MILLIS_MAX: i64 = 10_000;
 pub(super) type Groups = BTreeMap<String, Group>;
 
 /// The replicas that share one broker name.
+///
+/// A 0.1.0 Controller drops the optional fields of a group and its replicas when it leads. The next leader then learns
+/// them again from the heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) name: String,
@@ -41,15 +48,61 @@ pub(super) struct Group {
     pub(super) in_sync: Vec<i64>,
     /// The epoch of the SyncStateSet, which increases with each change of the set and with each election of a master.
     pub(super) in_sync_epoch: i32,
+    /// Whether `in_sync` is known to be outdated, so that any replica may have the newest data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_in_sync_unknown: bool,
+    /// The lowest epoch that the next election may assign. While it is set, the master must hand over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) next_epoch_min: Option<i32>,
+    /// The random number that identifies the group's commit log since its first message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) log_origin: Option<i64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Replica {
     pub(super) id: i64,
     pub(super) address: String,
     /// The check code (`registerCheckCode`) that the replica sent when it applied for its id. It distinguishes a retry
     /// by the same broker from another broker's application for that id.
     pub(super) check_code: String,
+    /// The only process that may act as this replica. `None` for a Java broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) incarnation: Option<Incarnation>,
+    /// The end of the data that this replica is known to have had as a member of the SyncStateSet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) confirmed: Option<LogPosition>,
+    /// Set while the replica is in doubt: it may lack acknowledged data until it has caught up with the master of this
+    /// epoch or a later one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) must_sync_in_epoch: Option<i32>,
+}
+
+/// One run of an mqcontainer broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Incarnation {
+    /// The random id of the run.
+    pub(super) life: i64,
+    /// Whether the broker records its starts in its store, which 0.1.0 does not.
+    pub(super) records_starts: bool,
+    /// The last epoch in the broker's commit log when the run was admitted.
+    pub(super) first_log_epoch: i32,
+    /// Whether the broker has reported its shutdown, or its process has certainly ended.
+    pub(super) has_ended: bool,
+}
+
+/// The end of a range of a commit log. A later epoch is greater than any offset of an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct LogPosition {
+    /// The epoch in which the last byte was written.
+    pub(super) epoch: i32,
+    pub(super) offset: i64,
+}
+
+impl From<ConfirmedEnd> for LogPosition {
+    fn from(end: ConfirmedEnd) -> LogPosition {
+        LogPosition { epoch: end.epoch, offset: end.offset.0 }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +119,26 @@ pub(super) struct Master {
 impl Group {
     pub(super) fn replica(&self, id: i64) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.id == id)
+    }
+
+    pub(super) fn replica_mut(&mut self, id: i64) -> Option<&mut Replica> {
+        self.replicas.iter_mut().find(|replica| replica.id == id)
+    }
+
+    /// Returns whether the Controllers suspect that this replica lacks data that it has acknowledged.
+    pub(super) fn is_in_doubt(&self, id: i64) -> bool {
+        self.replica(id).is_some_and(|replica| replica.must_sync_in_epoch.is_some())
+    }
+
+    /// Records that all members of the SyncStateSet have the log up to `end`. Returns whether that was new.
+    pub(super) fn record_confirmed(&mut self, end: Option<LogPosition>) -> bool {
+        let mut has_changed = false;
+        for replica in &mut self.replicas {
+            if replica.confirmed < end && self.in_sync.contains(&replica.id) {
+                (replica.confirmed, has_changed) = (end, true);
+            }
+        }
+        has_changed
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = i64> {

@@ -99,10 +99,11 @@ fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
                 id: event.new_broker_id,
                 address: event.broker_address,
                 check_code: event.register_check_code,
+                ..Replica::default()
             });
         }
         UPDATE_BROKER_ADDRESS => {
-            if let Some(replica) = group.replicas.iter_mut().find(|replica| replica.id == event.broker_id) {
+            if let Some(replica) = group.replica_mut(event.broker_id) {
                 replica.address = event.broker_address;
             }
         }

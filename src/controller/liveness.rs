@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use super::error::Error;
-use super::groups::{Groups, REPLICAS_MAX, validated_text};
+use super::groups::{Group, Groups, LEASE_MILLIS_MAX, LogPosition, REPLICAS_MAX, validated_text};
 use super::machine::ProbeId;
 use super::status::ElectionCounts;
 use crate::protocol::command::Command;
+use crate::protocol::headers::incarnation::{ConfirmedEnd, IncarnationReport, KnownAssignment};
 use crate::protocol::headers::lease::ReplicaReport;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -38,20 +39,70 @@ pub(super) enum ConnectionState {
 #[derive(Clone, Debug)]
 pub(super) struct Heartbeat {
     pub(super) received_at: Moment,
+    /// When the first heartbeat of the same incarnation arrived.
+    pub(super) first_received_at: Moment,
     pub(super) timeout_millis: i64,
     pub(super) address: String,
     pub(super) connection_state: ConnectionState,
     /// Epoch and end offset of the replica's commit log.
-    pub(super) log_end: (i32, PhysicalOffset),
+    pub(super) log_end: LogPosition,
     /// Election priority. A smaller value is preferred.
     pub(super) priority: i32,
     /// Extra state that mqcontainer replicas report. `None` for a Java broker.
     pub(super) report: Option<ReplicaReport>,
+    /// `None` for a Java broker and for mqcontainer 0.1.0, like the two fields that follow.
+    pub(super) incarnation_report: Option<IncarnationReport>,
+    pub(super) known_assignment: Option<KnownAssignment>,
+    /// The end of the data that the whole SyncStateSet had when this replica was last its master.
+    pub(super) confirmed: Option<LogPosition>,
 }
 
 impl Heartbeat {
     pub(super) fn expires_at(&self) -> Moment {
         self.received_at.plus(self.timeout_millis)
+    }
+
+    /// Returns the longest lease that the sender may get as master.
+    pub(super) fn lease_millis(&self) -> i64 {
+        self.timeout_millis.min(LEASE_MILLIS_MAX)
+    }
+
+    fn is_live(&self, now: Moment) -> bool {
+        now < self.expires_at() && !self.has_ended()
+    }
+
+    /// Returns whether the sender is alive and its connection is open.
+    pub(super) fn is_connected(&self, now: Moment) -> bool {
+        self.is_live(now) && matches!(self.connection_state, ConnectionState::Open(_))
+    }
+
+    /// Returns whether the sender has reported its shutdown, or its process has certainly ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.connection_state == ConnectionState::ProcessEnded || self.report_satisfies(|report| report.stopping)
+    }
+
+    /// Returns whether the sender should not be master, because its disk is full or hangs.
+    pub(super) fn is_unfit(&self) -> bool {
+        self.report_satisfies(|report| report.unfit)
+    }
+
+    /// Returns whether the sender has neither been master nor caught up with one since its start.
+    pub(super) fn has_never_synced(&self) -> bool {
+        self.incarnation_report.as_ref().is_some_and(|report| report.synced_epoch == 0)
+    }
+
+    /// Returns whether the sender's last ping reached the incarnation `life`, or the sender does not ping.
+    pub(super) fn may_have_reached(&self, life: i64) -> bool {
+        self.incarnation_report.as_ref().is_none_or(|report| report.reached.contains(&life))
+    }
+
+    pub(super) fn log_origin(&self) -> Option<i64> {
+        self.incarnation_report.as_ref()?.log_origin
+    }
+
+    /// Returns whether the sender's commit log is known to be unrelated to the log with this origin.
+    pub(super) fn has_other_origin(&self, origin: Option<i64>) -> bool {
+        self.log_origin().zip(origin).is_some_and(|(own, other)| own != other)
     }
 
     /// Returns the id of the broker's current run, which the report calls `life`.
@@ -71,6 +122,8 @@ impl Heartbeat {
 pub(super) struct GroupLiveness {
     /// The last heartbeat of each replica, keyed by replica id.
     pub(super) heartbeats: BTreeMap<i64, Heartbeat>,
+    /// The last heartbeat of a process that claims the id of another one and is not admitted yet (`admission.rs`).
+    pub(super) newcomers: BTreeMap<i64, Heartbeat>,
     /// Counts of the elections that this Controller has run for the group.
     pub(super) elections: ElectionCounts,
     pub(super) master_state: MasterState,
@@ -101,11 +154,13 @@ pub(super) struct MasterState {
 impl GroupLiveness {
     /// Returns the last heartbeat of a replica, or `None` if the replica is not alive.
     pub(super) fn live_heartbeat(&self, id: i64, now: Moment) -> Option<&Heartbeat> {
-        let heartbeat = self.heartbeats.get(&id)?;
-        (now < heartbeat.expires_at()
-            && heartbeat.connection_state != ConnectionState::ProcessEnded
-            && !heartbeat.report_satisfies(|report| report.stopping))
-        .then_some(heartbeat)
+        self.heartbeats.get(&id).filter(|heartbeat| heartbeat.is_live(now))
+    }
+
+    /// Returns the end of the data that the whole SyncStateSet has, according to the master's last heartbeat.
+    pub(super) fn confirmed_by_master(&self, group: &Group) -> Option<LogPosition> {
+        let master = group.master?;
+        self.heartbeats.get(&master.id).filter(|heartbeat| heartbeat.incarnation() == master.incarnation)?.confirmed
     }
 }
 
@@ -127,26 +182,48 @@ impl Liveness {
         connection: u64,
         command: &Command,
         default_timeout_millis: i64,
+        groups: &Groups,
     ) -> Result<String, Error> {
         let header = BrokerHeartbeatRequest::decode(&command.ext)?;
         let id = header.broker_id.ok_or_else(|| Error::Invalid("a heartbeat without brokerId".to_owned()))?.0;
         let name = validated_text("brokerName", header.broker_name)?;
-        let heartbeat = Heartbeat {
+        let mut heartbeat = Heartbeat {
             received_at: now,
+            first_received_at: now,
             timeout_millis: header
                 .heartbeat_timeout_millis
                 .unwrap_or(default_timeout_millis)
                 .clamp(1, TIMEOUT_MILLIS_MAX),
             address: validated_text("brokerAddr", header.broker_address)?,
             connection_state: ConnectionState::Open(connection),
-            log_end: (header.epoch.unwrap_or(0).max(0), header.max_offset.unwrap_or_default()),
+            log_end: LogPosition {
+                epoch: header.epoch.unwrap_or(0).max(0),
+                offset: header.max_offset.unwrap_or_default().0,
+            },
             priority: header.election_priority.unwrap_or(i32::MAX),
             report: ReplicaReport::decode(&command.ext).ok(),
+            incarnation_report: IncarnationReport::decode(&command.ext).ok(),
+            known_assignment: KnownAssignment::decode(&command.ext).ok(),
+            confirmed: ConfirmedEnd::decode(&command.ext).ok().map(LogPosition::from),
         };
         if self.groups.len() >= BROKER_NAMES_MAX && !self.groups.contains_key(&name) {
             return Err(Error::LimitReached(BROKER_NAMES_MAX, "broker names"));
         }
-        let heartbeats = &mut self.groups.entry(name.clone()).or_default().heartbeats;
+        let group = groups.get(&name);
+        if heartbeat.has_other_origin(group.and_then(|group| group.log_origin)) {
+            return Ok(name);
+        }
+        let liveness = self.groups.entry(name.clone()).or_default();
+        let holder = group.and_then(|group| group.replica(id)?.incarnation);
+        let heartbeats = if holder.zip(heartbeat.incarnation()).is_some_and(|(holder, life)| holder.life != life) {
+            &mut liveness.newcomers
+        } else {
+            // On a follower, the sender was a newcomer until the entry with its admission arrived.
+            if liveness.newcomers.get(&id).is_some_and(|newcomer| newcomer.incarnation() == heartbeat.incarnation()) {
+                liveness.newcomers.remove(&id);
+            }
+            &mut liveness.heartbeats
+        };
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
             return Err(Error::LimitReached(REPLICAS_MAX, "replicas of one broker"));
         }
@@ -160,6 +237,9 @@ impl Liveness {
             })
         };
         if !heartbeats.get(&id).is_some_and(is_newer_than_received) {
+            if let Some(stored) = heartbeats.get(&id).filter(|stored| stored.incarnation() == heartbeat.incarnation()) {
+                heartbeat.first_received_at = stored.first_received_at;
+            }
             heartbeats.insert(id, heartbeat);
         }
         Ok(name)
@@ -169,7 +249,8 @@ impl Liveness {
     pub(super) fn change_connection_state(&mut self, from: ConnectionState, to: ConnectionState) -> Vec<String> {
         let mut names = Vec::new();
         for (name, liveness) in &mut self.groups {
-            for heartbeat in liveness.heartbeats.values_mut().filter(|heartbeat| heartbeat.connection_state == from) {
+            let heartbeats = liveness.heartbeats.values_mut().chain(liveness.newcomers.values_mut());
+            for heartbeat in heartbeats.filter(|heartbeat| heartbeat.connection_state == from) {
                 heartbeat.connection_state = to;
                 names.push(name.clone());
             }
@@ -200,6 +281,7 @@ impl Liveness {
             liveness.heartbeats.retain(|id, heartbeat| {
                 now < heartbeat.expires_at() || group.is_some_and(|group| group.replica(*id).is_some())
             });
+            liveness.newcomers.retain(|_, newcomer| newcomer.is_connected(now));
             group.is_some() || !liveness.heartbeats.is_empty()
         });
     }

@@ -31,8 +31,14 @@ use crate::raft::Event;
 const WAITING_RESPONSES_MAX: usize = 4_096;
 
 /// The size of a log entry (a snapshot of all broker groups) at which the Controller lets no further replicas register.
-/// It corresponds to about 10,000 groups of three.
-pub(super) const ENTRY_BYTES_MAX: usize = 4 << 20;
+/// It corresponds to about 9,000 groups of three.
+pub(super) const ENTRY_BYTES_MAX: usize = 8 << 20;
+
+/// The minimum time between two log entries that only record new confirmed offsets.
+const CONFIRMED_SAVE_INTERVAL_MILLIS_MIN: i64 = 500;
+
+/// The rate at which such entries are written, at most. A large state is therefore saved less often.
+const CONFIRMED_SAVE_BYTES_PER_MILLI_MAX: usize = 1_024;
 
 /// If two turns of the leader are further apart than this, its process has stalled, because a leader normally runs five
 /// turns a second. The leader cannot receive heartbeats during a stall, so their absence does not show that a master
@@ -115,6 +121,15 @@ pub enum Output<R> {
     },
 }
 
+/// The part of a group's state whose changes trigger a notification of its replicas.
+#[derive(PartialEq, Eq)]
+struct RoleState {
+    master_epoch: i32,
+    is_handing_over: bool,
+    /// The admitted incarnations. The other replicas must ping a new one before it can take over.
+    lives: Vec<i64>,
+}
+
 /// The state machine of one Controller.
 #[derive(Debug)]
 pub struct Machine<R> {
@@ -145,6 +160,8 @@ pub struct Machine<R> {
     next_scan_at: Moment,
     /// Whether a scan of all groups is due. The scan waits until this Controller is certain that it is the leader.
     is_scan_pending: bool,
+    /// When the masters' confirmed offsets may next be copied into the replicated state.
+    next_confirmed_save_at: Moment,
 }
 
 impl<R> Machine<R> {
@@ -169,6 +186,7 @@ impl<R> Machine<R> {
             stall_free_since: now,
             next_scan_at: now,
             is_scan_pending: false,
+            next_confirmed_save_at: now,
         })
     }
 
@@ -294,7 +312,13 @@ impl<R> Machine<R> {
             }
             request::BROKER_HEARTBEAT => {
                 let timeout = millis(self.config.heartbeat_timeout);
-                self.dirty_groups.push(self.liveness.record(self.now, connection, command, timeout)?);
+                self.dirty_groups.push(self.liveness.record(
+                    self.now,
+                    connection,
+                    command,
+                    timeout,
+                    &self.log.groups,
+                )?);
                 // Only mqcontainer brokers add a `ReplicaReport` to a heartbeat. They expect their role and lease in
                 // the response, so the leader must handle their heartbeats.
                 if ReplicaReport::decode(&command.ext).is_ok() {
@@ -391,6 +415,7 @@ impl<R> Machine<R> {
             now: self.now,
             majority_acked_at: self.log.majority_acked_at()?,
             inherited_lease_start: self.log.inherited_lease_start().max(self.stall_free_since),
+            running_since: self.stall_free_since,
             first_heartbeat_deadline: self.stall_free_since.plus(millis(self.config.heartbeat_timeout)),
             // `enableElectUncleanMaster`: whether a replica outside the SyncStateSet may be elected.
             allows_unclean_election: self.config.elects_unclean,
@@ -420,8 +445,23 @@ impl<R> Machine<R> {
         for (command, reply) in heartbeats {
             self.serve_as_leader(context, command, reply);
         }
+        self.record_confirmed_offsets_if_due();
         if std::mem::take(&mut self.has_changes) {
             self.log.append();
+        }
+    }
+
+    /// Copies the masters' confirmed offsets into the replicated state, so that a replica with a shorter log is noticed
+    /// even after all Controllers have restarted. No lease waits for this change, and a slow disk only delays it.
+    fn record_confirmed_offsets_if_due(&mut self) {
+        if self.now < self.next_confirmed_save_at || self.log.member().raft().committed() < self.log.end() {
+            return;
+        }
+        let write_millis = i64::try_from(self.log.newest_entry_size() / CONFIRMED_SAVE_BYTES_PER_MILLI_MAX);
+        self.next_confirmed_save_at = self.now.plus(write_millis.unwrap_or(0).max(CONFIRMED_SAVE_INTERVAL_MILLIS_MIN));
+        for (name, group) in &mut self.log.groups {
+            let confirmed = self.liveness.groups.get(name).and_then(|liveness| liveness.confirmed_by_master(group));
+            self.has_changes |= group.record_confirmed(confirmed);
         }
     }
 
@@ -475,11 +515,14 @@ impl<R> Machine<R> {
         result
     }
 
-    /// Returns the state whose changes trigger a notification: the master epoch, and whether the master must hand over.
-    fn role_state(&self, name: &str) -> (i32, bool) {
-        let is_handing_over =
-            self.liveness.groups.get(name).is_some_and(|liveness| liveness.master_state.is_handing_over);
-        (self.log.groups.get(name).map_or(0, |group| group.master_epoch), is_handing_over)
+    fn role_state(&self, name: &str) -> Option<RoleState> {
+        let group = self.log.groups.get(name)?;
+        let liveness = self.liveness.groups.get(name);
+        Some(RoleState {
+            master_epoch: group.master_epoch,
+            is_handing_over: liveness.is_some_and(|liveness| liveness.master_state.is_handing_over),
+            lives: group.replicas.iter().filter_map(|replica| Some(replica.incarnation?.life)).collect(),
+        })
     }
 
     /// Notifies the live replicas of a role change. Java brokers take their role from the notification; mqcontainer

@@ -11,20 +11,26 @@
 //! disconnected process has ended. A lease is a period, renewed by heartbeat responses, during which an mqcontainer
 //! master may accept writes.
 //!
-//! The replicated state is a few hundred bytes per broker name and changes only when a broker comes or goes. Each log
-//! entry is therefore a snapshot of the whole state, and only the newest entry is kept. The state file does not grow
-//! over time, nothing needs replaying, and a follower always catches up by receiving the newest entry.
+//! The replicated state is less than a kilobyte per broker name. It changes when a broker comes or goes, and at most
+//! twice a second to record the confirmed offsets. Each log entry is therefore a snapshot of the whole state, and only
+//! the newest entry is kept. The state file does not grow over time, nothing needs replaying, and a follower always
+//! catches up by receiving the newest entry.
+//!
+//! Before each election decision, `admission` checks which process acts as each replica and whether its store was
+//! restored, and `outdated_state` checks whether the Controllers themselves were. `candidates` then picks the master.
 //!
 //! Invariants:
 //! - A change becomes visible only after a majority has it on disk.
 //! - A Controller makes decisions only while it is certain that it is the only Raft leader.
-//! - A master epoch has one master.
+//! - A master epoch has one master, and a replica id belongs to one mqcontainer process at a time.
 //! - A master with a lease is replaced only when the lease has expired, the master has reported that it will never
 //!   write in its epoch again, or its process has certainly ended.
 //!
 //! All modules are pure except `service`, `outbound`, `storage` and `java_log`. The Controller must not depend on
 //! broker internals or stores.
 
+mod admission;
+mod candidates;
 mod election;
 mod error;
 mod groups;
@@ -33,6 +39,7 @@ mod liveness;
 mod log;
 mod machine;
 mod outbound;
+mod outdated_state;
 mod peer;
 mod peer_access;
 mod requests;

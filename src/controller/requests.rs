@@ -7,7 +7,7 @@
 
 use super::election::{Election, ElectionContext};
 use super::error::Error;
-use super::groups::{Group, Groups, REPLICAS_MAX, Replica, validated_text};
+use super::groups::{Group, Groups, LogPosition, REPLICA_IDS, REPLICAS_MAX, Replica, validated_text};
 use super::liveness::Liveness;
 use super::machine::ENTRY_BYTES_MAX;
 use crate::protocol::body::controller::{
@@ -20,13 +20,11 @@ use crate::protocol::headers::controller::{
     AlterSyncStateSetRequest, AlterSyncStateSetResponse, ApplyBrokerIdRequest, CleanBrokerDataRequest,
     ElectMasterRequest, GroupName, NextBrokerIdResponse, RegisterReplicaRequest, ReplicaInfoRequest,
 };
+use crate::protocol::headers::incarnation::{ConfirmedEnd, IncarnationReport};
 use crate::protocol::headers::lease::{FencingFlag, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json::{from_request, to_java};
-
-/// Valid replica ids. Id 0 is reserved, because clients use it for whichever replica is master.
-const REPLICA_IDS: std::ops::RangeInclusive<i64> = 1..=i32::MAX as i64;
 
 /// The state on which the leader handles a request. A request changes only the group named by its `brokerName`.
 pub(super) struct LeaderHandler<'a> {
@@ -45,15 +43,14 @@ impl LeaderHandler<'_> {
         let ext = &command.ext;
         let response = match command.code {
             request::CONTROLLER_ELECT_MASTER => return self.elect(&ElectMasterRequest::decode(ext)?),
-            request::BROKER_HEARTBEAT => {
-                self.renew_lease(&BrokerHeartbeatRequest::decode(ext)?, &ReplicaReport::decode(ext)?)
-            }
+            request::BROKER_HEARTBEAT => self.renew_lease(command),
             request::CONTROLLER_ALTER_SYNC_STATE_SET => {
                 let header = AlterSyncStateSetRequest::decode(ext)?;
                 let set = from_request(&command.body.to_bytes())?;
                 // A native master always sets the `fences` header field, and a Java master never does.
                 let is_native = FencingFlag::decode(ext)?.fences;
-                self.alter_sync_state_set(&header, set, is_native)
+                let confirmed = ConfirmedEnd::decode(ext).ok().map(LogPosition::from);
+                self.alter_sync_state_set(&header, set, is_native, confirmed)
             }
             request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_broker_id_response(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
@@ -91,14 +88,15 @@ impl LeaderHandler<'_> {
         })
     }
 
-    fn renew_lease(&mut self, header: &BrokerHeartbeatRequest<'_>, report: &ReplicaReport) -> Result<Command, Error> {
-        let mut election = self.election(header.broker_name)?;
+    fn renew_lease(&mut self, heartbeat: &Command) -> Result<Command, Error> {
+        let header = BrokerHeartbeatRequest::decode(&heartbeat.ext)?;
         // The incarnation identifies one run of the broker, so it changes when the broker restarts.
-        let incarnation = report.life;
-        match header.broker_id.filter(|id| election.group.replica(id.0).is_some()) {
-            Some(id) => Ok(election.renew_lease_and_respond(id.0, incarnation)),
-            None => Err(Error::Unregistered(header.broker_name.to_owned())),
-        }
+        let incarnation = ReplicaReport::decode(&heartbeat.ext)?.life;
+        let report = IncarnationReport::decode(&heartbeat.ext).ok();
+        let mut election = self.election(header.broker_name)?;
+        let id = header.broker_id.unwrap_or_default().0;
+        election.check_admitted(id, incarnation, report.as_ref())?;
+        Ok(election.renew_lease_and_respond(id, incarnation))
     }
 
     fn next_broker_id_response(&self, name: &GroupName<'_>) -> Command {
@@ -135,7 +133,8 @@ impl LeaderHandler<'_> {
         }
         // A check code begins with the broker's address, followed by a semicolon.
         let address = check_code.split(';').next().unwrap_or_default().to_owned();
-        let replica = Replica { id, address, check_code: validated_text("registerCheckCode", check_code)? };
+        let check_code = validated_text("registerCheckCode", check_code)?;
+        let replica = Replica { id, address, check_code, ..Replica::default() };
         let (name, cluster) =
             (validated_text("brokerName", broker_name)?, validated_text("clusterName", cluster_name)?);
         let group = self.groups.entry(name.clone()).or_insert(Group { name, cluster, ..Group::default() });
@@ -146,9 +145,12 @@ impl LeaderHandler<'_> {
     fn register(&mut self, request: &RegisterReplicaRequest<'_>) -> Result<Command, Error> {
         let RegisterReplicaRequest { cluster_name, broker_name, broker_id, broker_address } = *request;
         let Election { group, liveness, context } = self.election(broker_name)?;
-        let replica = group.replicas.iter_mut().find(|replica| replica.id == broker_id.0);
-        let replica = replica.ok_or_else(|| Error::Unregistered(broker_name.to_owned()))?;
-        replica.address = validated_text("brokerAddress", broker_address)?;
+        let replica = group.replica_mut(broker_id.0).ok_or_else(|| Error::Unregistered(broker_name.to_owned()))?;
+        let address = validated_text("brokerAddress", broker_address)?;
+        // The sender may be a copy of a running replica. Its address then counts only once it is admitted.
+        if replica.incarnation.is_none() {
+            replica.address = address;
+        }
         let has_live_master =
             group.master_id().is_some_and(|master| liveness.live_heartbeat(master, context.now).is_some());
         let mut response = if has_live_master { group.master_response() } else { group.sync_state_set_response() };
@@ -158,12 +160,13 @@ impl LeaderHandler<'_> {
 
     /// Changes the SyncStateSet. A native master may keep offline members in the set. It may also propose the unchanged
     /// set: that still advances the set's epoch, and so invalidates (fences) the master's earlier requests that are
-    /// still in flight.
+    /// still in flight. `confirmed` is the end of the data that all members have, including those that leave.
     fn alter_sync_state_set(
         &mut self,
         request: &AlterSyncStateSetRequest<'_>,
         set: SyncStateSet,
         is_native: bool,
+        confirmed: Option<LogPosition>,
     ) -> Result<Command, Error> {
         let election = self.election(request.broker_name);
         let Election { group, liveness, context } =
@@ -191,6 +194,7 @@ impl LeaderHandler<'_> {
             return Err(Error::SyncStateSetNotAltered("the master must be in it"));
         }
         tracing::info!(broker = group.name, from = ?group.in_sync, to = ?ids, "SyncStateSet altered");
+        group.record_confirmed(confirmed);
         group.set_in_sync(ids);
         let mut response = group.sync_state_set_response();
         AlterSyncStateSetResponse { sync_state_set_epoch: group.in_sync_epoch }.encode(&mut response.ext);
@@ -201,6 +205,7 @@ impl LeaderHandler<'_> {
     /// for the current master to hand over.
     fn elect(&mut self, request: &ElectMasterRequest<'_>) -> Result<Option<Command>, Error> {
         let mut election = self.election(request.broker_name)?;
+        election.review_replicas();
         // `id` is the replica that asks for the election or, with `designate`, the one that an operator has chosen.
         let (id, epoch_before) = (request.broker_id.map(|id| id.0).filter(|id| *id >= 0), election.group.master_epoch);
         if let Some(id) = id {

@@ -426,11 +426,10 @@ pub fn open(
         replay_metadata(&mut core.metadata, &mut core.consumer_state, &core.ha, &core.context, now.wall)
             .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
-        let may_have_lost_log =
-            boot_marker.may_have_lost_power || store.has_lost_committed_data() || store.written().0 == 0;
-        let restored_identity = controller_mode::load_identity(&**disk, (config, mode), may_have_lost_log)?;
+        let may_have_lost_log = boot_marker.may_have_lost_power || store.has_lost_committed_data();
+        let saved = controller_mode::load_state(&**disk, (config, mode), may_have_lost_log, store.written(), seed)?;
         boot_marker.save(&**disk)?;
-        core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), restored_identity, now.steady, seed)));
+        core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), saved, now.steady)));
     }
     Ok((store, core))
 }

@@ -5,6 +5,8 @@
 //! which consumers may read the log. A revision is a metadata table's change count. A handover is the planned transfer
 //! of the master role to a slave.
 
+use std::sync::Arc;
+
 use smallvec::SmallVec;
 
 use super::replica::BrokerState;
@@ -21,6 +23,7 @@ use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::config::Role;
 use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
+use crate::protocol::headers::incarnation::PingResponse;
 use crate::protocol::headers::lease::ReplicaExchangeFields;
 use crate::protocol::ids::{Now, PhysicalOffset};
 use crate::protocol::raft::Term;
@@ -109,14 +112,11 @@ impl Core {
             self.ha.is_handing_over() && self.responses.slave_sync.is_synced(now, ALL_IN_SYNC_STATE_SET, revisions);
         let (view, log) = (&self.context.view, &self.ha.log);
         let log_ends = LogEnds { written: view.log_range().1, flushed: view.flushed() };
+        let epochs = Arc::clone(log.epoch_log.epochs());
         let broker_state = BrokerState {
             log_ends,
             durable_offset: self.context.durable_offset(),
-            // `last_written_epoch` is the epoch of the last byte in the log. `newest_epoch` may have no bytes yet.
-            last_written_epoch: Term(
-                log.epoch_log.epochs().newest_before(log_ends.written).map_or(0, |epoch| epoch.number),
-            ),
-            newest_epoch: self.ha.newest_epoch(),
+            epochs: epochs.list(),
             epochs_saved: log.epoch_log.is_saved(),
             has_disk_space: view.has_disk_space(),
             is_linked_to_master: self.ha.is_following(),
@@ -173,6 +173,10 @@ impl Core {
     ) {
         match result {
             Ok(()) => self.with_replica(actions, |replica, effects| replica.on_file_saved(file, effects)),
+            // The replica requests this write again after its next start.
+            Err(reason) if file == ReplicaFile::History => {
+                tracing::warn!(broker = %self.context.identity, reason, "cannot save the origin of the commit log");
+            }
             Err(reason) => actions.push(Action::Fail { reason }),
         }
     }
@@ -284,11 +288,9 @@ pub(in crate::broker) fn handle_replica_exchange(
     request: &Command,
     response: &mut Command,
 ) {
-    let (Some(replica), Ok(exchange_fields)) =
-        (&mut ha.controller_replica, ReplicaExchangeFields::decode(&request.ext))
-    else {
-        return;
-    };
+    let Some(replica) = &mut ha.controller_replica else { return };
+    PingResponse { life: replica.incarnation() }.encode(&mut response.ext);
+    let Ok(exchange_fields) = ReplicaExchangeFields::decode(&request.ext) else { return };
     replica.on_peer_exchange(&exchange_fields).encode(&mut response.ext);
     // A master sets `promise` to ask its peer not to become master for a short time. A request without `promise`
     // comes from a slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on,

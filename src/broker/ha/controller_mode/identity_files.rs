@@ -1,12 +1,18 @@
 //! The state files of a replica (a broker in Controller mode): two hold its broker id, as in Java (`BrokerMetadata`,
-//! `TempBrokerMetadata`), and a third marks that its commit log may have lost acknowledged messages.
+//! `TempBrokerMetadata`). A third marks that its commit log may have lost acknowledged messages, and a fourth lets the
+//! Controller recognize a store that was restored or copied.
 
 use std::path::{Path, PathBuf};
 
 use crate::broker::ha::state_error::StateFileError;
 use crate::config::{Broker, ControllerMode};
 use crate::env::Disk;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::protocol::headers::FieldValue;
+use crate::protocol::headers::incarnation::IdList;
+use crate::protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset};
+
+/// How many starts a store remembers. After more starts in a row that reach no Controller, the store looks restored.
+const STARTS_MAX: usize = 8;
 
 /// A file in which a replica saves its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +25,8 @@ pub enum ReplicaFile {
     /// `inDoubt`, which is created at startup if acknowledged messages may have been lost, and removed once the replica
     /// has caught up with a master or has become the master.
     LogLossMarker,
+    /// `replicaHistory`, which lists the last starts on this store and names the origin of its commit log.
+    History,
 }
 
 impl ReplicaFile {
@@ -30,6 +38,7 @@ impl ReplicaFile {
             ReplicaFile::Identity => {}
             ReplicaFile::TempIdentity => identity.as_mut_os_string().push("-temp"),
             ReplicaFile::LogLossMarker => return root.join("inDoubt"),
+            ReplicaFile::History => return root.join("replicaHistory"),
         }
         identity
     }
@@ -65,23 +74,67 @@ impl Identity {
     }
 }
 
-/// Returns the saved identity, if any, and whether the log loss marker exists. Blocks on disk I/O.
+/// What a store records about its past.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct History {
+    /// The random ids of the last incarnations (runs of the broker) that opened the store, oldest first. A backup lacks
+    /// those that started after it was taken. Unlike a counter, the list never catches up through further restarts.
+    pub lives: IdList,
+    /// The number by which the Controllers identify the group's commit log.
+    pub log_origin: Option<i64>,
+}
+
+impl History {
+    pub fn to_file_content(&self) -> String {
+        let origin = self.log_origin.map(|origin| format!("logOrigin={origin}\n")).unwrap_or_default();
+        format!("starts={}\n{origin}", self.lives)
+    }
+
+    /// Ignores what is malformed, because the Controller then only doubts the store.
+    fn from_file_content(text: &str) -> History {
+        let value = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
+        History {
+            lives: value("starts=").and_then(IdList::read).unwrap_or_default(),
+            log_origin: value("logOrigin=").and_then(|origin| origin.parse().ok()),
+        }
+    }
+
+    fn add_start(&mut self, life: i64) {
+        let forgotten = self.lives.len().saturating_sub(STARTS_MAX - 1);
+        self.lives = self.lives.iter().copied().skip(forgotten).chain([life]).collect();
+    }
+}
+
+/// The state with which a replica starts.
+#[derive(Debug)]
+pub struct SavedState {
+    pub(super) identity: Option<Identity>,
+    /// Whether the log loss marker exists.
+    pub(super) suspects_log_loss: bool,
+    /// The id of the starting incarnation, which `history` already lists.
+    pub(super) incarnation: i64,
+    pub(super) history: History,
+}
+
+/// Loads a replica's files and records this start, which `seed` distinguishes from others. Blocks on disk I/O.
 ///
-/// `may_have_lost_log` means that this startup found signs of lost messages. If it is set and the replica already has
-/// an identity file, the marker is created first, so that the suspicion survives a restart.
+/// `may_have_lost_log` means that this startup found signs of lost messages. If it is set or the log is empty, and the
+/// replica already has an identity file, the marker is created first, so that the suspicion survives a restart.
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or belongs to another broker.
-pub fn load_identity(
+pub fn load_state(
     disk: &dyn Disk,
     (config, mode): (&Broker, &ControllerMode),
     may_have_lost_log: bool,
-) -> Result<(Option<Identity>, bool), StateFileError> {
+    log_end: PhysicalOffset,
+    seed: u64,
+) -> Result<SavedState, StateFileError> {
     let [identity_path, temp_identity_path, log_loss_path] =
         [ReplicaFile::Identity, ReplicaFile::TempIdentity, ReplicaFile::LogLossMarker]
             .map(|file| file.path(&config.store.root, mode));
     let io_error = |path: &Path, reason: String| StateFileError::Io { path: path.to_owned(), reason };
-    if may_have_lost_log && disk.exists(&identity_path) {
+    if (may_have_lost_log || log_end.0 == 0) && disk.exists(&identity_path) {
         tracing::warn!(broker = %config.identity, "this replica may have lost acknowledged messages; its log is compared with those of the other replicas \
              before it can be elected");
         disk.replace(&log_loss_path, b"", None).map_err(|error| io_error(&log_loss_path, error.to_string()))?;
@@ -95,12 +148,37 @@ pub fn load_identity(
             .map_err(|reason| io_error(path, reason))
     };
     let identity = [identity_path, temp_identity_path].iter().find(|path| disk.exists(path)).map(read).transpose()?;
-    Ok((identity, disk.exists(&log_loss_path)))
+    let incarnation = seed.cast_signed();
+    let history = record_start(disk, &ReplicaFile::History.path(&config.store.root, mode), incarnation, log_end);
+    Ok(SavedState { identity, suspects_log_loss: disk.exists(&log_loss_path), incarnation, history })
+}
+
+/// Adds a start to the history file, and returns the new history. A failure does not prevent the start, because a
+/// broker with a full disk must still serve its consumers.
+fn record_start(disk: &dyn Disk, path: &Path, life: i64, log_end: PhysicalOffset) -> History {
+    let mut history = History::from_file_content(&String::from_utf8_lossy(&disk.read(path).unwrap_or_default()));
+    history.add_start(life);
+    // An empty log can continue with any group's messages.
+    history.log_origin.take_if(|_| log_end.0 == 0);
+    if let Err(error) = disk.replace(path, history.to_file_content().as_bytes(), None) {
+        tracing::warn!(path = %path.display(), %error, "cannot record this start; after the next one, the replica must \
+             catch up with a master before it can be elected");
+    }
+    history
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn history_keeps_the_last_starts_and_ignores_malformed_content() {
+        let mut history = History { log_origin: Some(-5), ..History::default() };
+        (1..=10).for_each(|life| history.add_start(life));
+        assert_eq!(history.to_file_content(), "starts=3;4;5;6;7;8;9;10\nlogOrigin=-5\n");
+        assert_eq!(History::from_file_content(&history.to_file_content()), history);
+        assert_eq!(History::from_file_content("starts=1;x\nlogOrigin=\n\0"), History::default());
+    }
 
     #[test]
     fn java_file_format_round_trips_and_foreign_or_invalid_files_are_rejected() {

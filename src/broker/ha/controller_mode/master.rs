@@ -17,6 +17,7 @@ use super::{Effect, ReplicaCall, request};
 use crate::protocol::codes::{request as code, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::AlterSyncStateSetRequest;
+use crate::protocol::headers::incarnation::ConfirmedEnd;
 use crate::protocol::headers::lease::{FencingFlag, ReplicaExchangeFields};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::json;
@@ -166,11 +167,22 @@ impl Master {
             // The `fences` field makes the Controller raise the SyncStateSet's epoch even if the set is unchanged. Any
             // earlier proposal of this master that is still in transit then has a stale epoch and is rejected.
             FencingFlag { fences: true }.encode(&mut command.ext);
+            if let Some(confirmed) = self.confirmed_end(broker_state) {
+                confirmed.encode(&mut command.ext);
+            }
             effects.push(Effect::Call(leader.to_string(), command, ReplicaCall::AlterSyncStateSet(self.term)));
         }
         if self.lease.start_round_if_due(now) {
             self.request_promises(now, effects);
         }
+    }
+
+    /// Returns the end of the data that this master and all slaves in the SyncStateSet have, if there is any.
+    pub fn confirmed_end(&self, broker_state: &BrokerState<'_>) -> Option<ConfirmedEnd> {
+        let offset = self.sync_state.confirm_offset().min(broker_state.durable_offset);
+        // The slaves may lack the marker of this epoch, so look up the epoch of the last confirmed byte.
+        let epoch = broker_state.epochs.iter().rev().find(|epoch| epoch.start < offset)?;
+        Some(ConfirmedEnd { epoch: epoch.number, offset })
     }
 
     fn request_promises(&mut self, now: Moment, effects: &mut Vec<Effect>) {

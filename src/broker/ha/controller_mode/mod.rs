@@ -4,6 +4,7 @@
 //! - `session.rs` obtains an id from the Controllers, sends heartbeats, and turns the responses into an `Assignment`:
 //!   the group's master, SyncStateSet and lease.
 //! - `replica/` chooses the role from the assignment, and returns each operation that it needs as an `Effect`.
+//! - `reachability.rs` pings the other replicas, so that the Controller knows which of them could take over.
 //! - `handler.rs` applies the effects to the broker's role, log and pending responses.
 //! - On a master, `lease.rs` decides whether it may write. `sync_state_set.rs` decides which replicas must have a
 //!   message before it is confirmed, that is, visible to consumers.
@@ -23,8 +24,8 @@
 //!   epoch.
 //! - A master writes only while no other replica can become master: either it holds a lease from the Controller, or
 //!   every electable replica has given it a short-lived promise not to become master.
-//! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or tells
-//!   the Controller that it may have lost part of its log.
+//! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or its
+//!   heartbeats show the Controller that it may have lost part of its log.
 //! - A slave is removed from the set only after the master has flushed all confirmed messages to its own disk, because
 //!   the master may then hold the only copy.
 //!
@@ -34,6 +35,7 @@ pub(crate) mod handler;
 mod identity_files;
 mod lease;
 mod master;
+mod reachability;
 mod replica;
 mod session;
 mod status;
@@ -46,7 +48,7 @@ use crate::protocol::ids::{BrokerId, Moment};
 use crate::protocol::raft::Term;
 
 pub use identity_files::ReplicaFile;
-pub(crate) use identity_files::load_identity;
+pub(crate) use identity_files::load_state;
 pub use replica::Replica;
 pub use status::{ReplicaRole, ReplicaStatus};
 
@@ -71,6 +73,13 @@ pub enum ReplicaCall {
     MasterHaAddress(Term),
     /// A request for a slave's promise not to lead: the master epoch, the slave, and the send time.
     Promise(Term, BrokerId, Moment),
+    /// A check of whether another replica can be reached.
+    Ping {
+        /// The incarnation that is expected to respond.
+        life: i64,
+        /// Whether the previous ping of this incarnation failed.
+        has_failed_before: bool,
+    },
 }
 
 impl ReplicaCall {
@@ -78,7 +87,7 @@ impl ReplicaCall {
     pub(crate) fn is_to_controller(self) -> bool {
         match self {
             ReplicaCall::Heartbeat(..) | ReplicaCall::ControllerRequest(..) | ReplicaCall::AlterSyncStateSet(_) => true,
-            ReplicaCall::MasterHaAddress(_) | ReplicaCall::Promise(..) => false,
+            ReplicaCall::MasterHaAddress(_) | ReplicaCall::Promise(..) | ReplicaCall::Ping { .. } => false,
         }
     }
 
@@ -88,7 +97,13 @@ impl ReplicaCall {
     /// The Java Controller treats a closed connection as a dead broker. A connection to a Controller is therefore
     /// replaced only after that Controller has been silent for longer than the heartbeat timeout.
     pub(crate) fn reconnects_on_timeout(self) -> bool {
-        matches!(self, ReplicaCall::Heartbeat(.., true) | ReplicaCall::MasterHaAddress(_) | ReplicaCall::Promise(..))
+        matches!(
+            self,
+            ReplicaCall::Heartbeat(.., true)
+                | ReplicaCall::MasterHaAddress(_)
+                | ReplicaCall::Promise(..)
+                | ReplicaCall::Ping { has_failed_before: true, .. }
+        )
     }
 }
 

@@ -23,6 +23,9 @@ use crate::protocol::headers::controller::{
     ApplyBrokerIdRequest, ControllerMetadata, ElectMasterRequest, GroupName, MasterInfo, NextBrokerIdResponse,
     RegisterReplicaRequest, ReplicaInfoRequest,
 };
+use crate::protocol::headers::incarnation::{
+    ConfirmedEnd, DuplicateId, IncarnationReport, IncarnationResponse, KnownAssignment,
+};
 use crate::protocol::headers::lease::{FencingFlag, LeaseResponse, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset, millis};
@@ -54,19 +57,31 @@ pub(super) struct Assignment {
     pub allows_unclean_election: bool,
     /// The replicas whose heartbeats reach the Controller. The Java Controller does not report them.
     pub alive_replicas: Option<ReplicaIds>,
+    /// The number that identifies the group's commit log. Java and 0.1.0 Controllers send neither this field nor those
+    /// that follow.
+    pub log_origin: Option<i64>,
+    /// Whether the Controller suspects that this replica lacks data that it has acknowledged.
+    pub in_doubt: bool,
+    /// Another incarnation that claims this replica's id.
+    pub rival: Option<i64>,
+    /// The replicas to ping.
+    pub peers: String,
 }
 
 /// The consequence of a Controller's response for the replica's role.
 pub(super) enum SessionUpdate {
     Assigned(Assignment),
-    /// The Controller does not know this replica, so earlier assignments are void.
-    UnknownReplica,
+    /// The Controller does not know this replica or does not admit it, so earlier assignments are void.
+    Rejected,
 }
 
 /// The state that a replica reports in a heartbeat.
 pub(super) struct Heartbeat {
     /// The extra fields that only an mqcontainer Controller reads.
     pub report: ReplicaReport,
+    pub incarnation_report: IncarnationReport,
+    pub known_assignment: Option<KnownAssignment>,
+    pub confirmed_end: Option<ConfirmedEnd>,
     pub log_end: LogEnd,
     pub confirm_offset: PhysicalOffset,
     /// Whether this replica has given up or declined the master role that the Controller still assigns to it.
@@ -124,8 +139,11 @@ pub(super) struct ControllerSession {
     /// The Java Controller's `enableElectUncleanMaster`, once it has been fetched from the leader.
     allows_unclean_election: Option<bool>,
     next_heartbeat_at: Moment,
-    /// The report in the last heartbeat. A changed report is sent at once.
+    /// The reports in the last heartbeat. A changed report is sent at once.
     last_report: ReplicaReport,
+    last_incarnation_report: IncarnationReport,
+    /// When the newest heartbeat that the leader has accepted or rejected was sent.
+    last_judged_heartbeat_at: Moment,
     /// The reason why the last request failed.
     last_error: Option<String>,
 }
@@ -165,6 +183,8 @@ impl ControllerSession {
             allows_unclean_election: None,
             next_heartbeat_at: now,
             last_report: ReplicaReport::default(),
+            last_incarnation_report: IncarnationReport::default(),
+            last_judged_heartbeat_at: now,
             last_error: None,
         }
     }
@@ -201,10 +221,10 @@ impl ControllerSession {
     }
 
     pub fn tick(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
-        if self.registration == RegistrationStep::Done
-            && (now >= self.next_heartbeat_at || heartbeat.report != self.last_report)
-        {
-            self.send_heartbeats(now, heartbeat, effects);
+        let has_changed =
+            heartbeat.report != self.last_report || heartbeat.incarnation_report != self.last_incarnation_report;
+        if self.registration == RegistrationStep::Done && (now >= self.next_heartbeat_at || has_changed) {
+            self.send_heartbeats(now, heartbeat, has_changed, effects);
         }
         if self.next_request_at.is_some_and(|at| now >= at)
             && let Some(code) = self.next_request_code()
@@ -216,8 +236,9 @@ impl ControllerSession {
         }
     }
 
-    fn send_heartbeats(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
-        let Heartbeat { report, log_end, confirm_offset, has_resigned, lacks_master } = heartbeat;
+    fn send_heartbeats(&mut self, now: Moment, heartbeat: Heartbeat, has_changed: bool, effects: &mut Vec<Effect>) {
+        let Heartbeat { report, incarnation_report, log_end, confirm_offset, has_resigned, lacks_master, .. } =
+            heartbeat;
         // The Java Controller replaces only a master that it considers dead. A broker that has resigned or is stopping
         // therefore sends a heartbeat timeout of 0, which expires at once.
         let forces_expiry = self.is_java_controller && (has_resigned || report.stopping);
@@ -235,8 +256,11 @@ impl ControllerSession {
         }
         .encode(&mut command.ext);
         report.encode(&mut command.ext);
+        incarnation_report.encode(&mut command.ext);
+        heartbeat.known_assignment.inspect(|known| known.encode(&mut command.ext));
+        heartbeat.confirmed_end.inspect(|confirmed| confirmed.encode(&mut command.ext));
         for (index, address) in self.controllers.iter().enumerate() {
-            if std::mem::take(&mut self.heartbeat_pending[index]) && report == self.last_report {
+            if std::mem::take(&mut self.heartbeat_pending[index]) && !has_changed {
                 continue;
             }
             self.heartbeat_pending[index] = true;
@@ -263,7 +287,7 @@ impl ControllerSession {
         } else {
             self.heartbeat_interval_millis
         });
-        self.last_report = report;
+        (self.last_report, self.last_incarnation_report) = (report, incarnation_report);
     }
 
     /// Returns the code of the next request, if one is needed.
@@ -345,6 +369,9 @@ impl ControllerSession {
         if response.as_ref().is_some_and(is_unknown_replica) && self.registration == RegistrationStep::Done {
             return self.reapply_for_id(now);
         }
+        if let Some(rejection) = response.as_ref().filter(|it| it.code == response::CONTROLLER_BROKER_ID_INVALID) {
+            return self.on_heartbeat_rejected(controller_index, sent_at, rejection);
+        }
         let Some(response) = response.filter(|response| response.code == response::SUCCESS) else {
             self.leader.take_if(|leader| *leader == controller_index);
             return None;
@@ -353,7 +380,9 @@ impl ControllerSession {
         self.is_java_controller = header.is_none();
         self.needs_master_query |= self.is_java_controller && self.leader == Some(controller_index);
         let header = header?;
+        let incarnation = IncarnationResponse::decode(&response.ext).unwrap_or_default();
         (self.leader, self.last_error) = (Some(controller_index), None);
+        self.last_judged_heartbeat_at = self.last_judged_heartbeat_at.max(sent_at);
         Some(SessionUpdate::Assigned(Assignment {
             epoch: Term(header.master_epoch),
             master: header.master_id.zip(header.master_address.map(Arc::from)),
@@ -366,7 +395,34 @@ impl ControllerSession {
             alive_replicas: header
                 .alive_ids
                 .map(|ids| ids.split(';').filter_map(|id| id.parse().ok()).map(BrokerId).collect()),
+            log_origin: incarnation.log_origin,
+            in_doubt: incarnation.in_doubt,
+            rival: incarnation.rival,
+            peers: incarnation.peers.unwrap_or_default().to_owned(),
         }))
+    }
+
+    /// Handles the leader's refusal to let this process act as the replica. The heartbeats continue, because the cause
+    /// may pass. If another running process has the id, this one joins the group as a new replica.
+    fn on_heartbeat_rejected(
+        &mut self,
+        controller_index: usize,
+        sent_at: Moment,
+        rejection: &Command,
+    ) -> Option<SessionUpdate> {
+        if sent_at < self.last_judged_heartbeat_at || self.registration != RegistrationStep::Done {
+            return None;
+        }
+        (self.leader, self.last_judged_heartbeat_at) = (Some(controller_index), sent_at);
+        let reason = rejection.remark.as_deref().unwrap_or("no remark");
+        if DuplicateId::decode(&rejection.ext).is_ok_and(|duplicate| Some(duplicate.id) == self.id) {
+            tracing::warn!(broker = %self.broker_identity, reason, "another process has this replica's id; applying for a new id");
+            self.registration = RegistrationStep::GetNextId;
+        } else if self.last_error.as_deref() != Some(reason) {
+            tracing::warn!(broker = %self.broker_identity, reason, "the Controller gives this replica no role");
+        }
+        self.last_error = Some(reason.to_owned());
+        Some(SessionUpdate::Rejected)
     }
 
     /// Handles the response to a request other than a heartbeat, or its failure.
@@ -492,7 +548,7 @@ impl ControllerSession {
     fn reapply_for_id(&mut self, now: Now) -> Option<SessionUpdate> {
         tracing::warn!(broker = %self.broker_identity, "the Controller does not know this replica; applying for the same id again");
         self.registration = RegistrationStep::ApplyForId(self.new_temp_identity(now, self.id?));
-        Some(SessionUpdate::UnknownReplica)
+        Some(SessionUpdate::Rejected)
     }
 }
 

@@ -89,9 +89,7 @@ impl fmt::Display for ReplicaStatus {
             None => f.write_str(", no Controller responds")?,
         }
         match (self.in_doubt, &self.master) {
-            (true, None) => {
-                f.write_str("; it may have lost messages, so start the other members of the SyncStateSet too")
-            }
+            (true, None) => f.write_str("; it may have lost messages, so start the other replicas too"),
             (true, Some(_)) => f.write_str("; it may have lost messages and is fetching them from the master"),
             (false, _) => Ok(()),
         }

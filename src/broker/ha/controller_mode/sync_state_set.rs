@@ -116,6 +116,11 @@ impl SyncStateTracker {
         self.alive_replicas = alive;
     }
 
+    /// Returns the epoch of the agreed set.
+    pub fn agreed_epoch(&self) -> i32 {
+        self.sync_state_set_epoch
+    }
+
     pub fn agreed_slaves(&self) -> &ReplicaIds {
         &self.agreed
     }

@@ -12,16 +12,19 @@
 
 mod queries;
 
-use super::identity_files::{Identity, ReplicaFile};
+use super::identity_files::{History, ReplicaFile, SavedState};
 use super::lease::PROMISE_MILLIS;
 use super::master::{Master, Phase};
+use super::reachability::Reachability;
 use super::session::{Assignment, ControllerSession, Heartbeat, SessionUpdate};
 use super::sync_state_set::{LogEnds, SlaveLink, SyncStateTracker};
 use super::{Effect, ReplicaCall, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::codes::request as code;
 use crate::protocol::command::Command;
+use crate::protocol::ha::Epoch;
 use crate::protocol::headers::broker_admin::ExchangeHaInfo;
+use crate::protocol::headers::incarnation::{ConfirmedEnd, IncarnationReport};
 use crate::protocol::headers::lease::{ReplicaExchangeFields, ReplicaReport};
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
@@ -40,10 +43,8 @@ pub(super) struct BrokerState<'a> {
     pub log_ends: LogEnds,
     /// The offset up to which the log is as durable as `flushDiskType` requires.
     pub durable_offset: PhysicalOffset,
-    /// The epoch of the last byte in the log.
-    pub last_written_epoch: Term,
-    /// The newest epoch in the epoch file.
-    pub newest_epoch: Term,
+    /// The epochs of the log, oldest first. The newest may have no bytes yet.
+    pub epochs: &'a [Epoch],
     /// Whether the epoch file is up to date on disk.
     pub epochs_saved: bool,
     pub has_disk_space: bool,
@@ -85,6 +86,13 @@ pub struct Replica {
     min_in_sync: usize,
     /// The id of this incarnation.
     incarnation: i64,
+    history: History,
+    /// The newest epoch in which this incarnation has led or has caught up with the master.
+    synced_epoch: Term,
+    /// What the whole SyncStateSet had when this replica last led. It outlasts a handover, so that the Controller
+    /// learns the final value.
+    confirmed_end: Option<ConfirmedEnd>,
+    reachability: Reachability,
     now: Moment,
     session: ControllerSession,
     /// The latest assignment from the Controller.
@@ -111,19 +119,22 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Creates the replica of a starting broker from the content of its files. `seed` distinguishes this incarnation
-    /// from others.
+    /// Creates the replica of a starting broker from the content of its files.
     pub(in crate::broker) fn new(
         (config, mode): (&Broker, &ControllerMode),
-        (identity, suspects_log_loss): (Option<Identity>, bool),
+        saved: SavedState,
         now: Moment,
-        seed: u64,
     ) -> Replica {
+        let SavedState { identity, suspects_log_loss, incarnation, history } = saved;
         Replica {
             mode: mode.clone(),
             address: config.client_endpoint(),
             min_in_sync: config.replication.min_in_sync as usize,
-            incarnation: seed.cast_signed(),
+            incarnation,
+            history,
+            synced_epoch: Term(0),
+            confirmed_end: None,
+            reachability: Reachability::default(),
             now,
             // The previous incarnation may have given a promise just before it ended.
             may_not_lead_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
@@ -162,6 +173,7 @@ impl Replica {
                 let replicated_to_all = master.sync_state.confirm_offset().min(broker_state.durable_offset);
                 // `all_ack` is `allAckInSyncStateSet`.
                 self.confirm_offset = if self.mode.all_ack { replicated_to_all } else { broker_state.log_ends.written };
+                self.confirmed_end = master.confirmed_end(broker_state);
             }
             if master.is_ready_to_resign(now, broker_state) {
                 self.enter_role(RoleState::Waiting, effects);
@@ -169,10 +181,12 @@ impl Replica {
         }
         self.request_ha_address_if_due(broker_state.is_linked_to_master, effects);
         let has_caught_up = matches!(self.role_state, RoleState::Slave(Slave { master_end: Some(end), .. }) if broker_state.durable_offset >= end);
-        if self.suspects_log_loss && (has_caught_up || self.is_leading()) {
-            self.suspects_log_loss = false;
-            // `None` deletes the file that records the suspicion.
-            effects.push(Effect::Save(ReplicaFile::LogLossMarker, None));
+        if has_caught_up || self.is_leading() {
+            self.synced_epoch = self.term();
+            if std::mem::take(&mut self.suspects_log_loss) {
+                // `None` deletes the file that records the suspicion.
+                effects.push(Effect::Save(ReplicaFile::LogLossMarker, None));
+            }
         }
         let heartbeat = self.prepare_heartbeat(broker_state, is_disk_stalled || !broker_state.has_disk_space);
         self.session.tick(now, heartbeat, effects);
@@ -180,12 +194,15 @@ impl Replica {
 
     fn prepare_heartbeat(&mut self, broker_state: &BrokerState<'_>, is_disk_unhealthy: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
+        let written = broker_state.log_ends.written;
+        let number = |epoch: Option<&Epoch>| Term(epoch.map_or(0, |epoch| epoch.number));
+        let last_written_epoch = number(broker_state.epochs.iter().rev().find(|epoch| epoch.start < written));
         // A master can still use its current epoch. Any other replica may lead only in an epoch newer than all that it
         // knows.
         self.last_unusable_epoch = self.last_unusable_epoch.max(if is_master {
             Term(epoch - 1)
         } else {
-            Term(epoch).max(broker_state.newest_epoch)
+            Term(epoch).max(number(broker_state.epochs.last()))
         });
         let report = ReplicaReport {
             life: self.incarnation,
@@ -196,10 +213,20 @@ impl Replica {
             stopping: self.shutdown_deadline.is_some() && !is_master,
             learner: self.mode.is_learner,
         };
+        let incarnation_report = IncarnationReport {
+            lives: self.history.lives.clone(),
+            log_origin: self.history.log_origin.filter(|_| written.0 > 0),
+            synced_epoch: self.synced_epoch.0,
+            rival: self.assignment.as_ref().and_then(|assignment| assignment.rival),
+            reached: self.reachability.reached(),
+        };
         Heartbeat {
             report,
-            log_end: LogEnd { epoch: broker_state.last_written_epoch, end: broker_state.log_ends.written },
-            confirm_offset: self.confirm_offset.min(broker_state.log_ends.written),
+            incarnation_report,
+            known_assignment: self.known_assignment(),
+            confirmed_end: self.confirmed_end.clone(),
+            log_end: LogEnd { epoch: last_written_epoch, end: written },
+            confirm_offset: self.confirm_offset.min(written),
             has_resigned: self.is_assigned_master() && !is_master,
             lacks_master: self.assignment.is_some() && self.assigned_master().is_none(),
         }
@@ -293,6 +320,7 @@ impl Replica {
             ReplicaCall::ControllerRequest(code, from, sent_at) => {
                 self.session.on_request_response(now, (code, from, sent_at), response, effects)
             }
+            ReplicaCall::Ping { life, .. } => return self.reachability.on_response(life, response.ok().as_ref()),
             ReplicaCall::AlterSyncStateSet(term)
             | ReplicaCall::MasterHaAddress(term)
             | ReplicaCall::Promise(term, ..)
@@ -306,9 +334,9 @@ impl Replica {
             Some(SessionUpdate::Assigned(assignment)) if assignment.epoch >= self.term() => {
                 self.apply_assignment(assignment, effects)
             }
-            Some(SessionUpdate::UnknownReplica) => {
+            Some(SessionUpdate::Rejected) if self.assignment.is_some() => {
                 self.enter_role(RoleState::Waiting, effects);
-                self.assignment = None;
+                (self.assignment, self.synced_epoch, self.confirmed_end) = (None, Term(0), None);
             }
             _ => {}
         }
@@ -348,6 +376,11 @@ impl Replica {
     }
 
     fn apply_assignment(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
+        if assignment.log_origin.is_some() && assignment.log_origin != self.history.log_origin {
+            self.history.log_origin = assignment.log_origin;
+            effects.push(Effect::Save(ReplicaFile::History, Some(self.history.to_file_content())));
+        }
+        self.reachability.ping(self.now, &assignment.peers, effects);
         if self.assignment.is_none() || assignment.epoch > self.term() {
             let (epoch, master) = (assignment.epoch, &assignment.master);
             tracing::info!(
@@ -398,7 +431,9 @@ impl Replica {
             let is_handover = master.is_handing_over();
             effects.push(Effect::StepDown { term: self.term(), has_led: self.is_leading(), is_handover });
         }
-        self.has_had_role |= matches!(role_state, RoleState::Slave(_));
+        if matches!(role_state, RoleState::Slave(_)) {
+            (self.has_had_role, self.confirmed_end) = (true, None);
+        }
         (self.role_state, self.confirm_offset) = (role_state, PhysicalOffset(0));
         effects.push(Effect::RefreshUpstream);
     }

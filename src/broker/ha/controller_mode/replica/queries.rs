@@ -10,6 +10,7 @@ use super::{Replica, RoleState, Slave};
 use crate::broker::ha::controller_mode::master::{Master, Phase};
 use crate::broker::ha::controller_mode::{ALL_IN_SYNC_STATE_SET, ReplicaIds, ReplicaRole, ReplicaStatus};
 use crate::broker::ha::upstream::MasterAddresses;
+use crate::protocol::headers::incarnation::KnownAssignment;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::replication::ack::NotEnoughReplicas;
@@ -20,6 +21,31 @@ impl Replica {
     #[must_use]
     pub fn id(&self) -> Option<BrokerId> {
         self.session.id()
+    }
+
+    /// Returns the random id of this run of the broker.
+    pub(in crate::broker::ha::controller_mode) fn incarnation(&self) -> i64 {
+        self.incarnation
+    }
+
+    /// Returns the newest master and SyncStateSet that this replica knows. A master learns the set from the responses
+    /// to its proposals, before its assignment has it.
+    pub(super) fn known_assignment(&self) -> Option<KnownAssignment> {
+        let assignment = self.assignment.as_ref()?;
+        let set = &assignment.sync_state_set;
+        let (sync_state_set, sync_state_set_epoch) = match self.as_master() {
+            Some(Master { sync_state, .. }) => {
+                let members = sync_state.agreed_slaves().iter().copied().chain(self.id());
+                (members.map(|id| id.0).collect(), sync_state.agreed_epoch())
+            }
+            None => (set.sync_state_set.iter().copied().collect(), set.sync_state_set_epoch),
+        };
+        Some(KnownAssignment {
+            master_id: assignment.master.as_ref().map(|(id, _)| *id),
+            master_life: assignment.master_incarnation,
+            sync_state_set,
+            sync_state_set_epoch,
+        })
     }
 
     /// Returns the master epoch of the latest assignment.
@@ -169,7 +195,7 @@ impl Replica {
             master,
             sync_state_set,
             controller,
-            in_doubt: self.suspects_log_loss,
+            in_doubt: self.suspects_log_loss || self.assignment.as_ref().is_some_and(|assignment| assignment.in_doubt),
         }
     }
 }

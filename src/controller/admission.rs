@@ -1,0 +1,169 @@
+//! Decides which process may act as a replica, and whether that process has the data that the replica acknowledged.
+//!
+//! An incarnation is one run of an mqcontainer broker. The Controllers record one incarnation per replica id, the
+//! *holder*. Any other incarnation that sends heartbeats with that id is a *newcomer*, and gets no role until it is
+//! admitted.
+//!
+//! | The newcomer finds | Result |
+//! |---|---|
+//! | The holder has certainly ended | It is admitted. |
+//! | The holder responds after the newcomer has started | It is a copy, and must apply for a new id. |
+//! | The holder's heartbeats have timed out | It is admitted, but in doubt until it has caught up in a new epoch. |
+//!
+//! The new epoch shuts out a holder that is only cut off from the Controllers. Such a holder could otherwise keep
+//! acknowledging messages in the name of the newcomer, which lacks them.
+//!
+//! A newcomer is also in doubt if the holder never opened its store, or if its log ends before the data that the
+//! replica is known to have had. Its files then come from a backup or a snapshot.
+
+use super::election::Election;
+use super::error::Error;
+use super::groups::Incarnation;
+use super::liveness::Heartbeat;
+use crate::protocol::headers::incarnation::IncarnationReport;
+
+impl Election<'_> {
+    /// Updates the group from the latest heartbeats. This runs before every decision about the master.
+    pub(super) fn review_replicas(&mut self) {
+        let (now, origin) = (self.context.now, self.group.log_origin);
+        self.liveness.heartbeats.retain(|_, heartbeat| !heartbeat.has_other_origin(origin));
+        self.liveness.newcomers.retain(|_, newcomer| newcomer.is_connected(now) && !newcomer.has_other_origin(origin));
+        self.adopt_newer_assignment();
+        for id in self.group.ids().collect::<Vec<_>>() {
+            self.review_holder(id);
+            self.review_newcomer(id);
+        }
+        self.choose_log_origin();
+    }
+
+    /// Returns why the incarnation `life`, which sent a heartbeat, may not act as replica `id`.
+    pub(super) fn check_admitted(&self, id: i64, life: i64, report: Option<&IncarnationReport>) -> Result<(), Error> {
+        let origins = report.and_then(|report| report.log_origin).zip(self.group.log_origin);
+        if origins.is_some_and(|(own, group)| own != group) {
+            return Err(Error::UnrelatedLog(self.group.name.clone()));
+        }
+        let replica = self.group.replica(id).ok_or_else(|| Error::Unregistered(self.group.name.clone()))?;
+        if replica.incarnation.is_none_or(|holder| holder.life == life) {
+            return Ok(());
+        }
+        let address = replica.address.clone();
+        let holder_report = self.liveness.heartbeats.get(&id).and_then(|holder| holder.incarnation_report.as_ref());
+        Err(match holder_report.is_some_and(|holder| holder.rival == Some(life)) {
+            true => Error::DuplicateId { id, address },
+            false => Error::IdInUse { id, address },
+        })
+    }
+
+    /// Gives the group's log an origin if it has none. An origin that the replicas already know is kept, because
+    /// Controllers can lose their files.
+    pub(super) fn choose_log_origin(&mut self) {
+        let heartbeats = &self.liveness.heartbeats;
+        let master = self.group.master_id().and_then(|id| heartbeats.get(&id));
+        if let Some(master) = master.filter(|master| master.incarnation_report.is_some()) {
+            let known = || std::iter::once(master).chain(heartbeats.values()).find_map(Heartbeat::log_origin);
+            self.group.log_origin = self.group.log_origin.or_else(known).or(master.incarnation());
+        }
+    }
+
+    /// Updates the record of a replica from the heartbeat of its holder.
+    fn review_holder(&mut self, id: i64) {
+        let Some((replica, heartbeat)) = self.group.replica_mut(id).zip(self.liveness.heartbeats.get(&id)) else {
+            return;
+        };
+        let is_connected = heartbeat.is_connected(self.context.now);
+        match (&mut replica.incarnation, heartbeat.incarnation()) {
+            (Some(holder), Some(life)) if holder.life == life => {
+                holder.has_ended = heartbeat.has_ended() || holder.has_ended && !is_connected;
+                let synced_epoch = heartbeat.incarnation_report.as_ref().map(|report| report.synced_epoch);
+                replica.must_sync_in_epoch.take_if(|epoch| synced_epoch.is_none_or(|synced| synced >= *epoch));
+            }
+            // This Controller was a follower when the leader admitted another incarnation.
+            (Some(_), Some(_)) => drop(self.liveness.heartbeats.remove(&id)),
+            // The replica is a Java broker now.
+            (Some(_), None) if is_connected => {
+                (replica.incarnation, replica.must_sync_in_epoch) = (None, None);
+                replica.address.clone_from(&heartbeat.address);
+            }
+            (None, Some(_)) if is_connected => {
+                let heartbeat = heartbeat.clone();
+                self.admit(id, heartbeat, true);
+            }
+            _ => {}
+        }
+    }
+
+    /// Admits the newcomer with this id, unless the holder may still be running.
+    fn review_newcomer(&mut self, id: i64) {
+        let Some((replica, newcomer)) = self.group.replica(id).zip(self.liveness.newcomers.get(&id)) else { return };
+        let (now, holder_heartbeat) = (self.context.now, self.liveness.heartbeats.get(&id));
+        let has_holder_ended = replica.incarnation.is_none_or(|holder| {
+            let is_successor = is_successor(newcomer, holder);
+            // Two processes cannot listen on one address. A copy may still advertise the address of its original, so a
+            // newcomer that is no successor must wait while the holder is connected.
+            let is_restart = newcomer.address == replica.address
+                && (is_successor != Some(false) || !holder_heartbeat.is_some_and(|holder| holder.is_connected(now)));
+            // A successor that already has an assignment was admitted before these Controllers lost that record.
+            let was_admitted = holder_heartbeat.is_none()
+                && is_successor == Some(true)
+                && newcomer.report_satisfies(|report| report.known_epoch > 0);
+            holder.has_ended || is_restart || was_admitted || newcomer.incarnation() == Some(holder.life)
+        });
+        let holder_deadline = holder_heartbeat.map_or(self.context.first_heartbeat_deadline, Heartbeat::expires_at);
+        if (has_holder_ended || now >= holder_deadline)
+            && let Some(newcomer) = self.liveness.newcomers.remove(&id)
+        {
+            self.admit(id, newcomer, has_holder_ended);
+        }
+    }
+
+    /// Makes the sender of `heartbeat` the holder of replica `id`.
+    fn admit(&mut self, id: i64, heartbeat: Heartbeat, has_holder_ended: bool) {
+        // The heartbeat that is about to be replaced may be the master's last one.
+        self.group.record_confirmed(self.liveness.confirmed_by_master(self.group));
+        let (epoch, has_java_master) =
+            (self.group.master_epoch, self.group.master.is_some_and(|master| master.incarnation.is_none()));
+        let name = self.group.name.clone();
+        let Some((replica, life)) = self.group.replica_mut(id).zip(heartbeat.incarnation()) else { return };
+        let holder = replica.incarnation.filter(|holder| holder.life != life);
+        let records_starts = heartbeat.incarnation_report.is_some();
+        replica.incarnation =
+            Some(Incarnation { life, records_starts, first_log_epoch: heartbeat.log_end.epoch, has_ended: false });
+        replica.address.clone_from(&heartbeat.address);
+        // A Java master cannot be asked to start a new epoch.
+        let needs_new_epoch = records_starts && !has_holder_ended && !has_java_master;
+        let doubt = if holder.is_some_and(|holder| is_successor(&heartbeat, holder) == Some(false)) {
+            Some("its store does not record its last start, so it comes from a backup or a copy")
+        } else if records_starts && Some(heartbeat.log_end) < replica.confirmed {
+            Some("its commit log ends before data that it had confirmed")
+        } else {
+            needs_new_epoch.then_some("it has a new address, and the process at the old one may still be running")
+        };
+        let sync_epoch = epoch.saturating_add(needs_new_epoch.into());
+        if let Some(reason) = doubt {
+            replica.must_sync_in_epoch = replica.must_sync_in_epoch.max(Some(sync_epoch));
+            tracing::warn!(
+                broker = name,
+                id,
+                reason,
+                "a replica may lack acknowledged messages; it is not elected until it has caught up with a master or \
+                 the other replicas are back"
+            );
+        }
+        if needs_new_epoch {
+            self.group.next_epoch_min = self.group.next_epoch_min.max(Some(sync_epoch));
+        }
+        let unknown_epoch = holder.map(|holder| holder.first_log_epoch.max(epoch)).and_then(|known_epoch| {
+            Some(heartbeat.log_end.epoch).filter(|log_epoch| *log_epoch > known_epoch && !has_java_master)
+        });
+        self.liveness.heartbeats.insert(id, heartbeat);
+        if let Some(log_epoch) = unknown_epoch {
+            self.on_unknown_log_epoch(log_epoch);
+        }
+    }
+}
+
+/// Returns whether the holder has opened the newcomer's store, or `None` if one of them does not record its starts.
+fn is_successor(newcomer: &Heartbeat, holder: Incarnation) -> Option<bool> {
+    let report = newcomer.incarnation_report.as_ref().filter(|_| holder.records_starts)?;
+    Some(report.lives.contains(&holder.life))
+}
