@@ -19,6 +19,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::ConnectionId;
 use mqcontainer::store::{Job, Progress};
 
+use super::backups::Backup;
 use super::links::Links;
 use super::network::Reply;
 use super::oracle::ObservedState;
@@ -36,6 +37,8 @@ pub struct Broker {
     pub hangs_until: i64,
     /// Whether data that was not fsynced may be missing at the next start.
     pub may_have_lost_data: bool,
+    /// The backups of the store, oldest first.
+    pub backups: Vec<Backup>,
     pub running: Option<RunningBroker>,
 }
 
@@ -79,17 +82,31 @@ impl Broker {
         let new_broker = |(group, index_in_group): (usize, usize)| {
             let mut config = config.clone();
             config.identity.name = format!("g{group}");
-            // The fourth broker of a group is a learner.
-            config.controller_mode.as_mut().unwrap().is_learner = index_in_group == 3;
+            let mode = config.controller_mode.as_mut().unwrap();
+            // The fourth broker of a group is a learner, unless it is the spare.
+            mode.is_learner = index_in_group == 3 && scenario.groups[group] > 3;
+            if scenario.rebalances {
+                mode.election_priority = i32::try_from(index_in_group).unwrap();
+            }
             let (config, disk) = (Arc::new(config), SimDisk::new(rng.next()));
-            Broker { group, index_in_group, config, disk, hangs_until: 0, may_have_lost_data: false, running: None }
+            Broker {
+                group,
+                index_in_group,
+                config,
+                disk,
+                hangs_until: 0,
+                may_have_lost_data: false,
+                backups: Vec::new(),
+                running: None,
+            }
         };
         let positions = scenario
             .groups
             .iter()
             .enumerate()
             .flat_map(|(group, size)| (0..*size).map(move |index_in_group| (group, index_in_group)));
-        positions.map(new_broker).collect()
+        let spare = scenario.has_spare_broker.then_some((0, scenario.groups[0]));
+        positions.chain(spare).map(new_broker).collect()
     }
 }
 

@@ -13,7 +13,7 @@ use super::{Bug, Scenario, World, parse_config};
 pub struct Controller {
     config: config::Controller,
     /// The contents of the state file, which survive a crash.
-    state_file: Option<Vec<u8>>,
+    pub state_file: Option<Vec<u8>>,
     /// The state machine, or `None` while the process is down.
     pub machine: Option<Machine<Reply>>,
     inputs: Vec<Input<Reply>>,
@@ -30,8 +30,9 @@ impl Controller {
         let new_controller = |index| {
             let text = format!(
                 "[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{index}\"\n\
-                 controllerHeartBeatTimeoutMills = {}\n",
-                scenario.heartbeat_timeout
+                 controllerHeartBeatTimeoutMills = {}\nelection.rebalance_delay = {}\n",
+                scenario.heartbeat_timeout,
+                if scenario.rebalances { 1_000 } else { 0 }
             );
             Controller {
                 config: parse_config(&text).controller.unwrap(),
@@ -102,7 +103,7 @@ impl World {
     /// process has exited. The Controller gets a result only in that case, and none if the connection succeeds or the
     /// host is powered off or unreachable.
     fn probe(&mut self, from: usize, address: &str, probe: ProbeId) {
-        let Some(to) = self.process_at(address) else { return };
+        let Some(to) = self.resolve(address) else { return };
         let is_refused = !self.processes[to].is_up || self.bug == Some(Bug::TreatDisconnectAsExit);
         if is_refused
             && !self.processes[to].is_powered_off

@@ -9,7 +9,7 @@ use super::{Bug, World};
 use crate::disk::{Crash, SimRng};
 
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+pub enum Fault {
     /// A process is killed, while its host keeps running.
     Kill,
     /// A host loses power, which stops all of its processes.
@@ -36,6 +36,12 @@ enum Fault {
     GracefulShutdown,
     /// An operator runs `mqadmin electMaster`.
     ElectMaster,
+    /// Nobody can connect to a broker, which may have just restarted, although it can connect to all others.
+    Unreachable,
+    /// A broker's store is replaced with an earlier snapshot of it.
+    Restore,
+    /// The spare broker starts with a snapshot of another broker's store, including its id.
+    StartCopy,
 }
 
 const FAULTS: [Fault; 15] = {
@@ -68,6 +74,10 @@ pub struct Scenario {
     pub shares_hosts: bool,
     /// Whether a broker gets a new address at each start.
     pub changes_address: bool,
+    /// Whether group 0 has another broker, which stays down until it is started as a copy. It is the last broker.
+    pub has_spare_broker: bool,
+    /// Whether the master role moves to the first broker of each group (`election.rebalance_delay`).
+    pub rebalances: bool,
     pub is_sync_flush: bool,
     /// `allAckInSyncStateSet`.
     pub all_ack: bool,
@@ -82,10 +92,10 @@ pub struct Scenario {
     /// Maximum time that an input waits until its broker runs a turn (handles a batch of inputs), in milliseconds.
     pub max_turn_delay_millis: u64,
     /// Maximum interval between two faults, in milliseconds.
-    max_fault_interval_millis: u64,
+    pub max_fault_interval_millis: u64,
     /// Maximum interval between two sends, in milliseconds.
     pub max_send_interval_millis: u64,
-    faults: Vec<Fault>,
+    pub faults: Vec<Fault>,
 }
 
 fn pick<T: Copy>(rng: &mut SimRng, choices: &[T]) -> T {
@@ -115,8 +125,40 @@ impl Scenario {
         }
     }
 
+    /// Returns this scenario with restored, copied and unreachable brokers in addition to its other faults.
+    pub fn with_restores(mut self, rng: &mut SimRng) -> Scenario {
+        let added = [Fault::Restore, Fault::Restore, Fault::StartCopy, Fault::Unreachable];
+        let count = self.faults.len() + 2;
+        self.faults.extend((0..count).map(|_| pick(rng, &added)));
+        Scenario { has_spare_broker: true, rebalances: rng.percent(30), max_fault_interval_millis: 2_000, ..self }
+    }
+
+    /// Returns a scenario for a scripted run: one Controller, a reliable network and fast disks.
+    pub fn calm(groups: &'static [usize]) -> Scenario {
+        Scenario {
+            controllers: 1,
+            groups,
+            shares_hosts: false,
+            changes_address: false,
+            has_spare_broker: true,
+            rebalances: false,
+            is_sync_flush: true,
+            all_ack: true,
+            min_in_sync: 1,
+            heartbeat_timeout: 2_000,
+            lost_or_late_percent: 0,
+            max_write_millis: 3,
+            max_turn_delay_millis: 1,
+            max_fault_interval_millis: 0,
+            max_send_interval_millis: 0,
+            faults: Vec::new(),
+        }
+    }
+
     pub fn new(rng: &mut SimRng) -> Scenario {
         Scenario {
+            has_spare_broker: false,
+            rebalances: false,
             controllers: pick(rng, &[1, 1, 3, 3, 3, 3, 5]),
             groups: pick::<&[usize]>(rng, &[&[2], &[2], &[3], &[3], &[3], &[4], &[2, 2]]),
             shares_hosts: rng.percent(50),
@@ -194,18 +236,30 @@ impl World {
             Fault::DiskFails if self.rng.percent(50) => self.brokers[victim].disk.fail_writes(1),
             Fault::DiskFails => self.brokers[victim].disk.fail_syncs(1),
             Fault::DiskHangs => self.brokers[victim].hangs_until = self.now + duration,
-            Fault::GracefulShutdown => {
-                let now = self.clock(victim);
-                self.running_broker(victim).machine.core.begin_controller_mode_shutdown(now);
-                self.wake(victim, 0);
-            }
+            Fault::GracefulShutdown => self.shut_down(victim),
             Fault::ElectMaster => self.elect_master_manually(victim),
+            Fault::Unreachable => {
+                self.record_coverage("brokers reachable in one direction only");
+                self.processes[victim].unreachable_until = self.now + 2 * duration;
+                if self.rng.percent(50) {
+                    self.shut_down(victim);
+                }
+            }
+            Fault::Restore => self.inject_restore(victim),
+            Fault::StartCopy => self.inject_copy(victim),
         }
+    }
+
+    /// Begins a graceful shutdown of a broker.
+    pub fn shut_down(&mut self, broker: usize) {
+        let now = self.clock(broker);
+        self.running_broker(broker).machine.core.begin_controller_mode_shutdown(now);
+        self.wake(broker, 0);
     }
 
     /// Blocks the traffic from the victim's host to the hosts of `others` (`outwards`), from them (`inwards`), or both.
     /// All partitions heal after `duration` milliseconds.
-    fn partition(
+    pub fn partition(
         &mut self,
         victim: usize,
         others: std::ops::Range<usize>,
@@ -221,27 +275,36 @@ impl World {
     }
 
     /// Simulates `mqadmin electMaster`. The designated broker is elected even if it may have lost part of its log, so
-    /// this runs only with SYNC_FLUSH, where a power failure loses no acknowledged data.
+    /// this runs only with SYNC_FLUSH, where a power failure loses no acknowledged data, and without restores.
     fn elect_master_manually(&mut self, broker: usize) {
-        let Some(controller_leader) =
-            self.running_broker(broker).replica().status().controller.filter(|_| self.scenario.is_sync_flush)
-        else {
-            return;
-        };
+        if self.scenario.is_sync_flush && !self.scenario.has_spare_broker {
+            let id = BrokerId(1 + self.random_below(3));
+            self.designate_master(broker, id, |world, response| {
+                if response.is_some_and(|response| response.code == 0) {
+                    world.record_coverage("masters designated by an operator");
+                }
+            });
+        }
+    }
+
+    /// Asks the Controller leader that `broker` knows, if any, to make replica `id` the master of that broker's group.
+    pub fn designate_master(
+        &mut self,
+        broker: usize,
+        id: BrokerId,
+        then: impl FnOnce(&mut World, Option<Command>) + 'static,
+    ) {
+        let Some(controller_leader) = self.running_broker(broker).replica().status().controller else { return };
         let mut command = Command { code: request::CONTROLLER_ELECT_MASTER, ..Command::default() };
-        let (broker_id, identity) = (Some(BrokerId(1 + self.random_below(3))), &self.brokers[broker].config.identity);
+        let identity = &self.brokers[broker].config.identity;
         ElectMasterRequest {
             cluster_name: Some(&identity.cluster),
             broker_name: &identity.name,
-            broker_id,
+            broker_id: Some(id),
             designate: true,
         }
         .encode(&mut command.ext);
-        self.call(broker, (&controller_leader, command, 3_000), |world, response| {
-            if response.is_some_and(|response| response.code == 0) {
-                world.record_coverage("masters designated by an operator");
-            }
-        });
+        self.call(broker, (&controller_leader, command, 3_000), then);
     }
 
     fn disconnect(&mut self, process: usize) {
@@ -289,9 +352,15 @@ impl World {
         self.schedule(pause, move |world| world.start(process));
     }
 
+    /// Starts a process that was held down.
+    pub fn release(&mut self, process: usize) {
+        self.processes[process].is_held = false;
+        self.start(process);
+    }
+
     fn start(&mut self, process: usize) {
         let started = &mut self.processes[process];
-        if started.is_up {
+        if started.is_up || started.is_held {
             return;
         }
         (started.incarnation, started.is_up, started.is_powered_off) = (started.incarnation + 1, true, false);
@@ -308,6 +377,7 @@ impl World {
         self.trace(|| "all faults are healed".to_owned());
         self.heal_partitions();
         for process in 0..self.processes.len() {
+            self.processes[process].unreachable_until = 0;
             self.resume(process);
             self.start(process);
         }

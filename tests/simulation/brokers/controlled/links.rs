@@ -297,7 +297,7 @@ impl World {
             return self.wake_at(broker, until);
         }
         let (term, address) = master.clone();
-        let to = self.process_at(&address).filter(|to| self.processes[*to].is_up).map(|to| self.process_ref(to));
+        let to = self.resolve(&address).filter(|to| self.processes[*to].is_up).map(|to| self.process_ref(to));
         let (id, Links { uplink: up, follower, log, .. }) = (self.next_id(), &mut self.running_broker(broker).links);
         let Some(to) = to else { return follower.on_disconnected(now) };
         follower.set_term(Some(term));

@@ -13,6 +13,7 @@
 //! `SIM_SEED=n cargo test --test simulation controlled_seeds -- --nocapture` prints the trace of seed `n`.
 //! `SIM_SEEDS=n` runs `n` seeds, starting at `SIM_FROM`.
 
+mod backups;
 mod brokers;
 mod bugs;
 mod controllers;
@@ -25,6 +26,7 @@ mod oracle;
 mod pop_admin;
 mod pops;
 mod seeds;
+mod stories;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -67,6 +69,11 @@ struct Process {
     is_up: bool,
     /// Whether the host has no power. Connection attempts then time out instead of being refused.
     is_powered_off: bool,
+    /// Whether the process stays down until `World::release` starts it.
+    is_held: bool,
+    /// Time until which no other process can send requests or open links to this one, as if its name did not resolve.
+    /// Its own requests and links work.
+    unreachable_until: i64,
     /// Steps that are deferred while the process is suspended, or `None` if it is not suspended.
     suspended: Option<Vec<Callback>>,
     /// Milliseconds by which the process's clock advances per 1,000 simulated milliseconds.
@@ -103,7 +110,12 @@ struct World {
 
 /// Runs one seed and returns its coverage. Panics if an invariant is violated.
 fn run(seed: u64, bug: Option<Bug>, is_tracing: bool) -> Coverage {
-    let mut world = World::new(seed, bug, is_tracing);
+    let mut rng = SimRng::new(seed);
+    let mut scenario = Scenario::new(&mut rng).tuned_for_bug(bug);
+    if bug.is_none() && seed.is_multiple_of(2) {
+        scenario = scenario.with_restores(&mut rng);
+    }
+    let mut world = World::with_scenario(rng, scenario, bug, is_tracing);
     world.uses_light_queues = bug.is_none() && crate::light_queues::are_used(seed);
     world.schedule(FAULTS_FROM, World::inject_faults);
     world.schedule(FAULTS_FROM, World::produce);
@@ -129,9 +141,7 @@ fn parse_config(text: &str) -> Config {
 }
 
 impl World {
-    fn new(seed: u64, bug: Option<Bug>, is_tracing: bool) -> World {
-        let mut rng = SimRng::new(seed);
-        let scenario = Scenario::new(&mut rng).tuned_for_bug(bug);
+    fn with_scenario(mut rng: SimRng, scenario: Scenario, bug: Option<Bug>, is_tracing: bool) -> World {
         let (brokers, controllers) = (Broker::from_scenario(&scenario, &mut rng), Controller::from_scenario(&scenario));
         let first_controller_host = if scenario.shares_hosts { 0 } else { brokers.len() };
         let hosts = brokers
@@ -140,7 +150,8 @@ impl World {
             .chain(first_controller_host..first_controller_host + controllers.len());
         // Each process's clock runs up to 3% fast or slow.
         let process = |host| Process { host, clock_rate: 970 + rng.below(61).cast_signed(), ..Process::default() };
-        let processes: Vec<Process> = hosts.map(process).collect();
+        let mut processes: Vec<Process> = hosts.map(process).collect();
+        processes[brokers.len() - 1].is_held = scenario.has_spare_broker;
         let (event_queue, network, oracle, coverage) = Default::default();
         let mut world = World {
             rng,
@@ -184,7 +195,9 @@ impl World {
         let is_durable = |scenario: Scenario| scenario.is_sync_flush && scenario.all_ack;
         let seed =
             (0..).filter(|seed| is_durable(Scenario::new(&mut SimRng::new(*seed)))).nth(number as usize).unwrap();
-        let mut world = World::new(seed, None, false);
+        let mut rng = SimRng::new(seed);
+        let scenario = Scenario::new(&mut rng);
+        let mut world = World::with_scenario(rng, scenario, None, false);
         // Disable clock drift, because deadlines, such as the end of a popped message's invisible time, pass from one
         // master to the next as wall clock times.
         world.processes.iter_mut().for_each(|process| process.clock_rate = 1_000);

@@ -49,6 +49,11 @@ impl World {
         self.processes.iter().position(|process| process.address == address)
     }
 
+    /// Returns the process that a connection to `address` leads to, unless that process is unreachable.
+    pub fn resolve(&self, address: &str) -> Option<usize> {
+        self.process_at(address).filter(|process| self.now >= self.processes[*process].unreachable_until)
+    }
+
     /// Delivers a message after all earlier ones between the same two processes, as a TCP connection does. The message
     /// is the callback `step`, which runs when it arrives.
     pub fn send_in_order(&mut self, from: usize, to: ProcessRef, step: Callback) {
@@ -80,7 +85,7 @@ impl World {
 
     /// Sends a one-way request.
     pub fn notify(&mut self, from: usize, address: &str, command: Command) {
-        if let Some(to) = self.process_at(address) {
+        if let Some(to) = self.resolve(address) {
             self.request(from, to, command, Box::new(|_, _| {}));
         }
     }
@@ -111,7 +116,7 @@ impl World {
         };
         // If the process is down, its host refuses the connection after 2 ms. A host without power refuses nothing, so
         // the call times out.
-        let to = self.process_at(address).filter(|to| self.processes[*to].is_up || self.processes[*to].is_powered_off);
+        let to = self.resolve(address).filter(|to| self.processes[*to].is_up || self.processes[*to].is_powered_off);
         self.schedule_for_process(caller, if to.is_some() { timeout } else { 2 }, finish.clone()(None));
         if let Some(to) = to {
             self.request(

@@ -4,7 +4,9 @@
 //!   the same time.
 //! - With `allAckInSyncStateSet`, every master has each message that got SEND_OK, as long as one replica that
 //!   acknowledged the message still has it.
-//! - With SYNC_FLUSH in addition, no message that was visible to consumers disappears.
+//! - With SYNC_FLUSH in addition, no message that was visible to consumers disappears, unless stores are restored.
+//! - Two brokers never act under one id, except that a copy may take over the id while its original is down or cut off.
+//!   The data of the two then no longer counts, and one that is master without slaves may keep writing.
 //! - A learner (`asyncLearner`) is never in a SyncStateSet.
 //! - After the faults heal, all replicas are in sync, each group accepts a message, and logs and queues are identical.
 
@@ -36,6 +38,17 @@ pub struct Oracle {
     acknowledged: Vec<AcknowledgedMessage>,
     /// Groups that have accepted a message since the faults ended.
     recovered: BTreeSet<usize>,
+    /// A broker, and the broker that was started from a copy of its store.
+    pub twins: Option<[usize; 2]>,
+    /// Whether the copy has been given a role under the id of its original.
+    has_copy_taken_over: bool,
+}
+
+impl Oracle {
+    /// Returns whether both this broker and its twin have acted under one id.
+    fn has_shared_id(&self, broker: usize) -> bool {
+        self.has_copy_taken_over && self.twins.is_some_and(|twins| twins.contains(&broker))
+    }
 }
 
 /// State of a broker incarnation at the previous invariant check.
@@ -85,29 +98,32 @@ impl World {
     pub fn produce(&mut self) {
         let groups = (0..self.scenario.groups.len()).filter(|group| !self.oracle.recovered.contains(group));
         for master in groups.flat_map(|group| self.masters(group)).collect::<Vec<_>>() {
-            let max_length = if self.rng.percent(10) { 2_000 } else { 100 };
-            let body = Bytes::from(format!("{}:{}", self.next_id(), "x".repeat(self.random_index(max_length))));
-            let mut command =
-                Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
-            let (producer_group, default_topic) = ("p", "TBW102");
-            let properties = self.uses_light_queues.then(|| light_queues::properties(self.last_id));
-            SendRequest {
-                properties: properties.as_deref(),
-                producer_group,
-                topic: TOPIC,
-                default_topic,
-                default_topic_queue_nums: 1,
-                ..SendRequest::default()
-            }
-            .encode_v2(&mut command.ext);
-            self.request_broker(
-                master,
-                command,
-                Box::new(move |world, response| world.on_send_response(master, body, &response)),
-            );
+            self.send_message(master);
         }
         let pause = self.random_below(if self.is_fault_phase() { self.scenario.max_send_interval_millis } else { 300 });
         self.schedule(pause, World::produce);
+    }
+
+    pub fn send_message(&mut self, master: usize) {
+        let max_length = if self.rng.percent(10) { 2_000 } else { 100 };
+        let body = Bytes::from(format!("{}:{}", self.next_id(), "x".repeat(self.random_index(max_length))));
+        let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
+        let (producer_group, default_topic) = ("p", "TBW102");
+        let properties = self.uses_light_queues.then(|| light_queues::properties(self.last_id));
+        SendRequest {
+            properties: properties.as_deref(),
+            producer_group,
+            topic: TOPIC,
+            default_topic,
+            default_topic_queue_nums: 1,
+            ..SendRequest::default()
+        }
+        .encode_v2(&mut command.ext);
+        self.request_broker(
+            master,
+            command,
+            Box::new(move |world, response| world.on_send_response(master, body, &response)),
+        );
     }
 
     fn on_send_response(&mut self, master: usize, body: Bytes, response: &Command) {
@@ -147,6 +163,7 @@ impl World {
                 .sync_state_set
                 .iter()
                 .map(|id| self.oracle.brokers[&(group, *id)])
+                .filter(|broker| !self.oracle.has_shared_id(*broker))
                 .filter(may_hold_message)
                 .collect();
             self.trace(|| format!("broker {master} acknowledges offset {at}, stored on {:?}", message.holders));
@@ -183,11 +200,15 @@ impl World {
         let (group, process_ref, is_durable) = (
             self.brokers[broker].group,
             self.process_ref(broker),
-            self.scenario.is_sync_flush && self.scenario.all_ack,
+            self.scenario.is_sync_flush && self.scenario.all_ack && !self.scenario.has_spare_broker,
         );
+        self.check_id(broker);
         let writers = self
             .running_brokers(group)
-            .filter(|(other, running)| running.replica().may_write(self.clock(*other).steady));
+            .filter(|(other, running)| running.replica().may_write(self.clock(*other).steady))
+            .filter(|(other, running)| {
+                !self.oracle.has_shared_id(*other) || running.replica().status().sync_state_set.len() > 1
+            });
         assert!(writers.count() <= 1, "two masters accept writes at {}: {:?}", self.now, self.masters(group));
 
         let running = self.running_broker(broker);
@@ -206,13 +227,6 @@ impl World {
             format!("broker {broker} at offset {} (flushed {}): {status}", view.log_range().1, view.flushed())
         });
         assert!(status.role != ReplicaRole::Learner || !status.is_in_sync(), "a learner is in the SyncStateSet");
-        if let Some(id) = status.id {
-            assert_eq!(
-                *self.oracle.brokers.entry((group, id)).or_insert(broker),
-                broker,
-                "two replicas have the id {id}"
-            );
-        }
         if status.role == ReplicaRole::Fenced {
             self.record_coverage("masters fenced");
         }
@@ -240,6 +254,24 @@ impl World {
         }
     }
 
+    /// Checks that no other broker has the id of this one. A copy has the id of its original until the Controller
+    /// notices, but must not get an assignment while it does.
+    fn check_id(&mut self, broker: usize) {
+        let (group, replica) = (self.brokers[broker].group, self.brokers[broker].running.as_ref().unwrap().replica());
+        let is_copy = self.oracle.twins.is_some_and(|[_, copy]| copy == broker);
+        let Some(id) = replica.id().filter(|_| !is_copy || replica.term().0 > 0) else { return };
+        let owner = *self.oracle.brokers.entry((group, id)).or_insert(broker);
+        if owner != broker {
+            assert!(self.oracle.twins == Some([owner, broker]), "two replicas have the id {id}");
+            if !std::mem::replace(&mut self.oracle.has_copy_taken_over, true) {
+                self.record_coverage("ids taken over by a copy");
+                for message in &mut self.oracle.acknowledged {
+                    message.holders.retain(|holder| *holder != owner);
+                }
+            }
+        }
+    }
+
     /// Returns the group's acknowledged messages that at least one broker must still have.
     fn surviving_messages(&self, group: usize) -> impl Iterator<Item = &AcknowledgedMessage> {
         self.oracle.acknowledged.iter().filter(move |message| message.group == group && !message.holders.is_empty())
@@ -247,15 +279,21 @@ impl World {
 
     /// Describes a broker that has not recovered yet, or returns `None` if all have recovered.
     pub fn recovery_problem(&self) -> Option<String> {
-        self.brokers.iter().enumerate().find_map(|(number, broker)| {
+        let group = (0..self.scenario.groups.len()).find(|group| !self.oracle.recovered.contains(group));
+        self.unready_broker().or(group.map(|group| format!("group {group} accepts no message")))
+    }
+
+    /// Describes a broker that is down but not held, is not ready, differs from another one or has the id of another.
+    pub fn unready_broker(&self) -> Option<String> {
+        let mut expected = self.brokers.iter().enumerate().filter(|(number, _)| !self.processes[*number].is_held);
+        expected.find_map(|(number, broker)| {
             let Some(running) = &broker.running else { return Some(format!("broker {number} is down")) };
             let (status, dispatched) = (running.replica().status(), running.machine.store.view().dispatched());
-            let is_caught_up = |(_, other): (usize, &RunningBroker)| {
-                (other.machine.store.written(), other.replica().term()) == (dispatched, status.epoch)
+            let is_caught_up = |(other_number, other): (usize, &RunningBroker)| {
+                (other_number == number || other.replica().id() != status.id)
+                    && (other.machine.store.written(), other.replica().term()) == (dispatched, status.epoch)
             };
-            let is_recovered = status.is_ready()
-                && self.running_brokers(broker.group).all(is_caught_up)
-                && self.oracle.recovered.contains(&broker.group);
+            let is_recovered = status.is_ready() && self.running_brokers(broker.group).all(is_caught_up);
             (!is_recovered).then(|| format!("broker {number} has dispatched up to {dispatched}: {status}"))
         })
     }

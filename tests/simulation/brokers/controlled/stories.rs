@@ -1,0 +1,307 @@
+//! Scripted runs in which stores or Controllers are restored or copied, or a replica is unreachable. The invariants of
+//! `oracle.rs` are checked throughout. Brokers are numbered from 0, and the last one is a spare that starts on request.
+
+use mqcontainer::protocol::codes::response;
+
+use super::{Scenario, World};
+use crate::disk::{Crash, SimRng};
+
+/// A time that is longer than every wait of a Controller.
+const LONG_MILLIS: i64 = 15_000;
+
+/// A time in which the Controllers save the confirmed offset.
+const SAVE_MILLIS: i64 = 2_000;
+
+impl World {
+    /// Returns a world without faults in which one group is ready and has some messages.
+    fn calm(scenario: Scenario) -> World {
+        let mut world = World::with_scenario(SimRng::new(1), scenario, None, std::env::var("SIM_SEED").is_ok());
+        world.may_crash_in_disk_jobs = false;
+        world.settle();
+        world.send(3);
+        world
+    }
+
+    fn advance(&mut self, millis: i64) {
+        self.run_until(self.now + millis);
+    }
+
+    fn wait_until(&mut self, description: &str, condition: impl Fn(&World) -> bool) {
+        let deadline = self.now + 4 * LONG_MILLIS;
+        while !condition(self) {
+            assert!(self.now < deadline, "timed out waiting until {description}: {:?}", self.unready_broker());
+            self.advance(10);
+        }
+    }
+
+    /// Waits until all running brokers are ready and have the same log.
+    fn settle(&mut self) {
+        self.wait_until("the group is ready", |world| world.unready_broker().is_none());
+    }
+
+    fn master(&self) -> usize {
+        self.masters(0)[0]
+    }
+
+    /// Returns the master and the two slaves of a group of three.
+    fn roles(&self) -> [usize; 3] {
+        [0, 1, 2].map(|distance| (self.master() + distance) % 3)
+    }
+
+    fn epoch(&mut self) -> i32 {
+        self.running_broker(self.master()).replica().term().0
+    }
+
+    fn id(&mut self, broker: usize) -> i64 {
+        self.running_broker(broker).replica().id().unwrap().0
+    }
+
+    /// Sends messages until `count` more are acknowledged.
+    fn send(&mut self, count: u64) {
+        let acknowledged = |world: &World| world.coverage.get("messages acknowledged").copied().unwrap_or(0);
+        let (expected, deadline) = (acknowledged(self) + count, self.now + LONG_MILLIS);
+        while acknowledged(self) < expected {
+            assert!(self.now < deadline, "no master accepts messages: {:?}", self.unready_broker());
+            self.masters(0).into_iter().for_each(|master| self.send_message(master));
+            self.advance(30);
+        }
+    }
+
+    /// Kills processes, which stay down until they are released.
+    fn stop(&mut self, processes: impl IntoIterator<Item = usize>) {
+        for process in processes {
+            self.processes[process].is_held = true;
+            self.crash_process(process, Crash::Process);
+        }
+    }
+
+    fn controller_processes(&self) -> std::ops::Range<usize> {
+        self.brokers.len()..self.processes.len()
+    }
+
+    /// Kills the Controllers together with these brokers, and restarts only the Controllers.
+    fn site_fails(&mut self, brokers: &[usize]) {
+        self.stop(self.controller_processes().chain(brokers.iter().copied()));
+        self.controller_processes().for_each(|controller| self.release(controller));
+    }
+
+    fn back_up_controllers(&self) -> Vec<Option<Vec<u8>>> {
+        self.controllers.iter().map(|controller| controller.state_file.clone()).collect()
+    }
+
+    fn restore_controllers(&mut self, state_files: Vec<Option<Vec<u8>>>) {
+        self.stop(self.controller_processes());
+        for (process, state_file) in self.controller_processes().zip(state_files) {
+            self.controller(process).state_file = state_file;
+            self.release(process);
+        }
+    }
+
+    /// Starts `first` alone and checks that it is not elected. Then starts the others and checks all messages.
+    fn assert_waits_for(&mut self, first: usize, others: &[usize]) {
+        self.release(first);
+        self.advance(LONG_MILLIS);
+        assert_eq!(self.masters(0), [0; 0], "a replica with old data was elected");
+        others.iter().for_each(|other| self.release(*other));
+        self.assert_recovers();
+    }
+
+    /// Checks that the group accepts a message and that every running replica has all acknowledged ones.
+    fn assert_recovers(&mut self) {
+        self.settle();
+        self.send(1);
+        self.settle();
+        self.compare_logs();
+    }
+
+    /// Runs `mqadmin electMaster` and returns the response code.
+    fn elect(&mut self, broker: usize) -> i32 {
+        let code = std::rc::Rc::new(std::cell::Cell::new(None));
+        let (id, result) = (self.running_broker(broker).replica().id().unwrap(), code.clone());
+        self.designate_master(broker, id, move |_, response| result.set(response.map(|response| response.code)));
+        self.wait_until("the Controller responds", |_| code.get().is_some());
+        code.get().unwrap()
+    }
+}
+
+/// The backup has as much as the Controller has saved as confirmed, so only the missing start reveals it.
+#[test]
+fn a_backup_from_before_the_last_start_is_not_elected_however_often_it_restarts() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let [master, restored, other] = world.roles();
+    world.settle();
+    let backup = world.back_up(restored).unwrap();
+    world.stop([restored]);
+    world.release(restored);
+    world.advance(SAVE_MILLIS);
+    world.settle();
+    world.stop(world.controller_processes());
+    world.send(3);
+    world.stop([master, restored, other]);
+    world.restore(restored, &backup);
+    for _ in 0..3 {
+        world.release(restored);
+        world.stop([restored]);
+    }
+    world.site_fails(&[]);
+    world.assert_waits_for(restored, &[master, other]);
+}
+
+#[test]
+fn a_snapshot_of_the_running_master_is_not_elected() {
+    for controllers in [1, 3] {
+        let mut world = World::calm(Scenario { controllers, ..Scenario::calm(&[3]) });
+        let [master, slaves @ ..] = world.roles();
+        let backup = world.back_up(master).unwrap();
+        world.send(3);
+        world.advance(SAVE_MILLIS);
+        world.site_fails(&[0, 1, 2]);
+        world.restore(master, &backup);
+        world.assert_waits_for(master, &slaves);
+    }
+}
+
+#[test]
+fn a_restored_last_member_of_the_set_waits_for_a_former_member_with_more_data() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let [master, left_early, left_late] = world.roles();
+    world.stop([left_early]);
+    world.send(1);
+    let backup = world.back_up(master).unwrap();
+    world.send(3);
+    world.stop([left_late]);
+    world.advance(200);
+    assert_eq!(world.running_broker(master).replica().status().sync_state_set.len(), 1);
+    world.site_fails(&[master]);
+    world.restore(master, &backup);
+    world.assert_waits_for(master, &[left_late]);
+    assert_eq!(world.master(), left_late);
+}
+
+#[test]
+fn a_snapshot_that_is_newer_than_the_saved_confirmed_offset_loses_to_a_replica_that_starts_just_after_it() {
+    let mut world = World::calm(Scenario::calm(&[2]));
+    let (master, slave) = (world.master(), 1 - world.master());
+    world.stop(world.controller_processes());
+    let backup = world.back_up(master).unwrap();
+    world.send(3);
+    world.site_fails(&[master, slave]);
+    world.restore(master, &backup);
+    world.release(master);
+    world.advance(2_500);
+    world.release(slave);
+    world.assert_recovers();
+    assert_eq!(world.master(), slave);
+}
+
+#[test]
+fn a_killed_replica_with_its_own_files_is_elected_without_the_others() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let [_, slave, _] = world.roles();
+    world.advance(SAVE_MILLIS);
+    world.site_fails(&[0, 1, 2]);
+    world.release(slave);
+    world.assert_recovers();
+}
+
+#[test]
+fn a_copy_of_a_running_replica_joins_under_a_new_id() {
+    for role in [0, 1] {
+        let mut world = World::calm(Scenario::calm(&[3]));
+        let original = world.roles()[role];
+        let (before, backup) = ((world.id(original), world.epoch()), world.back_up(original).unwrap());
+        let copy = world.start_copy(original, &backup);
+        world.send(20);
+        world.assert_recovers();
+        assert_eq!((world.id(original), world.epoch()), before, "the copy disturbed the group");
+        assert_eq!(world.id(copy), 4);
+    }
+}
+
+/// The original still reaches the master, and could acknowledge messages that the copy lacks.
+#[test]
+fn a_new_epoch_shuts_out_an_original_that_lost_its_id_while_it_was_cut_off_from_the_controller() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let [master, original, _] = world.roles();
+    let (epoch, backup) = (world.epoch(), world.back_up(original).unwrap());
+    world.partition(original, world.controller_processes(), (true, true), 2 * LONG_MILLIS);
+    let copy = world.start_copy(original, &backup);
+    world.advance(LONG_MILLIS);
+    world.send(3);
+    let [original_end, copy_end] = [original, copy].map(|broker| world.running_broker(broker).machine.store.written());
+    assert!(original_end < copy_end, "two processes replicate under one id");
+    assert_eq!((world.master(), world.epoch()), (master, epoch + 1));
+    world.assert_recovers();
+    assert_eq!(world.id(original), 4);
+}
+
+#[test]
+fn restored_controllers_learn_the_master_and_the_set_from_running_replicas() {
+    for (controllers, changes_master) in [(1, false), (1, true), (3, false), (3, true)] {
+        let mut world = World::calm(Scenario { controllers, ..Scenario::calm(&[3]) });
+        let [master, slave, other] = world.roles();
+        world.advance(SAVE_MILLIS);
+        let state_files = world.back_up_controllers();
+        let (behind, current) = if changes_master { (master, [slave, other]) } else { (slave, [master, other]) };
+        world.stop([behind]);
+        world.send(3);
+        world.restore_controllers(state_files);
+        world.advance(LONG_MILLIS);
+        world.send(1);
+        // The restored state listed `behind` as a member of the SyncStateSet.
+        world.site_fails(&current);
+        world.assert_waits_for(behind, &current);
+    }
+}
+
+#[test]
+fn restored_controllers_compare_all_logs_when_a_restarted_replica_has_an_unknown_epoch() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let [master, slave, other] = world.roles();
+    let state_files = world.back_up_controllers();
+    assert_eq!(world.elect(slave), response::SUCCESS);
+    world.assert_recovers();
+    world.stop([master]);
+    world.send(3);
+    world.stop([slave, other]);
+    world.restore_controllers(state_files);
+    world.assert_waits_for(master, &[slave, other]);
+}
+
+/// Restarts a replica that nobody can connect to afterwards, although it reaches all others.
+fn restart_unreachable(world: &mut World, broker: usize) {
+    world.stop([broker]);
+    world.advance(SAVE_MILLIS);
+    world.processes[broker].unreachable_until = i64::MAX;
+    world.release(broker);
+    world.settle();
+}
+
+#[test]
+fn the_master_role_moves_to_the_preferred_replica_only_when_the_others_reach_it() {
+    let mut world = World::calm(Scenario { rebalances: true, ..Scenario::calm(&[3]) });
+    restart_unreachable(&mut world, 0);
+    let epoch = world.epoch();
+    world.advance(LONG_MILLIS);
+    assert_eq!(world.epoch(), epoch);
+    world.processes[0].unreachable_until = 0;
+    world.wait_until("the preferred replica is master", |world| world.masters(0) == [0]);
+    world.assert_recovers();
+}
+
+#[test]
+fn neither_an_operator_nor_a_stopping_master_hands_over_to_an_unreachable_replica() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let [master, mut unreachable, mut reachable] = world.roles();
+    // Of two equal replicas, the one with the lower id would be elected.
+    if world.id(reachable) < world.id(unreachable) {
+        std::mem::swap(&mut unreachable, &mut reachable);
+    }
+    restart_unreachable(&mut world, unreachable);
+    world.advance(SAVE_MILLIS);
+    assert_eq!(world.elect(unreachable), response::CONTROLLER_ELECT_MASTER_FAILED);
+    world.processes[master].is_held = true;
+    world.shut_down(master);
+    world.wait_until("another replica is master", |world| world.masters(0).iter().any(|other| *other != master));
+    assert_eq!(world.master(), reachable);
+}
