@@ -241,6 +241,21 @@ impl AccessTable {
         self.add(user)
     }
 
+    /// Adds the users of another table without copying them.
+    ///
+    /// # Errors
+    /// One of the users exists, or a limit is reached.
+    pub(crate) fn share_users_of(&mut self, other: &AccessTable) -> Result<(), EditError> {
+        if other.users.keys().any(|name| self.users.contains_key(name)) {
+            return Err(EditError::UserExists);
+        }
+        check_limit(self.users.len() + other.users.len(), USERS_MAX, "users")?;
+        check_limit(self.json_bytes + other.json_bytes, TABLE_BYTES_MAX, "bytes of users and policies")?;
+        self.json_bytes += other.json_bytes;
+        self.users.extend(other.users.iter().map(|(name, user)| (Arc::clone(name), Arc::clone(user))));
+        Ok(())
+    }
+
     /// Inserts or replaces a user, unless that exceeds a size limit.
     fn put(&mut self, user: User) -> Result<(), EditError> {
         check_limit(user.entries.len(), ENTRIES_PER_USER_MAX, "policy entries per user")?;

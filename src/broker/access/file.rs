@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::java_master::JavaUserDigests;
 use super::ledger::{Ledger, to_json};
@@ -44,8 +44,7 @@ pub enum LoadError {
 }
 
 /// The data that the file holds, without its format version and checksum.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Default, PartialEq, Deserialize)]
 pub(super) struct Content {
     #[serde(rename = "users")]
     pub(super) ledger: Ledger,
@@ -54,17 +53,41 @@ pub(super) struct Content {
     pub(super) java_master_users: JavaUserDigests,
 }
 
-/// The top-level JSON object of the file.
-#[derive(Serialize, Deserialize)]
-struct Envelope<C> {
-    version: u32,
-    /// The CRC-32 of `content` as compact JSON.
+impl Content {
+    /// Passes the content as compact JSON to `write`, piece by piece.
+    fn write_json(&self, write: &mut dyn FnMut(&[u8])) {
+        write(br#"{"users":"#);
+        self.ledger.write_json(write);
+        write(br#","javaMaster":"#);
+        write(&to_json(&self.java_master_users));
+        write(b"}");
+    }
+
+    /// Returns the CRC-32 of the content as compact JSON.
+    fn checksum(&self) -> u32 {
+        let mut hasher = crc32fast::Hasher::new();
+        self.write_json(&mut |piece| hasher.update(piece));
+        hasher.finalize()
+    }
+}
+
+/// The top-level JSON object of the file, without its `version`.
+#[derive(Deserialize)]
+struct Envelope {
     checksum: u32,
-    content: C,
+    content: Content,
 }
 
 fn encode(content: &Content) -> Vec<u8> {
-    to_json(&Envelope { version: FORMAT_VERSION, checksum: crc32fast::hash(&to_json(content)), content })
+    let mut bytes =
+        format!(r#"{{"version":{FORMAT_VERSION},"checksum":{},"content":"#, content.checksum()).into_bytes();
+    // Allocate once, because the file can have megabytes.
+    let mut content_bytes = 0;
+    content.write_json(&mut |piece| content_bytes += piece.len());
+    bytes.reserve_exact(content_bytes + 1);
+    content.write_json(&mut |piece| bytes.extend_from_slice(piece));
+    bytes.push(b'}');
+    bytes
 }
 
 /// Parses the file. The parser's message is left out of the error because it may quote a password.
@@ -79,8 +102,8 @@ fn decode(bytes: &[u8]) -> Result<Content, String> {
     if version != FORMAT_VERSION {
         return Err(format!("it has format version {version}, and this release reads version {FORMAT_VERSION}"));
     }
-    let Envelope::<Content> { checksum, content, .. } = serde_json::from_slice(bytes).map_err(describe_error)?;
-    match crc32fast::hash(&to_json(&content)) == checksum {
+    let Envelope { checksum, content } = serde_json::from_slice(bytes).map_err(describe_error)?;
+    match content.checksum() == checksum {
         true => Ok(content),
         false => Err("its checksum is wrong".to_owned()),
     }
@@ -122,6 +145,22 @@ mod tests {
     use super::super::testing::user;
     use super::*;
     use crate::protocol::ids::Millis;
+
+    /// Replicas compare the hashes of their ledgers, and the checksum covers the encoded content, so the bytes matter.
+    #[test]
+    fn the_encoding_is_that_of_format_version_1() {
+        let mut content = Content::default();
+        content.ledger.put(content.ledger.next_stamp(Millis(1)), &user("u", "p", &["a"]));
+        content.ledger.delete(content.ledger.next_stamp(Millis(2)), "x\"y");
+        let json = concat!(
+            r#"{"users":{"u":{"since":1,"user":{"password":{"at":1,"value":"p"},"userType":{"at":1,"value":"Normal"},"#,
+            r#""userStatus":{"at":1,"value":"enable"},"entries":{"Custom Topic:a":{"at":1,"value":{"entries":["#,
+            r#"{"actions":["Pub"],"decision":"Allow","resource":"Topic:a"}],"policyType":"Custom"}}}}},"#,
+            r#""x\"y":{"since":2}},"javaMaster":{}}"#
+        );
+        let expected = format!(r#"{{"version":1,"checksum":{},"content":{json}}}"#, crc32fast::hash(json.as_bytes()));
+        assert_eq!(String::from_utf8(encode(&content)).unwrap(), expected);
+    }
 
     #[test]
     fn every_truncation_and_flipped_bit_is_detected_without_quoting_the_password() {

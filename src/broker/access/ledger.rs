@@ -12,10 +12,16 @@
 //!
 //! A user from the configuration (a seed) is stamped with the negative of its creation time. It therefore loses against
 //! every real change, including a deletion, and against an earlier seed.
+//!
+//! The ledger keeps each user encoded, and its clones share these records. A change therefore decodes and encodes only
+//! the user that it concerns.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 
-use serde::{Deserialize, Serialize};
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::auth::{AccessTable, EditError, User};
 use crate::protocol::body::access::{PolicyInfo, UserInfo};
@@ -142,20 +148,82 @@ impl UserRecord {
     }
 }
 
+/// A [`UserRecord`] as JSON, with the facts that operations on the whole ledger need.
+struct EncodedRecord {
+    json: Box<[u8]>,
+    since: Stamp,
+    newest_stamp: Stamp,
+    /// The stamp and the approximate size of each deletion that the record remembers.
+    tombstones: Box<[(Stamp, usize)]>,
+    /// A table with only this user, which is empty if the user is deleted. It is built on first use.
+    table: OnceLock<Result<AccessTable, EditError>>,
+}
+
+impl EncodedRecord {
+    fn new(name: &str, record: &UserRecord) -> Arc<EncodedRecord> {
+        let tombstone = |at, name: &str| (at, name.len() + TOMBSTONE_OVERHEAD_BYTES);
+        let tombstones = match &record.user {
+            None => [tombstone(record.since, name)].into(),
+            Some(fields) => {
+                let deleted = fields.entries.iter().filter(|(_, entry)| entry.value.is_none());
+                deleted.map(|(key, entry)| tombstone(entry.at, key)).collect()
+            }
+        };
+        Arc::new(EncodedRecord {
+            json: to_json(record).into(),
+            since: record.since,
+            newest_stamp: record.newest_stamp(),
+            tombstones,
+            table: OnceLock::new(),
+        })
+    }
+
+    /// Decodes the record. That cannot fail, because [`EncodedRecord::new`] has written the JSON.
+    fn decode(&self) -> UserRecord {
+        let record = serde_json::from_slice(&self.json);
+        debug_assert!(record.is_ok());
+        record.unwrap_or(UserRecord::deleted(self.since))
+    }
+
+    fn table(&self, name: &str) -> Result<&AccessTable, EditError> {
+        let build = || {
+            let mut table = AccessTable::default();
+            let Some(fields) = self.decode().user else { return Ok(table) };
+            let info = UserInfo {
+                password: fields.password.value,
+                user_status: fields.user_status.value,
+                user_type: fields.user_type.value,
+                username: name.to_owned(),
+            };
+            let mut entries: Vec<_> = fields.entries.into_values().collect();
+            entries.sort_by_key(|entry| entry.at);
+            let policies: Vec<_> = entries.into_iter().filter_map(|entry| entry.value).collect();
+            table.import(&info, &policies).map(|()| table)
+        };
+        self.table.get_or_init(build).as_ref().map_err(EditError::clone)
+    }
+}
+
+impl PartialEq for EncodedRecord {
+    fn eq(&self, other: &EncodedRecord) -> bool {
+        std::ptr::eq(self, other) || self.json == other.json
+    }
+}
+
 /// All users and remembered deletions, by name. It has no `Debug` because it holds passwords.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Ledger(BTreeMap<String, UserRecord>);
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Ledger(BTreeMap<Arc<str>, Arc<EncodedRecord>>);
 
 impl Ledger {
     /// Returns a stamp that is higher than every stamp in the ledger.
     pub(super) fn next_stamp(&self, now: Millis) -> Stamp {
-        let newest = self.0.values().map(UserRecord::newest_stamp).fold(Stamp(0), Stamp::max);
+        let newest = self.0.values().map(|record| record.newest_stamp).fold(Stamp(0), Stamp::max);
         Stamp(now.0.max(newest.0.saturating_add(1)))
     }
 
     /// Returns whether the ledger has anything other than users from the configuration.
     pub(super) fn has_admin_changes(&self) -> bool {
-        self.0.values().any(|record| record.newest_stamp() > Stamp(0))
+        self.0.values().any(|record| record.newest_stamp > Stamp(0))
     }
 
     /// Returns whether the user exists or is remembered as deleted.
@@ -163,13 +231,23 @@ impl Ledger {
         self.0.contains_key(name)
     }
 
+    fn record(&self, name: &str) -> Option<UserRecord> {
+        self.0.get(name).map(|record| record.decode())
+    }
+
+    fn set_record(&mut self, name: &str, record: &UserRecord) {
+        let record = EncodedRecord::new(name, record);
+        // An equal record stays, so that it remains shared.
+        if self.0.get(name) != Some(&record) {
+            self.0.insert(name.into(), record);
+        }
+    }
+
     /// Creates the user, or stamps those of its fields and entries that differ.
     pub(super) fn put(&mut self, at: Stamp, user: &User) {
         let UserInfo { password, user_status, user_type, username } = user.to_info(/* with_password */ true);
-        let record = self.0.entry(username).or_insert(UserRecord::deleted(at));
-        if record.user.is_none() {
-            *record = UserRecord::deleted(at);
-        }
+        let mut record =
+            self.record(&username).filter(|record| record.user.is_some()).unwrap_or(UserRecord::deleted(at));
         let unset = || Stamped { at, value: None };
         let fields = record.user.get_or_insert_with(|| UserFields {
             password: unset(),
@@ -186,12 +264,14 @@ impl Ledger {
             entry.set_if_changed(at, new_entries.remove(key));
         }
         fields.entries.extend(new_entries.into_iter().map(|(key, policy)| (key, Stamped { at, value: Some(policy) })));
+        self.set_record(&username, &record);
     }
 
     /// Stamps the values that a request set explicitly, even if they did not change. It is called after
     /// [`Ledger::put`], which stamps only changed values.
     pub(super) fn stamp_explicit_values(&mut self, at: Stamp, name: &str, explicit: &ExplicitValues) {
-        let Some(fields) = self.0.get_mut(name).and_then(|record| record.user.as_mut()) else { return };
+        let Some(mut record) = self.record(name) else { return };
+        let Some(fields) = &mut record.user else { return };
         match explicit {
             ExplicitValues::Fields(info) => {
                 for (field, requested_value) in [
@@ -211,21 +291,35 @@ impl Ledger {
             }
             ExplicitValues::AllEntries => fields.clear_entries_before(Some(at)),
         }
+        self.set_record(name, &record);
     }
 
     /// Deletes a user. The deletion is recorded even for an unknown name, because another replica may have that user.
     pub(super) fn delete(&mut self, at: Stamp, name: &str) {
-        self.0.insert(name.to_owned(), UserRecord::deleted(at));
+        self.set_record(name, &UserRecord::deleted(at));
     }
 
     /// Adopts everything that is newer in `other`.
     pub(super) fn merge(&mut self, other: Ledger) {
-        for (name, record) in other.0 {
-            match self.0.get_mut(&name) {
-                Some(existing) => existing.merge(record),
-                None => drop(self.0.insert(name, record)),
+        for (name, theirs) in other.0 {
+            match self.0.get(&name) {
+                None => drop(self.0.insert(name, theirs)),
+                Some(ours) if *ours == theirs => {}
+                Some(ours) => {
+                    let mut record = ours.decode();
+                    record.merge(theirs.decode());
+                    self.set_record(&name, &record);
+                }
             }
         }
+    }
+
+    /// Returns the records that differ from those in `earlier`. For a replica that has `earlier`, merging them has the
+    /// same result as merging this whole ledger.
+    pub(super) fn changes_since(&self, earlier: &Ledger) -> Ledger {
+        let mut changes = self.clone();
+        changes.0.retain(|name, record| earlier.0.get(name) != Some(&*record));
+        changes
     }
 
     /// Forgets the oldest deletions until the remaining ones fit in `TOMBSTONE_BYTES_MAX`.
@@ -234,26 +328,24 @@ impl Ledger {
     }
 
     fn trim_tombstones_to(&mut self, bytes_max: usize) {
-        let mut tombstones = Vec::new();
-        for (name, record) in &self.0 {
-            let Some(fields) = &record.user else {
-                tombstones.push((record.since, name.len()));
-                continue;
-            };
-            let deleted = fields.entries.iter().filter(|(_, entry)| entry.value.is_none());
-            tombstones.extend(deleted.map(|(key, entry)| (entry.at, key.len())));
-        }
+        let mut tombstones: Vec<_> = self.0.values().flat_map(|record| record.tombstones.iter().copied()).collect();
         tombstones.sort_unstable();
         let mut bytes = 0;
-        let newest_beyond_limit = tombstones.into_iter().rev().find(|(_, length)| {
-            bytes += length + TOMBSTONE_OVERHEAD_BYTES;
+        let newest_beyond_limit = tombstones.into_iter().rev().find(|(_, size)| {
+            bytes += size;
             bytes > bytes_max
         });
         let Some((newest_forgotten, _)) = newest_beyond_limit else { return };
-        self.0.retain(|_, record| record.user.is_some() || record.since > newest_forgotten);
-        for fields in self.0.values_mut().filter_map(|record| record.user.as_mut()) {
+        self.0.retain(|name, encoded| {
+            if encoded.tombstones.iter().all(|(at, _)| *at > newest_forgotten) {
+                return true;
+            }
+            let mut record = encoded.decode();
+            let Some(fields) = &mut record.user else { return false };
             fields.entries.retain(|_, entry| entry.value.is_some() || entry.at > newest_forgotten);
-        }
+            *encoded = EncodedRecord::new(name, &record);
+            true
+        });
     }
 
     /// Builds the access table, and lists the users that could not be added to it. The merged users can exceed a limit
@@ -262,19 +354,57 @@ impl Ledger {
         let (mut table, mut omitted) = (AccessTable::default(), Vec::new());
         let mut records: Vec<_> = self.0.iter().collect();
         records.sort_by_key(|(_, record)| record.since);
-        for (name, fields) in records.into_iter().filter_map(|(name, record)| Some((name, record.user.as_ref()?))) {
-            let info = UserInfo {
-                password: fields.password.value.clone(),
-                user_status: fields.user_status.value.clone(),
-                user_type: fields.user_type.value.clone(),
-                username: name.clone(),
-            };
-            let mut entries: Vec<_> = fields.entries.values().collect();
-            entries.sort_by_key(|entry| entry.at);
-            let policies: Vec<_> = entries.into_iter().filter_map(|entry| entry.value.clone()).collect();
-            omitted.extend(table.import(&info, &policies).err().map(|error| (name.as_str(), error)));
+        for (name, record) in records {
+            let added = record.table(name).and_then(|user| table.share_users_of(user));
+            omitted.extend(added.err().map(|error| (&**name, error)));
         }
         (table, omitted)
+    }
+
+    /// Passes the ledger's JSON to `write`, piece by piece.
+    pub(super) fn write_json(&self, write: &mut dyn FnMut(&[u8])) {
+        write(b"{");
+        for (index, (name, record)) in self.0.iter().enumerate() {
+            if index > 0 {
+                write(b",");
+            }
+            write(&to_json(&&**name));
+            write(b":");
+            write(&record.json);
+        }
+        write(b"}");
+    }
+
+    /// Returns the ledger as JSON.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut json = Vec::new();
+        self.write_json(&mut |piece| json.extend_from_slice(piece));
+        json
+    }
+}
+
+/// Encodes each record as soon as it is read, because a decoded record takes several times as much memory.
+impl<'de> Deserialize<'de> for Ledger {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Ledger, D::Error> {
+        deserializer.deserialize_map(LedgerVisitor)
+    }
+}
+
+struct LedgerVisitor;
+
+impl<'de> Visitor<'de> for LedgerVisitor {
+    type Value = Ledger;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object of users")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Ledger, A::Error> {
+        let mut ledger = Ledger::default();
+        while let Some((name, record)) = map.next_entry::<String, UserRecord>()? {
+            ledger.set_record(&name, &record);
+        }
+        Ok(ledger)
     }
 }
 
@@ -398,7 +528,17 @@ mod tests {
         ledger.trim_tombstones_to(TOMBSTONE_OVERHEAD_BYTES + 1);
         assert_eq!(describe_users(&ledger), ["u:p Topic:b"]);
         assert!(!ledger.has_user_or_deletion("x") && ledger.has_user_or_deletion("y"));
-        assert_eq!(ledger.0["u"].user.as_ref().unwrap().entries.len(), 1);
+        assert_eq!(ledger.record("u").unwrap().user.unwrap().entries.len(), 1);
+    }
+
+    #[test]
+    fn a_change_shares_the_other_users_with_the_previous_table() {
+        let before = with_user(&Ledger::default(), 1, &user("u", "p", &["a"]));
+        let old_table = before.to_table().0;
+        let changed = with_user(&before, 2, &user("v", "p", &[]));
+        for ledger in [merged(&before, &changed), changed] {
+            assert!(std::ptr::eq(old_table.user("u").unwrap(), ledger.to_table().0.user("u").unwrap()));
+        }
     }
 
     proptest! {
@@ -412,12 +552,18 @@ mod tests {
         fn replicas_converge(steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..6_usize, 0..20_i64), 0..40)) {
             let mut replicas = [Ledger::default(), Ledger::default(), Ledger::default()];
             for (own, other, kind, now) in steps {
+                let earlier = replicas[own].clone();
                 let (at, name) = (replicas[own].next_stamp(Millis(now)), ["u", "v", "u"][other]);
                 match kind {
                     0 => replicas[own].delete(at, name),
                     1 | 2 => replicas[own] = merged(&replicas[own], &replicas[other]),
                     _ => replicas[own].put(at, &user(name, &now.to_string(), &["a", "b", "c"][kind - 3..][..1])),
                 }
+                let changes = replicas[own].changes_since(&earlier);
+                let is_merge = matches!(kind, 1 | 2);
+                prop_assert!(is_merge || changes.0.len() <= 1);
+                let received = serde_json::from_slice(&changes.encode()).unwrap();
+                prop_assert!(merged(&earlier, &received) == merged(&earlier, &replicas[own]));
             }
             let mut master = replicas.iter().chain(&replicas).fold(Ledger::default(), |master, replica| merged(&master, replica));
             prop_assert!(replicas.iter().all(|replica| merged(&master, replica) == master));

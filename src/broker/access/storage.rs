@@ -1,6 +1,5 @@
 //! Keeps a broker's *ledger* in memory and in `users.json`. The ledger holds the users and policies in a form that
-//! replicas can merge. Changes run one at a time on the I/O pool, because each one rebuilds the table that requests are
-//! checked against, and rewrites the file.
+//! replicas can merge. Changes run one at a time on the I/O pool, because each one rewrites the file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use sha1::{Digest, Sha1};
 use tokio::sync::{Mutex, watch};
 
 use super::file::{self, Content, LoadError};
-use super::ledger::to_json;
+use super::ledger::Ledger;
 use super::seeds::add_configured_users;
 use crate::auth::{AccessTable, SharedAccessTable};
 use crate::broker::error::Error;
@@ -26,9 +25,8 @@ pub(super) struct Snapshot {
     /// Counts the changes since the broker started.
     pub(super) revision: i64,
     pub(super) table: Arc<AccessTable>,
-    /// The ledger as JSON.
-    pub(super) json: Bytes,
-    /// The hash of `json`.
+    pub(super) ledger: Ledger,
+    /// The SHA-1 hash of the ledger's JSON, in Base64.
     pub(super) digest: String,
 }
 
@@ -55,9 +53,8 @@ impl State {
     /// Puts the ledger into effect by publishing a new access table and snapshot, unless the ledger is unchanged since
     /// the last snapshot.
     fn publish(&self) {
-        let json = Bytes::from(to_json(&self.content.ledger));
         let previous = Arc::clone(&self.snapshots.borrow());
-        if json == previous.json {
+        if previous.revision > 0 && self.content.ledger == previous.ledger {
             return;
         }
         let (table, omitted) = self.content.ledger.to_table();
@@ -66,7 +63,11 @@ impl State {
         }
         let table = Arc::new(table);
         self.table.publish(Arc::clone(&table));
-        let snapshot = Snapshot { revision: previous.revision + 1, table, digest: digest(&json), json };
+        let ledger = self.content.ledger.clone();
+        let mut hasher = Sha1::new();
+        ledger.write_json(&mut |piece| hasher.update(piece));
+        let digest = BASE64_STANDARD.encode(hasher.finalize());
+        let snapshot = Snapshot { revision: previous.revision + 1, table, ledger, digest };
         self.snapshots.send_replace(Arc::new(snapshot));
     }
 

@@ -69,6 +69,7 @@ impl UserService {
         if connection.is_closed() {
             self.session.send_modify(|current| current.replicas.on_disconnected(request.broker_id));
         }
+        let snapshot_of_replica = has_same_ledger.then_some(snapshot);
         let snapshot = self.storage.snapshot();
         // The change that ended the wait may have revoked the credentials that signed this request.
         self.authenticate_super_user(command)?;
@@ -77,7 +78,9 @@ impl UserService {
         let mut response = ok();
         SyncUsersResponse { session, revision: snapshot.revision, digest: &snapshot.digest }.encode(&mut response.ext);
         if request.digest != snapshot.digest {
-            response.body = snapshot.json.clone().into();
+            // The replica merges what it receives, so it needs only the changes if its ledger is known.
+            let changes = snapshot_of_replica.map(|known| snapshot.ledger.changes_since(&known.ledger));
+            response.body = changes.as_ref().unwrap_or(&snapshot.ledger).encode().into();
         }
         // The signature proves to the replica that this broker knows the same secret key.
         response_credentials(&credentials, request.nonce).sign(&mut response);

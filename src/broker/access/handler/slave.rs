@@ -160,7 +160,7 @@ impl UserService {
         }
         .encode(&mut command.ext);
         if master_state.is_some_and(|master| master.digest != saved_ledger.digest) {
-            command.body = saved_ledger.json.clone().into();
+            command.body = saved_ledger.ledger.encode().into();
         }
         command
     }
