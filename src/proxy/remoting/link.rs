@@ -83,11 +83,14 @@ impl Link {
     /// completed. The task also ends when it has neither a broker connection nor queued requests.
     pub(super) async fn run(mut self, mut queued_requests: Receiver<Box<ForwardRequest>>) {
         while let Some(forward_request) = queued_requests.recv().await {
-            match self.ensure_connection().await {
+            match self.ensure_connection(forward_request.command.code).await {
                 // A heartbeat needs no forwarding, because `ensure_connection` sends the client's latest heartbeat if
                 // the broker does not have it yet.
                 Ok(_) if forward_request.command.code == request::HEART_BEAT => {
                     forward_request.reply.respond(Command::default())
+                }
+                Ok((master, connection)) if forward_request.command.code == request::UNREGISTER_CLIENT => {
+                    self.unregister(master, connection, *forward_request).await
                 }
                 Ok((master, connection)) => self.forward(master, connection, *forward_request).await,
                 Err(error_response) => {
@@ -110,8 +113,9 @@ impl Link {
     }
 
     /// Returns a connection to the current master, after making sure that the client's latest heartbeat was sent over
-    /// that connection. The error is the response to send to the client.
-    async fn ensure_connection(&mut self) -> Result<(Master, Connection), Command> {
+    /// that connection, unless the next request (`code`) is an unregistration. The error is the response to send to the
+    /// client.
+    async fn ensure_connection(&mut self, code: i32) -> Result<(Master, Connection), Command> {
         let master = self.relay.shared.routes.master(&self.broker_name).await;
         let master = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let address = Arc::clone(&master.address);
@@ -133,7 +137,8 @@ impl Link {
             }
         };
         let current = self.broker_connection.insert(current);
-        if let Some(latest) = self.relay.heartbeat()
+        if code != request::UNREGISTER_CLIENT
+            && let Some(latest) = self.relay.heartbeat()
             && !current.heartbeat.ptr_eq(&Arc::downgrade(&latest))
         {
             let is_final = replay_heartbeat(&self.relay, &master, &current.connection, &latest).await;
@@ -142,6 +147,21 @@ impl Link {
             }
         }
         Ok((master, current.connection.clone()))
+    }
+
+    /// Forwards an unregistration and waits for the response. A heartbeat that the client sent after it may already
+    /// have reached the broker, because a link always sends the latest one. The link therefore sends the latest
+    /// heartbeat again before its next request.
+    async fn unregister(&mut self, master: Master, connection: Connection, forward_request: ForwardRequest) {
+        let (reply, pending_response) = ReplySlot::local(&forward_request.command);
+        let client_reply = forward_request.reply;
+        self.forward(master, connection, ForwardRequest { reply, ..forward_request }).await;
+        if let Ok(response) = pending_response.await {
+            client_reply.respond(response);
+        }
+        if let Some(current) = &mut self.broker_connection {
+            current.heartbeat = Weak::new();
+        }
     }
 
     /// Forwards one request. Even a one-way request is sent as a call that expects a response, so that it counts as in

@@ -14,6 +14,7 @@
 //! Invariants:
 //! - Requests that name a broker, except pulls, are forwarded in arrival order, even if the client has disconnected in
 //!   the meantime. The broker receives the client's latest heartbeat before these requests.
+//! - A client's heartbeats and unregistrations take effect at each broker in the order in which the client sent them.
 //! - A slow or unavailable broker delays only the requests that are meant for it.
 //! - Requests that change topics, groups or configuration are never forwarded.
 

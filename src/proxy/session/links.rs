@@ -183,7 +183,10 @@ impl Session {
         }
         let mut state = self.state();
         state.is_sending_heartbeat = false;
-        if has_failed {
+        if state.is_unregistered && state.outbox().is_none() {
+            // The client was unregistered meanwhile, and these heartbeats may have registered it again over new links.
+            state.unregister();
+        } else if has_failed {
             state.next_heartbeat = shared.monotonic_now() + HEARTBEAT_RETRY_DELAY;
         }
     }

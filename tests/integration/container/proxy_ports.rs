@@ -394,3 +394,25 @@ fn grpc_with_client_certificates_is_served_on_the_remoting_port_only_if_that_por
         assert_eq!(config.proxy.unwrap().grpc_on_remoting_port, serves_grpc, "{remoting_auth}");
     }
 }
+
+#[tokio::test]
+async fn the_last_of_a_clients_heartbeats_and_unregistrations_decides() -> TestResult<()> {
+    let proxy = ProxyFixture::start("").await?;
+    let subscription = r#"{"topic":"wide","subString":"*"}"#;
+    let body = format!(
+        r#"{{"clientID":"c@1","consumerDataSet":[{{"groupName":"g","subscriptionDataSet":[{subscription}]}}]}}"#
+    );
+    let join = command(request::HEART_BEAT, &[], &body);
+    let leave = command(request::UNREGISTER_CLIENT, &[("clientID", "c@1"), ("consumerGroup", "g")], "");
+    let mut socket = connect(&proxy.remoting, None).await?;
+    for steps in ["join", "leave join", "join leave", "join leave join", "leave join leave", "join leave join"] {
+        let requests = steps.split(' ').map(|step| if step == "join" { join.clone() } else { leave.clone() });
+        exchange(&mut socket, &requests.collect::<Vec<_>>()).await?;
+        // A send that follows on the same connection shows that the broker has handled the earlier requests.
+        exchange(&mut socket, &[send_to("a", "x"), send_to("b", "x")]).await?;
+        for broker in &proxy.brokers {
+            assert_eq!(proxy.consumers(broker).await.contains("c@1"), steps.ends_with("join"), "{steps}");
+        }
+    }
+    Ok(())
+}
