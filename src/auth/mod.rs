@@ -22,6 +22,7 @@ mod edit;
 mod plain;
 mod policy;
 pub mod quota;
+mod refusal;
 mod resource;
 mod rights;
 mod secret;
@@ -40,6 +41,7 @@ pub use edit::{
 };
 pub use plain::{MigrationNote, PLAIN_FILE_BYTES_MAX, PlainAcl, PlainAclError, PlainAllowReason, PlainRefusal};
 pub use policy::{Effect, PolicyEntry, PolicyType};
+pub use refusal::refuses_credentials;
 pub use resource::{Action, Actions, ParseError, Resource, ResourceKind, ResourcePattern, Right};
 pub use rights::{Rights, RightsError, required_rights};
 pub use secret::{Credentials, Secret};

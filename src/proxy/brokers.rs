@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::access::{Access, Requester};
 use super::api::Code;
+use super::own_credentials::OwnCredentialRefusals;
 use super::routes::{Master, Routes};
 use super::{Error, locked};
 use crate::env::Clock;
@@ -42,6 +43,10 @@ const BODY_BYTES_PER_PERMIT: usize = 64 * 1024;
 /// How long sends avoid a broker that has failed.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 
+const CREDENTIALS_REMEDY: &str = "give the Proxy the keys of a super user or ACL 1.0 administrator of this broker, in \
+                                  innerClientAuthenticationCredentials or [security]; the Proxy uses them only with \
+                                  authenticationEnabled, enableACL or enableAclRpcHookForClusterMode";
+
 /// Selects the connection pool. Sends use separate connections so that they do not delay other requests.
 #[derive(Clone, Copy)]
 enum CallKind {
@@ -68,6 +73,7 @@ pub(super) struct Brokers {
     link_client: Client,
     /// The addresses of recently failed brokers, each with the time until which it is avoided.
     failed_until: Mutex<Vec<(Arc<str>, Duration)>>,
+    pub(super) refusals: OwnCredentialRefusals,
     routes: Arc<Routes>,
     access: Arc<Access>,
     clock: Arc<dyn Clock>,
@@ -86,6 +92,7 @@ impl Brokers {
             permits: Mutex::default(),
             link_client: new_client(),
             failed_until: Mutex::default(),
+            refusals: OwnCredentialRefusals::new(CREDENTIALS_REMEDY, &clock),
             routes,
             access: Arc::clone(access),
             clock,
@@ -189,7 +196,12 @@ impl Brokers {
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };
         let result = client.call(&master.address, command, timeout).await;
-        self.record_outcome(master, result.map_err(Error::from).and_then(ensure_success))
+        self.record_outcome(master, result.map_err(Error::from).and_then(|response| self.accept(master, response)))
+    }
+
+    /// Returns the response to a request that the Proxy has built itself, or an error unless its code is SUCCESS.
+    pub(super) fn accept(&self, master: &Master, response: Command) -> CallResult {
+        ensure_success(self.refusals.attribute(&master.address, response))
     }
 
     /// Returns `outcome` unchanged. If it is a connection failure, a timeout, or a response code that may mean that the

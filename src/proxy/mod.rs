@@ -37,6 +37,7 @@ pub mod grpc;
 mod message;
 mod metadata;
 mod metrics;
+mod own_credentials;
 mod placement;
 mod receipts;
 mod remoting;

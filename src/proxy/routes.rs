@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 
 use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command, decode_body, ensure_success};
 use super::cache::Cache;
+use super::own_credentials::OwnCredentialRefusals;
 use super::{Error, NameServerAddresses};
 use crate::env::Clock;
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
@@ -25,6 +26,8 @@ pub(super) const CACHE_MAX_AGE: Duration = Duration::from_secs(5);
 /// The shorter cache lifetime that applies for a while after a broker has failed, when a failover may be in progress.
 const MAX_AGE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
+const CREDENTIALS_REMEDY: &str = "give the Proxy the access_key and secret_key of this NameServer's [security] table";
+
 /// The NameServer client, with its caches of routes and masters.
 pub(super) struct Routes {
     /// The NameServers configured for the Proxy. If there are none, it uses those with which the container registers.
@@ -33,6 +36,7 @@ pub(super) struct Routes {
     /// The index of the NameServer to query first.
     preferred_server: AtomicUsize,
     client: Client,
+    refusals: OwnCredentialRefusals,
     clock: Arc<dyn Clock>,
     topics: Cache<Arc<Route>>,
     masters: Cache<Arc<Masters>>,
@@ -78,6 +82,7 @@ impl Routes {
             container_servers,
             preferred_server: AtomicUsize::new(0),
             client: client.clone(),
+            refusals: OwnCredentialRefusals::new(CREDENTIALS_REMEDY, clock),
             clock: Arc::clone(clock),
             topics: Cache::default(),
             masters: Cache::default(),
@@ -132,7 +137,8 @@ impl Routes {
     /// Signs a request, sends it to the NameServers in turn and returns the first response. A NameServer that does not
     /// know the topic or key may have just started, so in that case the others are queried too.
     pub(super) async fn sign_and_send_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
-        self.forward_to_any_namesrv(self.client.sign(command)).await
+        let response = self.forward_to_any_namesrv(self.client.sign(command)).await?;
+        Ok(self.refusals.attribute("NameServer", response))
     }
 
     /// Like `sign_and_send_to_any_namesrv`, but does not sign the request, so that a client's own signature is kept.

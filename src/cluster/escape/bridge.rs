@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::candidates::{self, Candidate, SendOutcome};
 use super::message::EscapeMessage;
+use crate::auth::refuses_credentials;
 use crate::broker::EscapeRequest;
 use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
@@ -278,6 +279,12 @@ impl Bridge {
     }
 }
 
-fn describe_response(response: &Command) -> String {
+/// Describes a server's error response. The description reaches the consumer whose send-back has failed.
+pub(super) fn describe_response(response: &Command) -> String {
+    if refuses_credentials(response) {
+        return "it refuses the forwarding broker's own credentials, not a client's; give that broker the keys of a \
+                super user in [security] or innerClientAuthenticationCredentials"
+            .to_owned();
+    }
     format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark"))
 }

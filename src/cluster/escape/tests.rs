@@ -5,10 +5,14 @@
 //! FLUSH_DISK_TIMEOUT, SLAVE_NOT_AVAILABLE and FLUSH_SLAVE_TIMEOUT; 1 and 29 are SYSTEM_ERROR and INVALID_PARAMETER. In
 //! a property string, `\u{1}` ends a name and `\u{2}` ends a value.
 
+use super::bridge::describe_response;
 use super::candidates::{Candidate, SendOutcome, classify_response, from_route, round_robin};
 use super::message::EscapeMessage;
 use super::testing::message;
+use crate::auth::AuthenticationError;
 use crate::protocol::body::route::{BrokerData, QueueData, TopicRouteData};
+use crate::protocol::codes::response;
+use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis, QueueId};
 use crate::protocol::sys_flag;
@@ -136,4 +140,11 @@ fn the_send_request_preserves_the_fields_delay_and_retry_state_of_the_message() 
     check(message("%DLQ%g", &[]), dead_letter_request);
     let request_with_group = SendRequest { producer_group: "p", ..with_properties("PGROUP\u{1}p\u{2}") };
     check(message("T", &[("PGROUP", "p")]), request_with_group);
+}
+
+#[test]
+fn a_refusal_of_the_brokers_credentials_does_not_blame_the_client() {
+    let remark = Some(AuthenticationError::Unsigned.to_string());
+    let text = describe_response(&Command { code: response::NO_PERMISSION, remark, ..Command::default() });
+    assert!(text.contains("broker's own credentials") && !text.contains("in the client"), "{text}");
 }

@@ -123,6 +123,11 @@ impl Access {
         credentials.map_or(Signing::Keep, |credentials| Signing::Replace(Some(credentials)))
     }
 
+    /// Returns whether [`Access::signing`] uses the Proxy's own credentials for `master`.
+    pub(in crate::proxy) fn signs_with_own_credentials(&self, master: &Master) -> bool {
+        self.credentials.is_some() && self.local_broker(master).is_none()
+    }
+
     /// Returns whether the Proxy signs a client's route query itself before it forwards the query to a NameServer.
     /// Otherwise the client's own signature stays in place.
     pub(in crate::proxy) fn signs_route_queries(&self) -> bool {

@@ -190,13 +190,14 @@ impl Link {
         let relay = Arc::clone(&self.relay);
         self.relay.spawn_in_order(async move {
             let (shared, to_failure_response) = (&relay.shared, |error: CallError| failure_response(&relay, &error));
+            let attribute = |response| attribute_refusal(shared, &master, response);
             let response = match poll_time {
                 Some(poll_time) => {
                     let in_flight = relay.client_connection.in_flight();
                     let poll = forward_long_poll(&connection, command, &signing, poll_time, &mut reply, in_flight);
                     let outcome = tokio::select! {
                         biased;
-                        response = poll => Ok(response.unwrap_or_else(to_failure_response)),
+                        response = poll => Ok(response.map_or_else(to_failure_response, attribute)),
                         refusal = shared.access.wait_until_revoked(&requester, Some(&master)) => Err(refusal),
                     };
                     // An access right may have been revoked just before the messages arrived.
@@ -207,7 +208,8 @@ impl Link {
                     outcome.unwrap_or_else(|error| access::refusal(shared, &error))
                 }
                 None => {
-                    connection.call(signing.apply(command), RESPONSE_TIMEOUT).await.unwrap_or_else(to_failure_response)
+                    let response = connection.call(signing.apply(command), RESPONSE_TIMEOUT).await;
+                    response.map_or_else(to_failure_response, attribute)
                 }
             };
             charges.charge(&response);
@@ -220,6 +222,14 @@ impl Link {
 /// Checks a request against the users and policies of its broker. At an open Proxy, the broker does that itself.
 async fn check_access(shared: &Shared, requester: &Requester, master: &Master) -> Result<(), Error> {
     if shared.access.requires_credentials() { shared.access.check(requester, master).await } else { Ok(()) }
+}
+
+/// Returns a broker's response, reworded if it refuses credentials that are the Proxy's and not the client's.
+fn attribute_refusal(shared: &Shared, master: &Master, response: Command) -> Command {
+    match response.code != response::SUCCESS && shared.access.signs_with_own_credentials(master) {
+        true => shared.brokers.refusals.attribute(&master.address, response),
+        false => response,
+    }
 }
 
 /// Sends the client's heartbeat to a broker. Returns `true` if the outcome is final: the heartbeat was accepted, or
@@ -243,6 +253,7 @@ async fn replay_heartbeat(
         [ACCESS_KEY_FIELD, SIGNATURE_FIELD].iter().for_each(|name| command.ext.remove(name));
     }
     let response = broker.call(signing.apply(command), RESPONSE_TIMEOUT).await?;
+    let response = attribute_refusal(&relay.shared, master, response);
     Ok(matches!(response.code, response::SUCCESS | response::NO_PERMISSION))
 }
 

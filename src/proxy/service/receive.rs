@@ -33,7 +33,7 @@ use crate::protocol::topic_name;
 use crate::proxy::access::Requester;
 use crate::proxy::api::receive_message_response::Content;
 use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
-use crate::proxy::brokers::{command, ensure_success};
+use crate::proxy::brokers::command;
 use crate::proxy::error::require;
 use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses, frames};
 use crate::proxy::metadata::{self, Group};
@@ -278,8 +278,8 @@ impl<'a> ReceivePoll<'a> {
                 )
             };
             let call = call.map_err(Error::from).map_err(map_error)?;
-            match call.await.inspect(|response| charges.charge(response)).map_err(Error::from).and_then(ensure_success)
-            {
+            let response = call.await.inspect(|response| charges.charge(response)).map_err(Error::from);
+            match response.and_then(|response| self.caller.shared().brokers.accept(master, response)) {
                 // The broker considers the pop expired although the client is still waiting, so the Proxy's clock must
                 // be behind the broker's. Retry without a timestamp.
                 Err(error) if is_late_pop(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => {

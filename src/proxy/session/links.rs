@@ -20,7 +20,7 @@ use crate::protocol::command::Command;
 use crate::protocol::topic_name;
 use crate::proxy::access::{RequestName, Requester};
 use crate::proxy::api::{MessageType, TelemetryCommand};
-use crate::proxy::brokers::{SHORT_TIMEOUT, command_with_body, ensure_success};
+use crate::proxy::brokers::{SHORT_TIMEOUT, command_with_body};
 use crate::proxy::routes::{CACHE_MAX_AGE, Master};
 use crate::proxy::service::rights::{RequiredRights, group_consume_right, topic_consume_right};
 use crate::proxy::{Error, Shared, metadata};
@@ -74,7 +74,7 @@ impl Session {
         timeout: Duration,
     ) -> Result<Command, Error> {
         shared.access.authorize_and_sign(requester, master, &mut command).await?;
-        ensure_success(self.link(shared, master).await?.call(command, timeout).await?)
+        shared.brokers.accept(master, self.link(shared, master).await?.call(command, timeout).await?)
     }
 
     /// Returns the client's dedicated connection to `master`, opening it if necessary.

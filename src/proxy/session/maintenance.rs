@@ -102,7 +102,7 @@ async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     }
 }
 
-/// Returns whether `broker` lists `client` as a member of `group`, or `None` if the broker is unreachable or busy.
+/// Returns whether `broker` lists `client` as a member of `group`, or `None` if the broker does not tell.
 async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str) -> Option<bool> {
     let header = ConsumerGroupRequest { consumer_group: group };
     let request = command(request::GET_CONSUMER_LIST_BY_GROUP, |ext| header.encode(ext));
@@ -114,6 +114,7 @@ async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str)
         .and_then(decode_body)
     {
         Ok(ConsumerIdList { consumer_id_list }) => Some(consumer_id_list.iter().any(|id| id == client)),
+        Err(error) if error.refuses_own_credentials() => None,
         // A broker responds with an error if the group has no members.
         Err(Error::Broker { code, .. }) if code != response::SYSTEM_BUSY => Some(false),
         Err(_) => None,

@@ -11,6 +11,7 @@ mod explain;
 mod http;
 mod known_vulnerabilities;
 mod links;
+mod own_credentials;
 mod proxy_cluster;
 mod proxy_grpc;
 mod proxy_headers;
