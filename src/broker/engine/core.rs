@@ -75,6 +75,7 @@ use crate::broker::scheduled::delay::levels::Delays;
 use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_checkpoint_response, on_timer_appended};
 use crate::broker::scheduled::timer::handler::recall;
 use crate::broker::send::handler::reply::on_reply_pushed;
+use crate::broker::send::light_queues::LmqReservations;
 use crate::broker::send::unique_ids::UniqueKeyGenerator;
 use crate::broker::transactions::Transactions;
 use crate::broker::{lite, transactions};
@@ -116,6 +117,7 @@ pub struct Core {
     pub(crate) clients: Clients,
     pub(crate) transactions: Transactions,
     pub(crate) lite: Lite,
+    pub(crate) lmq_reservations: LmqReservations,
     pub(crate) consumer_state: ConsumerState,
     pub(crate) pop: PopState,
     /// The delayed and timer messages.
@@ -217,6 +219,7 @@ impl Core {
             responses,
             transactions: Transactions::default(),
             lite: Lite::default(),
+            lmq_reservations: LmqReservations::default(),
             stats: Stats::default(),
             turn_budget: TurnBudget::default(),
             metrics_topic_revision: None,

@@ -388,7 +388,8 @@ impl Machine {
         assert_eq!(results.len(), batch.len(), "one result for each append");
         for (pending, result) in batch.drain(..).zip(results) {
             match pending {
-                PendingAppend::Messages(_, after_append) => {
+                PendingAppend::Messages(append, after_append) => {
+                    core.lmq_reservations.on_append_finished(&core.context, &append.messages, result.is_err());
                     core.on_appended(now, elapsed, after_append, result, actions)
                 }
                 PendingAppend::FastPath(send) => core.on_fast_path_appended(elapsed, send, result, actions),

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::protocol::body::group::SubscriptionGroupConfig;
@@ -84,21 +83,12 @@ pub(super) fn lmq_name(parent: &str, name: &str) -> Result<Arc<str>, Error> {
 
 /// If a message for `topic` belongs to a lite topic, records that lite topic's queue in the message's `properties`. The
 /// store then dispatches the message to the queue.
-pub(in crate::broker) fn set_lite_queue_property(
-    context: &BrokerContext,
-    topic: &TopicConfig,
-    properties: &mut String,
-) -> Result<(), Error> {
+pub(in crate::broker) fn set_lite_queue_property(topic: &TopicConfig, properties: &mut String) -> Result<(), Error> {
     if !is_parent_topic(topic) {
         return Ok(());
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
-    let (queue, limit) = (lmq_name(&topic.topic_name, name)?, context.config.lite.topics_max);
-    // While the process is short of memory, reject a message that would create a new queue.
-    context.check_memory_for_new_entry(|| !context.view.has_lmq(&queue))?;
-    if !context.view.has_capacity_for_lmqs(std::iter::once(&*queue), limit) {
-        return Err(Error::LiteTopicsFull { limit });
-    }
+    let queue = lmq_name(&topic.topic_name, name)?;
     properties::set(properties, key::INNER_MULTI_DISPATCH, &queue);
     Ok(())
 }

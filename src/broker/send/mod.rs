@@ -13,7 +13,7 @@
 //!   (`property_limit.rs`).
 
 pub mod handler;
-mod light_queues;
+pub(crate) mod light_queues;
 pub(crate) mod property_limit;
 pub(crate) mod resend;
 pub(crate) mod result;

@@ -149,13 +149,10 @@ impl View {
         self.shared.queues.get(name, LMQ_QUEUE_ID).is_some()
     }
 
-    /// Returns whether all LMQs in `names` exist, or the missing ones can be created without exceeding `limit` LMQs.
+    /// Returns the list of LMQs to which this store would add a new message of `topic` with these properties.
     #[must_use]
-    pub fn has_capacity_for_lmqs<'n>(&self, names: impl Iterator<Item = &'n str> + Clone, limit: usize) -> bool {
-        let free = limit.saturating_sub(lmq_count(&self.shared));
-        let is_missing = |name: &&str| !self.has_lmq(name);
-        // Look the names up only if there is not enough capacity to create all of them.
-        names.clone().count() <= free || names.filter(is_missing).collect::<BTreeSet<_>>().len() <= free
+    pub fn effective_dispatch_list<'p>(&self, topic: &str, properties: &'p [u8]) -> Option<&'p str> {
+        dispatch_list(topic, properties).filter(|list| assigns_offsets(&self.shared, list))
     }
 
     /// Returns a number that distinguishes a lite queue from earlier or later ones of the same name while the store is

@@ -89,6 +89,7 @@ impl Core {
         } else {
             self.prepare_single(now, &header, request_id, client, command, topic, &config)?
         };
+        self.lmq_reservations.reserve(&self.context, header.topic, &messages.messages)?;
         pending.response_draft.recycled_fields = std::mem::take(&mut command.ext);
         actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(pending)) });
         Ok(())
@@ -119,7 +120,7 @@ impl Core {
         let mut reported_queue =
             if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = copy_with_room_for_broker_properties(&self.context, client_properties);
-        crate::broker::lite::attributes::set_lite_queue_property(&self.context, config, &mut properties)?;
+        crate::broker::lite::attributes::set_lite_queue_property(config, &mut properties)?;
         light_queues::check_dispatch_list(&self.context, header.topic, &properties)?;
         let dead_letter_queue = redirect_to_dead_letter_queue(
             &mut self.metadata,
@@ -352,7 +353,6 @@ fn find_or_create_topic(
         return Ok((Arc::clone(name), Arc::clone(config)));
     }
     if context.serves_lmq(header.topic) {
-        light_queues::check_capacity(context, std::iter::once(header.topic))?;
         return metadata.topic_or_lmq(context, header.topic);
     }
     let is_retry = topic_name::is_retry(header.topic);

@@ -27,6 +27,7 @@ use crate::broker::responses::waiters::Durability;
 use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::scheduled::timer::enqueue;
 use crate::broker::send::handler::{apply_delay_level, check_send_and_resolve_topic};
+use crate::broker::send::light_queues;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::{PushReplyRequest, SendRequest, SendResponse};
@@ -71,6 +72,7 @@ impl Core {
         if directives.prepares_transaction {
             return Err(Error::TransactionRejected { broker: self.context.config.addresses.client.to_string() });
         }
+        light_queues::check_dispatch_list(&self.context, header.topic, client_properties)?;
         let reported_queue =
             if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
         let (mut queue, mut properties) = (reported_queue, client_properties.to_owned());
@@ -89,6 +91,9 @@ impl Core {
             body: command.body.to_bytes(),
         };
         enqueue::transform_timer_message(&self.context, &mut message)?;
+        if self.context.config.requests.store_replies {
+            self.lmq_reservations.reserve(&self.context, header.topic, std::slice::from_ref(&message))?;
+        }
         let kind = message_kind(&directives, directives.delay_level);
         let push = build_push_request(&self.context, &header, client, message.body.clone());
         let reply = Box::new(PendingReply {

@@ -14,7 +14,7 @@ use crate::protocol::properties::key;
 
 /// Sends a batch of (body, properties) to topic `t`, with `header_properties` in the header. `m` is the one-letter name
 /// of the header field `batch`. Returns the response code.
-fn send_batch(broker: &mut TestBroker, header_properties: &str, elements: &[(&str, &str)]) -> i32 {
+pub(super) fn send_batch(broker: &mut TestBroker, header_properties: &str, elements: &[(&str, &str)]) -> i32 {
     let mut bytes = BytesMut::new();
     for (body, properties) in elements {
         let message = BatchMessage { flag: 0, body: body.as_bytes(), properties: properties.as_bytes() };

@@ -1,7 +1,7 @@
 //! Tests of what a broker refuses to create, and still creates, while its process is close to the memory limit.
 
 use crate::broker::testing::messages::{bodies, broker_with_topic, send, update_topic};
-use crate::broker::testing::{TestBroker, response_parts};
+use crate::broker::testing::{TestBroker, response_parts, send_fields};
 use crate::env::MemoryShortage;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -72,4 +72,14 @@ fn groups_and_topics_for_retries_and_dead_letters_are_still_created() {
     assert_eq!(bodies(&broker, "%DLQ%failing"), "a");
     send(&mut broker, "%RETRY%ordered", "b", &[]);
     send(&mut broker, "%DLQ%forwarded", "c", &[]);
+}
+
+#[test]
+fn replies_and_listed_lite_topics_create_no_queues() {
+    let mut broker = broker_with_topic("");
+    set_used_mib(&mut broker, 513);
+    let listing = properties::from_pairs([(key::INNER_MULTI_DISPATCH, "%LMQ%$t$new")]);
+    for code in [request::SEND_MESSAGE_V2, request::SEND_REPLY_MESSAGE_V2] {
+        assert_refused(&broker.call(code, &send_fields("t", "0", &listing), "a"));
+    }
 }

@@ -7,6 +7,7 @@
 
 mod batch;
 mod fast_path;
+mod light_queue_limit;
 mod low_memory;
 mod reply;
 mod resend;
