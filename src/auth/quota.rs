@@ -91,6 +91,8 @@ pub enum Direction {
     Send,
     /// To a consumer.
     Receive,
+    /// From a consumer, as a retry or a dead letter. The send rates apply, with buckets of their own.
+    SendBack,
 }
 
 impl Direction {
@@ -100,6 +102,7 @@ impl Direction {
         match self {
             Direction::Send => "send",
             Direction::Receive => "receive",
+            Direction::SendBack => "send_back",
         }
     }
 }

@@ -178,9 +178,7 @@ impl Brokers {
         mut command: Command,
         timeout: Duration,
     ) -> CallResult {
-        // `authorize_and_sign` returns the quotas that fetched messages would be charged to. That result is ignored
-        // here, because no pooled request fetches messages.
-        self.access.authorize_and_sign(requester, master, &mut command).await?;
+        let charges = self.access.authorize_and_sign(requester, master, &mut command).await?;
         let permits = self.permits_for(master);
         let permit_count = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_PERMIT).unwrap_or(u32::MAX);
         let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);
@@ -195,7 +193,7 @@ impl Brokers {
             );
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };
-        let result = client.call(&master.address, command, timeout).await;
+        let result = client.call(&master.address, command, timeout).await.inspect(|response| charges.charge(response));
         self.record_outcome(master, result.map_err(Error::from).and_then(|response| self.accept(master, response)))
     }
 

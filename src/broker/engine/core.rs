@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::config::Broker;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::command::Command;
+use crate::protocol::headers::send::SendBackResponse;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::topic_name;
@@ -345,7 +346,10 @@ impl Core {
                     if gate == ResponseGate::Immediate {
                         self.stats.record_put_latency(elapsed);
                     }
-                    self.respond(to, GatedResponse { response: ok(), gate }, actions);
+                    let stored_bytes = appended.physical_offsets.first().map_or(0, |start| appended.end - *start);
+                    let mut response = ok();
+                    SendBackResponse { stored_bytes }.encode(&mut response.ext);
+                    self.respond(to, GatedResponse { response, gate }, actions);
                 }
                 Err(error) => {
                     if is_dead_letter {

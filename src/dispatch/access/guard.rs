@@ -12,7 +12,7 @@ use super::decision::{Caller, Denial, DenialCause};
 use super::request_kind::{self, RequestKind};
 use super::server_policy::ServerPolicy;
 use super::session::{Session, Sessions};
-use super::{AuditLog, FetchCharge, explain};
+use super::{AuditLog, PendingCharge, explain};
 use crate::auth::audit::{AuditRecord, AuditVerdict, truncate_text};
 use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, require_topic_match};
 use crate::dispatch::{Admission, not_supported};
@@ -154,6 +154,8 @@ impl Guard {
                 true => charge_response(charge, response),
                 false => to_response(*revocation_denial()),
             });
+        } else if charge.is_some() {
+            reply.filter_response(move |response| charge_response(charge, response));
         }
         Ok(())
     }
@@ -274,8 +276,8 @@ fn to_response(denial: Denial) -> Command {
     Command { code: denial.code, remark: Some(remark), ..Command::default() }
 }
 
-/// Counts the messages in `response` against the receive quotas, if any apply.
-fn charge_response(charge: Option<FetchCharge>, response: Command) -> Command {
+/// Charges a fetch or a send-back to its quotas, if any apply.
+fn charge_response(charge: Option<PendingCharge>, response: Command) -> Command {
     if let Some(charge) = charge {
         charge.charge(&response);
     }

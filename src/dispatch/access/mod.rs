@@ -47,7 +47,7 @@ pub use guard::Guard;
 pub(super) use guard::GuardedService;
 use guard::Policy;
 pub use local_brokers::{LocalBroker, LocalBrokerRegistration, LocalBrokers};
-pub use quotas::{FetchCharge, Quotas};
+pub use quotas::{PendingCharge, Quotas};
 use server_policy::ServerPolicy;
 pub use session::WRONG_SIGNATURES_MAX;
 

@@ -2,8 +2,16 @@
 //!
 //! A quota limits the rate of one user or topic with a token bucket. To "charge" is to take tokens from it. A fetch is
 //! a pull, POP or peek request; its size is known only from its response, so it is charged afterwards.
+//!
+//! Some clients ignore a refused send-back and commit an offset past its message. A send-back above the quota is
+//! therefore stored, and the consumer's fetches are refused instead. Only the repetition of a recent send-back is
+//! refused, because its message is stored already. Send-backs do not draw on the buckets of sends: an application that
+//! sends while it consumes would otherwise lose more of its quota with each refusal.
 
+use std::collections::{HashSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use crate::auth::quota::{Amount, Direction, DirectionLimits, QuotaBuckets, QuotaExceeded, QuotaLimits, Scope, Usage};
 use crate::env::Clock;
@@ -12,14 +20,54 @@ use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
 use crate::protocol::batch;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::{Body, Command};
-use crate::protocol::headers::send::SendRequest;
+use crate::protocol::headers::send::{SendBackRequest, SendBackResponse, SendRequest};
+use crate::protocol::topic_name;
+
+/// How many stored send-backs are remembered, and for how long.
+const RECENT_SEND_BACKS_MAX: usize = 16_384;
+const RECENT_SEND_BACK_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The quotas of one broker or Proxy. In every method, `user` is `None` for a client to which no user quota applies.
 pub struct Quotas {
     /// `None` if the direction is unlimited.
     send: Option<Mutex<QuotaBuckets>>,
     receive: Option<Mutex<QuotaBuckets>>,
+    send_back: Option<Mutex<QuotaBuckets>>,
+    recent_send_backs: Mutex<RecentSendBacks>,
+    /// Computes the keys of `recent_send_backs`.
+    hasher: RandomState,
     clock: Arc<dyn Clock>,
+}
+
+/// The keys of the send-backs that were stored recently.
+#[derive(Default)]
+struct RecentSendBacks {
+    keys: HashSet<u64>,
+    /// Each key with the time at which it is forgotten, oldest first.
+    by_age: VecDeque<(Duration, u64)>,
+}
+
+impl RecentSendBacks {
+    fn contains(&mut self, now: Duration, key: u64) -> bool {
+        self.forget_old(now);
+        self.keys.contains(&key)
+    }
+
+    fn insert(&mut self, now: Duration, key: u64) {
+        if self.keys.insert(key) {
+            self.by_age.push_back((now + RECENT_SEND_BACK_AGE_MAX, key));
+        }
+        self.forget_old(now);
+    }
+
+    fn forget_old(&mut self, now: Duration) {
+        while let Some(&(end, key)) = self.by_age.front()
+            && (end <= now || self.by_age.len() > RECENT_SEND_BACKS_MAX)
+        {
+            self.by_age.pop_front();
+            self.keys.remove(&key);
+        }
+    }
 }
 
 impl Quotas {
@@ -29,8 +77,14 @@ impl Quotas {
         let buckets = |direction, limits: &DirectionLimits| {
             (!limits.is_unlimited()).then(|| Mutex::new(QuotaBuckets::new(direction, limits)))
         };
-        let (send, receive) = (buckets(Direction::Send, &limits.send), buckets(Direction::Receive, &limits.receive));
-        Arc::new(Quotas { send, receive, clock })
+        Arc::new(Quotas {
+            send: buckets(Direction::Send, &limits.send),
+            receive: buckets(Direction::Receive, &limits.receive),
+            send_back: buckets(Direction::SendBack, &limits.send),
+            recent_send_backs: Mutex::default(),
+            hasher: RandomState::new(),
+            clock,
+        })
     }
 
     /// Admits a send and charges it.
@@ -45,28 +99,20 @@ impl Quotas {
         Ok(())
     }
 
-    /// Admits a fetch. The caller must report what the fetch delivers to [`Quotas::charge_received`].
-    ///
-    /// # Errors
-    /// A quota is used up.
-    pub fn admit_receive(&self, user: Option<&str>, topic: &str) -> Result<(), QuotaExceeded> {
-        self.buckets(Direction::Receive)
-            .map_or(Ok(()), |mut buckets| buckets.check(self.clock.monotonic(), user, topic))
+    fn check(&self, direction: Direction, user: Option<&str>, topic: &str) -> Result<(), QuotaExceeded> {
+        self.buckets(direction).map_or(Ok(()), |mut buckets| buckets.check(self.clock.monotonic(), user, topic))
     }
 
-    /// Charges the messages that a fetch has delivered.
-    pub fn charge_received(&self, user: Option<&str>, topic: &str, amount: Amount) {
-        if let Some(mut buckets) = self.buckets(Direction::Receive) {
-            buckets.charge(self.clock.monotonic(), user, topic, amount);
-        }
-    }
-
-    /// Admits a remoting request. For a fetch that is subject to a quota, it returns a `FetchCharge`, to which the
-    /// caller must pass the response.
+    /// Admits a remoting request. For a fetch or send-back that is subject to a quota, it returns a `PendingCharge`, to
+    /// which the caller must pass the response.
     ///
     /// # Errors
-    /// A quota is used up. The error is the response: `SYSTEM_BUSY` for a send and `FLOW_CONTROL` for a fetch.
-    pub fn admit(self: &Arc<Self>, user: Option<&str>, command: &Command) -> Result<Option<FetchCharge>, Box<Command>> {
+    /// A quota is used up. The error is the response: `FLOW_CONTROL` for a fetch, and otherwise `SYSTEM_BUSY`.
+    pub fn admit(
+        self: &Arc<Self>,
+        user: Option<&str>,
+        command: &Command,
+    ) -> Result<Option<PendingCharge>, Box<Command>> {
         use request::*;
         match command.code {
             SEND_MESSAGE | SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2
@@ -81,15 +127,62 @@ impl Quotas {
                     .map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))?;
                 Ok(None)
             }
-            PULL_MESSAGE | LITE_PULL_MESSAGE | POP_MESSAGE | POP_LITE_MESSAGE | PEEK_MESSAGE
-                if self.receive.is_some() =>
-            {
-                let topic = command.ext.get("topic").unwrap_or_default();
-                self.admit_receive(user, topic).map_err(|exceeded| refusal(response::FLOW_CONTROL, &exceeded))?;
-                Ok(Some(FetchCharge { quotas: Arc::clone(self), user: user.map(Box::from), topic: topic.into() }))
+            RECALL_MESSAGE => {
+                let field = |name| command.ext.get(name).unwrap_or_default();
+                let amount = Amount { messages: 1, bytes: field("recallHandle").len() as u64 };
+                self.admit_send(user, field("topic"), amount)
+                    .map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))?;
+                Ok(None)
+            }
+            CONSUMER_SEND_MSG_BACK if self.send_back.is_some() => {
+                self.admit_send_back(user, command).map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))
+            }
+            PULL_MESSAGE | LITE_PULL_MESSAGE | POP_MESSAGE | POP_LITE_MESSAGE | PEEK_MESSAGE => {
+                self.admit_fetch(user, command).map_err(|exceeded| refusal(response::FLOW_CONTROL, &exceeded))
             }
             _ => Ok(None),
         }
+    }
+
+    fn admit_send_back(
+        self: &Arc<Self>,
+        user: Option<&str>,
+        command: &Command,
+    ) -> Result<Option<PendingCharge>, QuotaExceeded> {
+        let Ok(header) = SendBackRequest::decode(&command.ext) else { return Ok(None) };
+        let topic = match header.delay_level < 0 {
+            true => topic_name::dlq_topic(header.group),
+            false => topic_name::retry_topic(header.group),
+        };
+        // At a Proxy, the offset is ambiguous without the broker's name or the message's id.
+        let key = self.hasher.hash_one((&topic, header.offset.0, command.ext.get("bname"), header.origin_msg_id));
+        let is_repeated = locked(&self.recent_send_backs).contains(self.clock.monotonic(), key);
+        if is_repeated {
+            self.check(Direction::SendBack, user, &topic)?;
+        }
+        Ok(Some(self.pending_charge(user, &topic, ChargedRequest::SendBack { key })))
+    }
+
+    fn admit_fetch(
+        self: &Arc<Self>,
+        user: Option<&str>,
+        command: &Command,
+    ) -> Result<Option<PendingCharge>, QuotaExceeded> {
+        if self.send_back.is_some() {
+            let group = command.ext.get("consumerGroup").unwrap_or_default();
+            self.check(Direction::SendBack, user, &topic_name::retry_topic(group))?;
+            self.check(Direction::SendBack, None, &topic_name::dlq_topic(group))?;
+        }
+        if self.receive.is_none() {
+            return Ok(None);
+        }
+        let topic = command.ext.get("topic").unwrap_or_default();
+        self.check(Direction::Receive, user, topic)?;
+        Ok(Some(self.pending_charge(user, topic, ChargedRequest::Fetch)))
+    }
+
+    fn pending_charge(self: &Arc<Self>, user: Option<&str>, topic: &str, request: ChargedRequest) -> PendingCharge {
+        PendingCharge { quotas: Arc::clone(self), user: user.map(Box::from), topic: topic.into(), request }
     }
 
     /// Adds the usage of the users and topics that have a quota to a `/metrics` response.
@@ -97,7 +190,7 @@ impl Quotas {
         if !out.wants(&[&series::QUOTA_MESSAGES, &series::QUOTA_BYTES, &series::QUOTA_REFUSED]) {
             return;
         }
-        for direction in [Direction::Send, Direction::Receive] {
+        for direction in [Direction::Send, Direction::Receive, Direction::SendBack] {
             let usage: Vec<(Scope, String, Usage)> =
                 self.buckets(direction).map_or_else(Vec::new, |buckets| buckets.usage());
             for (scope, name, Usage { charged, refused }) in usage {
@@ -113,25 +206,50 @@ impl Quotas {
         let buckets = match direction {
             Direction::Send => &self.send,
             Direction::Receive => &self.receive,
+            Direction::SendBack => &self.send_back,
         };
-        buckets.as_ref().map(|buckets| buckets.lock().unwrap_or_else(PoisonError::into_inner))
+        buckets.as_ref().map(locked)
     }
 }
 
-/// The user and topic to which the response to an admitted fetch is charged.
-#[must_use = "a fetch is charged with its response"]
-pub struct FetchCharge {
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The user and topic to which an admitted request is charged, once its response shows its size.
+#[must_use = "the request is charged with its response"]
+pub struct PendingCharge {
     quotas: Arc<Quotas>,
     user: Option<Box<str>>,
     topic: Box<str>,
+    request: ChargedRequest,
 }
 
-impl FetchCharge {
-    /// Charges the messages in the response.
+enum ChargedRequest {
+    Fetch,
+    SendBack { key: u64 },
+}
+
+impl PendingCharge {
+    /// Charges the messages that the request has delivered or stored.
     pub fn charge(self, response: &Command) {
-        if response.code == response::SUCCESS && !response.body.is_empty() {
-            let amount = Amount { messages: count_records(&response.body), bytes: response.body.len() as u64 };
-            self.quotas.charge_received(self.user.as_deref(), &self.topic, amount);
+        if response.code != response::SUCCESS {
+            return;
+        }
+        let now = self.quotas.clock.monotonic();
+        let (direction, amount) = match self.request {
+            ChargedRequest::Fetch => (
+                Direction::Receive,
+                Amount { messages: count_records(&response.body), bytes: response.body.len() as u64 },
+            ),
+            ChargedRequest::SendBack { key } => {
+                locked(&self.quotas.recent_send_backs).insert(now, key);
+                let bytes = SendBackResponse::decode(&response.ext).map_or(0, |header| header.stored_bytes);
+                (Direction::SendBack, Amount { messages: 1, bytes: bytes.unsigned_abs() })
+            }
+        };
+        if let Some(mut buckets) = self.quotas.buckets(direction) {
+            buckets.charge(now, self.user.as_deref(), &self.topic, amount);
         }
     }
 }
@@ -175,5 +293,13 @@ mod tests {
             let body = Body::Many(bytes.chunks(piece_bytes).map(Bytes::copy_from_slice).collect());
             assert_eq!(count_records(&body), 3, "pieces of {piece_bytes} bytes");
         }
+    }
+
+    #[test]
+    fn send_backs_are_forgotten_by_age_and_by_number() {
+        let mut recent = RecentSendBacks::default();
+        (0..=RECENT_SEND_BACKS_MAX as u64).for_each(|key| recent.insert(Duration::ZERO, key));
+        assert_eq!([0, 1].map(|key| recent.contains(Duration::ZERO, key)), [false, true]);
+        assert!(!recent.contains(RECENT_SEND_BACK_AGE_MAX, 1));
     }
 }

@@ -138,6 +138,14 @@ header! {
 }
 
 header! {
+    /// Response to 36 CONSUMER_SEND_MSG_BACK. Only mqcontainer sets its field.
+    SendBackResponse = "ConsumerSendMsgBackResponseHeader" {
+        /// The size of the stored copy, which counts towards quotas.
+        stored_bytes: i64 => "storedBytes" or 0,
+    }
+}
+
+header! {
     /// Recalls a timer message before it is delivered (370 RECALL_MESSAGE).
     RecallRequest<'a> = "RecallMessageRequestHeader" {
         /// Group of the producer.

@@ -8,15 +8,15 @@ use super::decision::{Denial, decide};
 use super::requester::ClientRequester;
 use super::{Access, Requester, users_of, users_unavailable};
 use crate::auth::{Credentials, SIGNATURE_FIELD, require_topic_match};
-use crate::dispatch::access::{BrokerPolicy, FetchCharge, LocalBroker};
+use crate::dispatch::access::{BrokerPolicy, LocalBroker, PendingCharge};
 use crate::protocol::command::Command;
 use crate::proxy::Error;
 use crate::proxy::api::Code;
 use crate::proxy::routes::Master;
 
-/// The quotas that apply to a fetch (pull or pop). They are charged when the response shows how much was delivered.
+/// The quotas that apply to a fetch (pull or pop) or a send-back. They are charged when the response shows its size.
 #[derive(Default)]
-pub(in crate::proxy) struct PendingQuotaCharges(Vec<FetchCharge>);
+pub(in crate::proxy) struct PendingQuotaCharges(Vec<PendingCharge>);
 
 impl PendingQuotaCharges {
     /// Counts the messages in `response` against the quotas.

@@ -10,7 +10,7 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
-use super::setup::{ACL_V2, AccessFixture, User};
+use super::setup::{ACL_V2, AccessFixture, User, request_with_fields};
 use crate::support::{TestResult, pull_command, send_command, until};
 
 fn batch_command(topic: &str, count: usize) -> Command {
@@ -66,5 +66,45 @@ async fn topic_quotas_work_without_access_control() -> TestResult<()> {
     assert_eq!(fixture.metric("mqcontainer_quota_messages_total", &labels).await, 1);
     assert!(fixture.metric("mqcontainer_quota_bytes_total", &labels).await > 100_000);
     assert_eq!(fixture.metric("mqcontainer_quota_refused_total", &labels).await, 2);
+    fixture.stop().await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn send_backs_over_the_quota_are_stored_once_and_pause_the_consumer() -> TestResult<()> {
+    let fixture = AccessFixture::start(&format!("{ACL_V2}quota.user.send_bytes_per_second = 100"), "").await?;
+    let ann = fixture.add_user("ann", &[("Topic:*", "Pub,Sub"), ("Group:*", "Sub")]).await?;
+    let mut send_backs = Vec::new();
+    for _ in 0..2 {
+        let sent = fixture.operator.call(send_command("T", None, Bytes::from(vec![0; 100_000]))).await?;
+        // A message id ends with the commit log offset.
+        let offset = i64::from_str_radix(&sent.ext.get("msgId").unwrap()[16..], 16)?.to_string();
+        let fields = [("offset", &*offset), ("group", "g"), ("delayLevel", "-1"), ("originTopic", "T")];
+        send_backs.push(request_with_fields(request::CONSUMER_SEND_MSG_BACK, &fields));
+    }
+    let pull = || async { ann.call_any_code(pull_command("T", QueueOffset(1))).await.unwrap().code };
+    until("the messages can be pulled", || async { pull().await == response::SUCCESS }).await;
+    // The first send-back uses up the quota. A client could lose the second message if its send-back were refused.
+    for send_back in &send_backs {
+        ann.call(send_back.clone()).await?;
+    }
+    assert_eq!(ann.call_any_code(send_backs[1].clone()).await?.code, response::SYSTEM_BUSY);
+    assert_eq!(pull().await, response::FLOW_CONTROL);
+    assert_eq!(ann.send("T").await, response::SUCCESS);
+    let labels = ["direction=\"send_back\"", "name=\"ann\""];
+    assert_eq!(fixture.metric("mqcontainer_quota_messages_total", &labels).await, 2);
+    assert!(fixture.metric("mqcontainer_quota_bytes_total", &labels).await > 200_000);
+    fixture.stop().await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recall_counts_as_a_send() -> TestResult<()> {
+    let fixture =
+        AccessFixture::start("recallMessageEnable = true\nquota.topic.send_bytes_per_second = 100", "").await?;
+    let client = User::unsigned(&fixture.broker);
+    let timer = send_command("T", Some("TIMER_DELAY_SEC\u{1}3600\u{2}"), Bytes::from(vec![0; 100_000]));
+    let sent = client.call(timer).await?;
+    let fields = [("topic", "T"), ("recallHandle", sent.ext.get("recallHandle").unwrap())];
+    let refusal = client.call_any_code(request_with_fields(request::RECALL_MESSAGE, &fields)).await?;
+    assert_eq!(refusal.code, response::SYSTEM_BUSY);
     fixture.stop().await.map(drop)
 }
