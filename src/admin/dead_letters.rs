@@ -6,7 +6,9 @@
 //!   because the broker diverts such a send to the dead letter topic while an ordered consumer of the group holds a
 //!   queue lock.
 //! - For POP consumers, SEND_MESSAGE puts it into `%RETRY%group_topic`. Its retry count is reset to 0, because a Proxy
-//!   does not deliver a message that has used up its attempts.
+//!   does not deliver a message that has used up its attempts. If the broker lacks the topic, because an acting master
+//!   has forwarded the dead letter, the message goes to a broker that has it.
+//! - Lite consumers have no retry topic. SEND_MESSAGE appends the message to its lite topic, marked for this group.
 //!
 //! A dead letter cannot be deleted after it is resent. Instead, the consumer offset of the group `TOOLS_CONSUMER` in
 //! the dead letter topic records how far resending has progressed.
@@ -31,8 +33,10 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::{sys_flag, topic_name};
 
 /// Properties that describe an earlier delivery, and would delay or misdirect a resent message.
-const DELIVERY_PROPERTIES: [&str; 15] = [
+const DELIVERY_PROPERTIES: [&str; 17] = [
     key::RETRY_TOPIC,
+    key::DLQ_ORIGIN_TOPIC,
+    key::RESENT_TO_GROUP,
     key::REAL_TOPIC,
     key::REAL_QUEUE_ID,
     key::DELAY_TIME_LEVEL,
@@ -76,9 +80,19 @@ impl Message {
     /// For a dead letter of `group`, returns the topic from which the group received it.
     #[must_use]
     pub fn original_topic(&self, group: &str) -> Option<&str> {
-        let topic = self.property(key::RETRY_TOPIC).or_else(|| self.property(key::DLQ_ORIGIN_TOPIC))?;
+        let dlq_origin = self.property(key::DLQ_ORIGIN_TOPIC);
+        // A group may consume the retries or dead letters of another group.
+        let other_groups_topic = dlq_origin.filter(|topic| holds_copies(topic));
+        if other_groups_topic.is_some() {
+            return other_groups_topic;
+        }
+        let topic = self.property(key::RETRY_TOPIC).or(dlq_origin)?;
         Some(PopSource::popped_topic(topic, group))
     }
+}
+
+fn holds_copies(topic: &str) -> bool {
+    topic_name::is_retry(topic) || topic_name::is_dlq(topic)
 }
 
 /// What a broker knows about how a group consumes.
@@ -92,6 +106,8 @@ struct GroupConsumption {
     is_pulling_retries: bool,
     /// Whether the group's `retryQueueNums` is above 0.
     has_retry_queues: bool,
+    /// The topic whose lite topics the group consumes.
+    lite_parent: Option<String>,
 }
 
 impl GroupConsumption {
@@ -139,6 +155,8 @@ pub struct Resender {
     /// `%RETRY%group_topic` needs a placeholder group `group_topic`. The keys are the brokers and placeholder groups
     /// used so far. A value is true if this resender created the group and must delete it again.
     placeholder_groups: BTreeMap<(Broker, String), bool>,
+    /// The broker that receives the resent messages, by the broker that stores the dead letters and their topic.
+    destinations: BTreeMap<(Broker, String), Broker>,
 }
 
 impl AdminClient {
@@ -220,8 +238,18 @@ impl AdminClient {
         let (consumption, cursors): (_, Vec<_>) = split_off_errors(results, &mut errors).into_iter().unzip();
         let (admin, group, cursors) = (self.clone(), group.to_owned(), cursors.into_iter().flatten().collect());
         let placeholder_groups = BTreeMap::new();
+        let destinations = BTreeMap::new();
         Ok(Partial {
-            value: Resender { admin, group, mode, records_progress, cursors, consumption, placeholder_groups },
+            value: Resender {
+                admin,
+                group,
+                mode,
+                records_progress,
+                cursors,
+                consumption,
+                placeholder_groups,
+                destinations,
+            },
             errors,
         })
     }
@@ -236,7 +264,9 @@ impl AdminClient {
         let subscriptions = consumers.unwrap_or_default().subscription_table;
         let is_pulling_retries = subscriptions.contains_key(&topic_name::retry_topic(group));
         topics.extend(subscriptions.into_keys());
-        Ok(GroupConsumption { topics, is_popping, is_pulling_retries, has_retry_queues: config.retry_queue_nums > 0 })
+        let has_retry_queues = config.retry_queue_nums > 0;
+        let lite_parent = config.attributes.get("lite.bind.topic").cloned();
+        Ok(GroupConsumption { topics, is_popping, is_pulling_retries, has_retry_queues, lite_parent })
     }
 }
 
@@ -265,7 +295,8 @@ impl Resender {
         }
     }
 
-    /// Returns the retry topic through which a dead letter would be resent.
+    /// Returns the retry topic through which a dead letter would be resent. For a group that consumes lite topics,
+    /// that is their parent topic.
     ///
     /// # Errors
     /// The group would not receive the message, or it is unknown how the group consumes.
@@ -275,13 +306,21 @@ impl Resender {
             |reason: &str| Error::Invalid(format!("cannot resend message {}: {reason}", dead_letter.id));
         let topic =
             dead_letter.original_topic(group).ok_or_else(|| cannot_resend("it does not name its original topic"))?;
-        let inferred = consumption
-            .and_then(|consumption| consumption.infer_mode(group, topic, dead_letter.property(key::RETRY_TOPIC)));
+        if consumption.is_some_and(|consumption| consumption.lite_parent.as_deref() == Some(topic)) {
+            return Ok(topic.to_owned());
+        }
+        // Only a POP retry has `ORIGIN_GROUP`.
+        let pop_retry_topic = PopSource::RetryV1.topic(topic, group);
+        let stored_in = match dead_letter.property(key::ORIGIN_GROUP) == Some(group) {
+            true => Some(&*pop_retry_topic),
+            false => dead_letter.property(key::RETRY_TOPIC),
+        };
+        let inferred = consumption.and_then(|consumption| consumption.infer_mode(group, topic, stored_in));
         if let Some(reason) = self.mode.and_then(|given| consumption?.mode_conflict_reason(given, inferred)) {
             return Err(cannot_resend(reason));
         }
         match self.mode.or(inferred) {
-            Some(ConsumeMode::Pop) => Ok(PopSource::RetryV1.topic(topic, group).into_owned()),
+            Some(ConsumeMode::Pop) => Ok(pop_retry_topic.into_owned()),
             Some(ConsumeMode::Pull) if consumption.is_some_and(|consumption| consumption.has_retry_queues) => {
                 Ok(topic_name::retry_topic(group))
             }
@@ -322,7 +361,7 @@ impl Resender {
             };
             self.admin.call(broker, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await?;
         } else {
-            self.send_pop_retry(broker, &retry_topic, dead_letter).await?;
+            self.send_copy(broker, &retry_topic, dead_letter).await?;
         }
         if self.records_progress {
             self.admin
@@ -332,19 +371,56 @@ impl Resender {
         Ok(retry_topic)
     }
 
-    async fn send_pop_retry(&mut self, broker: &Broker, retry_topic: &str, dead_letter: &Message) -> Result<(), Error> {
-        // Brokers accept a send to `%RETRY%name` only if there is a group of that name.
-        let placeholder = retry_topic.strip_prefix(topic_name::RETRY_PREFIX).unwrap_or_default();
-        let entry = (broker.clone(), placeholder.to_owned());
-        if !self.placeholder_groups.contains_key(&entry) {
-            let is_missing = self.admin.group_config(broker, placeholder).await?.is_none();
+    /// Returns `broker` if it has `topic` or no other master has it, and otherwise a master that has it. POP consumers
+    /// read retries only from the brokers of their topic.
+    async fn destination(&mut self, broker: &Broker, topic: &str) -> Result<Broker, Error> {
+        let entry = (broker.clone(), topic.to_owned());
+        if let Some(known) = self.destinations.get(&entry) {
+            return Ok(known.clone());
+        }
+        let mut destination = broker.clone();
+        let config = none_if_rejected_with(response::TOPIC_NOT_EXIST, self.admin.topic_config(broker, topic).await)?;
+        if config.is_none() && self.admin.route(topic).await?.is_some() {
+            let brokers = self.admin.brokers_to_query_for(topic, &Scope::default()).await?.value;
+            let master = brokers.into_iter().find(Broker::is_master);
+            destination = master.ok_or_else(|| Error::Invalid(format!("no broker of topic {topic} has a master")))?;
+        }
+        self.destinations.insert(entry, destination.clone());
+        Ok(destination)
+    }
+
+    /// Brokers accept a send to `%RETRY%name` only if there is a group of that name.
+    async fn ensure_placeholder_group(&mut self, broker: &Broker, name: &str) -> Result<(), Error> {
+        let entry = (broker.clone(), name.to_owned());
+        // mqcontainer needs no group if the name is too long for one.
+        if topic_name::check_group(name).is_ok() && !self.placeholder_groups.contains_key(&entry) {
+            let is_missing = self.admin.group_config(broker, name).await?.is_none();
             if is_missing {
-                self.admin.put_group_with_defaults(broker, placeholder, &GroupSettings::default()).await?;
+                self.admin.put_group_with_defaults(broker, name, &GroupSettings::default()).await?;
             }
             self.placeholder_groups.insert(entry, is_missing);
         }
-        let retained_properties = dead_letter.properties().filter(|(name, _)| !DELIVERY_PROPERTIES.contains(name));
-        let properties = properties::from_pairs(retained_properties.chain([(key::ORIGIN_GROUP, self.group.as_str())]));
+        Ok(())
+    }
+
+    /// Sends a copy of a dead letter to `retry_topic`, which is a POP retry topic or the parent of a lite topic.
+    async fn send_copy(&mut self, broker: &Broker, retry_topic: &str, dead_letter: &Message) -> Result<(), Error> {
+        let topic = dead_letter.original_topic(&self.group).unwrap_or_default();
+        let broker = &self.destination(broker, topic).await?;
+        let group_property = match retry_topic.strip_prefix(topic_name::RETRY_PREFIX) {
+            Some(placeholder) => {
+                self.ensure_placeholder_group(broker, placeholder).await?;
+                key::ORIGIN_GROUP
+            }
+            None => key::RESENT_TO_GROUP,
+        };
+        // A message from another group's topic still needs the name of the topic to which it was first sent.
+        let is_retained = |name: &str| {
+            name != key::ORIGIN_GROUP
+                && (!DELIVERY_PROPERTIES.contains(&name) || name == key::RETRY_TOPIC && holds_copies(topic))
+        };
+        let retained_properties = dead_letter.properties().filter(|(name, _)| is_retained(name));
+        let properties = properties::from_pairs(retained_properties.chain([(group_property, self.group.as_str())]));
         let header = SendRequest {
             producer_group: PRODUCER_GROUP,
             topic: retry_topic,

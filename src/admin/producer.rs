@@ -20,7 +20,7 @@ use crate::protocol::topic_name;
 use crate::remoting::{CallError, PushError};
 
 /// The producer group named in send requests. Brokers keep no state for it.
-pub(super) const PRODUCER_GROUP: &str = "mqcontainer_tools";
+pub(super) const PRODUCER_GROUP: &str = crate::protocol::lite::TOOLS_PRODUCER_GROUP;
 
 /// The number of queues that a topic gets when a send creates it automatically, as with Java's producer.
 const AUTO_CREATED_QUEUES: i32 = 4;

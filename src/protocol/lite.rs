@@ -11,6 +11,9 @@ pub fn queue_name(parent: &str, name: &str) -> String {
     format!("{PREFIX}{parent}${name}")
 }
 
+/// The producer group of mqcontainer's own tools. Only its messages keep the property `RESENT_TO_GROUP`.
+pub(crate) const TOOLS_PRODUCER_GROUP: &str = "mqcontainer_tools";
+
 /// Splits a lite topic's queue name into parent and name, or returns `None` for any other name. The queue name must fit
 /// the length limit of an LMQ name. Neither part may be empty or contain `$`, a path separator or a control character.
 /// Also forbidden are a comma, which separates the queue names in a record's `INNER_MULTI_DISPATCH` property, and `@`,

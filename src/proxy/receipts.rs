@@ -17,7 +17,7 @@ use crate::protocol::headers::send::SendBackRequest;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset, millis};
 use crate::protocol::pop::Handle;
 use crate::protocol::record::{BodyCrc, RecordView};
-use crate::protocol::topic_name::DLQ_PREFIX;
+use crate::protocol::topic_name::{DLQ_PREFIX, POP_KEPT};
 
 /// The number of fields in a broker's POP handle.
 const HANDLE_FIELDS: usize = 8;
@@ -215,8 +215,10 @@ impl<'a> Delivery<'a> {
         let header = ViewMessageRequest { offset: self.receipt.physical_offset, topic: Some(&topic) };
         let request = command(request::VIEW_MESSAGE_BY_ID, |ext| header.encode(ext));
         let body = shared.brokers.request(&Requester::Proxy, &master, request).await?.body.to_bytes();
+        // Only mqcontainer has `POP_KEPT`, and it sends such a copy back only for the group that has popped it.
+        let is_of_topic = |record: RecordView<'_>| record.topic == topic || record.topic == POP_KEPT;
         require!(
-            RecordView::parse(&body, BodyCrc::Trust).is_ok_and(|record| record.topic == topic),
+            RecordView::parse(&body, BodyCrc::Trust).is_ok_and(is_of_topic),
             InvalidReceiptHandle,
             "the receipt handle is not that of a message of {}",
             self.topic

@@ -83,9 +83,17 @@ pub(super) fn lmq_name(parent: &str, name: &str) -> Result<Arc<str>, Error> {
 
 /// If a message for `topic` belongs to a lite topic, records that lite topic's queue in the message's `properties`. The
 /// store then dispatches the message to the queue.
-pub(in crate::broker) fn set_lite_queue_property(topic: &TopicConfig, properties: &mut String) -> Result<(), Error> {
+pub(in crate::broker) fn set_lite_queue_property(
+    topic: &TopicConfig,
+    producer_group: &str,
+    properties: &mut String,
+) -> Result<(), Error> {
     if !is_parent_topic(topic) {
         return Ok(());
+    }
+    // An application may send a resent dead letter on as a new message, which is for all groups.
+    if producer_group != lite::TOOLS_PRODUCER_GROUP {
+        properties::remove(properties, key::RESENT_TO_GROUP);
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
     let queue = lmq_name(&topic.topic_name, name)?;

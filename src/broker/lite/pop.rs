@@ -29,6 +29,8 @@ use crate::protocol::headers::lite::PopLiteResponse;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::pop::ORDERED_REVIVE_QUEUE;
+use crate::protocol::properties::key;
+use crate::protocol::record::{BodyCrc, RecordView};
 use crate::remoting::ConnectionId;
 use crate::store::{LMQ_QUEUE_ID, QueueScan, ReadError, ReadMode, ScanLimit, View};
 
@@ -348,8 +350,8 @@ impl Lite {
         LeasedRead { consumer, poll, queues }
     }
 
-    /// Responds to a poll once its leased messages are read. A message that no longer exists or does not fit in the
-    /// response is removed from its lease.
+    /// Responds to a poll once its leased messages are read. A message that no longer exists, is for another group or
+    /// does not fit in the response is removed from its lease.
     pub(super) fn on_pop_result(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -389,7 +391,8 @@ impl Lite {
                     (in_flight.first_pop_time, in_flight.last_pop_time) = (pop_time, pop_time);
                     in_flight.visible_at = now.steady.plus(poll.invisible_millis);
                     let entry = queue_scan.entries.iter().find(|entry| entry.offset == in_flight.offset);
-                    let Some(record) = entry.and_then(|entry| entry.record.as_ref()) else { return false };
+                    let record = entry.and_then(|entry| entry.record.as_ref());
+                    let Some(record) = record.filter(|record| is_for_group(record, &pair.group)) else { return false };
                     body.extend_from_slice(record);
                     reconsume_counts.push(in_flight.deliveries.saturating_sub(1).to_string());
                     true
@@ -442,6 +445,12 @@ impl Lite {
         }
         self.leases.insert(pair, lease);
     }
+}
+
+/// Returns false for another group's resent dead letter.
+fn is_for_group(record: &[u8], group: &str) -> bool {
+    let record = RecordView::parse(record, BodyCrc::Trust).ok();
+    record.and_then(|record| record.property(key::RESENT_TO_GROUP)).is_none_or(|addressee| addressee == group)
 }
 
 /// Returns the offset range that a group has yet to consume in a queue. A group without an offset starts at the oldest

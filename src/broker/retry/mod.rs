@@ -9,5 +9,6 @@
 //! group `a_b` and the POP retries of group `a` from topic `b`.
 
 pub mod handler;
+mod origin;
 #[cfg(test)]
 mod tests;

@@ -135,3 +135,13 @@ fn a_lower_max_message_size_applies_to_new_messages_only() {
     advance_seconds(&mut broker, 2);
     assert_eq!(["t", "%DLQ%g"].map(|topic| messages(&broker, topic).len()), [3, 1]);
 }
+
+#[test]
+fn the_dead_letter_of_a_waiting_message_names_its_destination() {
+    for delay in [key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC] {
+        let mut broker = broker_with_topic("");
+        send(&mut broker, "t", "a", &[(delay, "9")]);
+        assert_eq!(send_back(&mut broker, DEAD_LETTER_LEVEL), 0);
+        assert_eq!(property(&messages(&broker, "%DLQ%g")[0], key::RETRY_TOPIC), Some("t"), "{delay}");
+    }
+}

@@ -16,6 +16,8 @@ pub const ORIGIN_QUEUE_ID: &str = "ORIGIN_QUEUE_ID";
 pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
 /// On a POP retry message, the consumer group that popped the message. Java: `PROPERTY_ORIGIN_GROUP`.
 pub const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
+/// On a dead letter that was resent to its lite topic, the only group that receives it. Only mqcontainer sets it.
+pub const RESENT_TO_GROUP: &str = "MQC_RESENT_TO";
 /// The final topic of a delayed or half message.
 pub const REAL_TOPIC: &str = "REAL_TOPIC";
 /// Queue within [`REAL_TOPIC`].

@@ -5,11 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
 use serde_json::json;
 
-use super::{FAILED, INCOMPLETE, column, numbers, one_master};
-use crate::support::TestResult;
+use super::{FAILED, INCOMPLETE, column, numbers, one_master, start};
 use crate::support::consumer::{Consumer, Received};
+use crate::support::{TestClient, TestResult, broker_table, create_topic_command, free_port, send_command};
 
 fn bodies(messages: &[Received]) -> Vec<&str> {
     messages.iter().map(|message| message.body.as_str()).collect()
@@ -79,5 +81,76 @@ async fn a_pop_group_receives_its_dead_letters_with_a_new_retry_count() -> TestR
     assert_eq!((bodies(&again), again[0].retries), (vec!["poison"], 0));
     assert_eq!(column(&shell.json("group list"), "name"), json!(["g"]), "the temporary group must be gone");
     assert_eq!(shell.json("topic show t")["messages"], 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_pops_the_dead_letters_of_another_receives_its_own_again() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("").await?;
+    shell.ok("topic create t --queues 1");
+    shell.ok("send t poison");
+    for (group, topic) in [("g", "t"), ("h", "%DLQ%g")] {
+        let consumer = Consumer::new(&broker, group);
+        consumer.send_to_dead_letter_queue(&consumer.pop(topic, 1, 600_000).await[0]).await;
+        shell.await_messages(&format!("%DLQ%{group}"), 1);
+    }
+    assert_eq!(shell.json("dlq resend h --mode pop --yes")["retry_topic"], "%RETRY%h_%DLQ%g");
+    assert_eq!(bodies(&Consumer::new(&broker, "h").pop("%DLQ%g", 1, 600_000).await), ["poison"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_of_a_lite_topic_returns_to_that_lite_topic() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("").await?;
+    let client = TestClient::new();
+    let group = json!({ "groupName": "g", "attributes": { "+lite.bind.topic": "t" } }).to_string();
+    let code = request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
+    client.call(&broker, create_topic_command("t", "LITE", 1)).await?;
+    client.call(&broker, Command { code, body: group.into_bytes().into(), ..Command::default() }).await?;
+    client.call(&broker, send_command("t", Some("__LITE_TOPIC\u{1}chat\u{2}"), "poison".into())).await?;
+    shell.await_messages("t", 1);
+    let consumer = Consumer::new(&broker, "g");
+    consumer.send_to_dead_letter_queue(&Consumer::new(&broker, "reader").pull("t").await[0]).await;
+    shell.await_messages("%DLQ%g", 1);
+
+    shell.ok("dlq resend g --yes");
+    shell.await_messages("t", 2);
+    let properties = &shell.json_lines("read t")[1]["properties"];
+    let values = ["INNER_MULTI_DISPATCH", "INNER_MULTI_QUEUE_OFFSET", "MQC_RESENT_TO"].map(|name| &properties[name]);
+    assert_eq!(values, ["%LMQ%$t$chat", "1", "g"]);
+    Ok(())
+}
+
+/// An acting master forwards a dead letter to any other master, which need not have the message's topic.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_dead_letter_is_resent_on_a_broker_that_has_its_topic() -> TestResult<()> {
+    let ports = [free_port(), free_port()];
+    let (_running, shell) = start(&(broker_table("a", ports[0]) + &broker_table("b", ports[1])), 2).await?;
+    let [a, b] = ports.map(|port| format!("127.0.0.1:{port}"));
+    let client = TestClient::new();
+    client.call(&a, create_topic_command("t", "NORMAL", 1)).await?;
+    shell.await_messages("t", 0);
+    let mut forwarded = send_command("%RETRY%g", Some("RETRY_TOPIC\u{1}t\u{2}"), "poison".into());
+    // Field `j` is the reconsume count, and 17 exceeds the default maximum.
+    forwarded.ext.set("j", 17);
+    client.call(&b, forwarded).await?;
+    shell.await_messages("%DLQ%g", 1);
+
+    shell.ok("dlq resend g --mode pop --yes");
+    assert_eq!(bodies(&Consumer::new(&a, "g").pop("t", 1, 600_000).await), ["poison"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_of_a_topic_with_the_longest_name_is_resent() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("").await?;
+    let topic = "t".repeat(127);
+    shell.ok(&format!("topic create {topic} --queues 1"));
+    shell.ok(&format!("send {topic} poison"));
+    let consumer = Consumer::new(&broker, "g");
+    consumer.send_to_dead_letter_queue(&consumer.pop(&topic, 1, 600_000).await[0]).await;
+    shell.await_messages("%DLQ%g", 1);
+    shell.ok("dlq resend g --mode pop --yes");
+    assert_eq!(bodies(&consumer.pop(&topic, 1, 600_000).await), ["poison"]);
     Ok(())
 }

@@ -379,3 +379,18 @@ fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
     send(lite_fixture, "z");
     assert_eq!(pop(lite_fixture, "three", &[]), "z0");
 }
+
+#[test]
+fn a_resent_dead_letter_reaches_only_its_group() {
+    let mut fixture = lite_fixture("", "");
+    assert_eq!(subscribe(&mut fixture, "one", "PARTIAL_ADD", "a", ""), 0);
+    // The last message is a copy that an application sends. Only the tools can restrict a message to one group.
+    for (producer_group, group) in [("mqcontainer_tools", "other"), ("mqcontainer_tools", "g"), ("p", "other")] {
+        let properties = format!("__LITE_TOPIC\u{1}a\u{2}MQC_RESENT_TO\u{1}{group}");
+        let mut fields = send_fields("t", "0", &properties);
+        fields.retain(|(name, _)| *name != "a");
+        fields.push(("a", producer_group));
+        assert_eq!(fixture.call(request::SEND_MESSAGE_V2, &fields, "x").code, 0);
+    }
+    assert_eq!(pop(&mut fixture, "one", &[]), "a1 a2");
+}

@@ -8,6 +8,7 @@
 //! POLLING_TIMEOUT.
 
 mod admin;
+mod dead_letters;
 mod long_poll;
 mod ordered;
 mod recovery;

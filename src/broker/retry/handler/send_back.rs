@@ -25,6 +25,7 @@ use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::pop::inflight::LeaseTable;
+use crate::broker::retry::origin::set_origin;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::escape_action;
 use crate::broker::send::handler::apply_delay_level;
@@ -75,16 +76,20 @@ impl SendBack {
         if self.scope.contains_record(record) {
             return true;
         }
-        let (Ok(record), Some(leases)) = (RecordView::parse(record, BodyCrc::Trust), leases) else { return false };
+        let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return false };
+        record.topic == topic_name::POP_KEPT
+            && self.leased_topic(&record, leases).is_some_and(|topic| self.scope.contains_topic(topic))
+    }
+
+    /// Returns the topic of the group's lease on `copy`, which is a record in `POP_KEPT`.
+    fn leased_topic<'l>(&self, copy: &RecordView<'_>, leases: Option<&'l LeaseTable>) -> Option<&'l str> {
         // Match the lease by the copy's queue offset in `POP_KEPT` (`retention_copy_offset`). The lease's commit log
         // offset cannot be used, because a restart restores only a lower bound for it.
-        record.topic == topic_name::POP_KEPT
-            && leases.checkpoints().values().any(|checkpoint| {
-                let topic_group = &checkpoint.key.queue.topic_group;
-                topic_group.group == self.group
-                    && self.scope.contains_topic(&topic_group.topic)
-                    && checkpoint.leases.iter().any(|lease| lease.retention_copy_offset == Some(record.queue_offset))
-            })
+        let checkpoint = leases?.checkpoints().values().find(|checkpoint| {
+            checkpoint.key.queue.topic_group.group == self.group
+                && checkpoint.leases.iter().any(|lease| lease.retention_copy_offset == Some(copy.queue_offset))
+        })?;
+        Some(&checkpoint.key.queue.topic_group.topic)
     }
 
     /// Returns the delay level that the client requested or, if it left the choice to the broker, one that rises with
@@ -147,7 +152,8 @@ impl Core {
         }
         let record =
             lookup.into_record().filter(|record| send_back.is_authorized_for_record(record, self.pop.leases()));
-        on_send_back_record(&mut self.metadata, &self.schedule, &self.ha, &self.context, send_back, record, actions)
+        let found = (record, self.pop.leases());
+        on_send_back_record(&mut self.metadata, &self.schedule, &self.ha, &self.context, send_back, found, actions)
     }
 }
 
@@ -181,7 +187,7 @@ fn on_send_back_record(
     ha: &HaState,
     context: &BrokerContext,
     send_back: &SendBack,
-    record: Option<Bytes>,
+    (record, leases): (Option<Bytes>, Option<&LeaseTable>),
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
     let not_found = || Error::MessageNotFound { offset: send_back.physical_offset };
@@ -196,9 +202,13 @@ fn on_send_back_record(
         return Ok(());
     }
     let mut properties = message.properties_text().into_owned();
-    if properties::get(&properties, key::RETRY_TOPIC).is_none() {
-        properties::set(&mut properties, key::RETRY_TOPIC, message.topic);
-    }
+    // A copy in `POP_KEPT` stands for the message in the topic of its lease. Without a lease, the group has already
+    // acknowledged the message or has a retry of it.
+    let stored_in = match message.topic {
+        topic_name::POP_KEPT => send_back.leased_topic(&message, leases).ok_or_else(not_found)?,
+        topic => topic,
+    };
+    set_origin(&mut properties, stored_in, &send_back.group);
     if properties::get(&properties, key::ORIGIN_MESSAGE_ID).is_none_or(|id| id.trim().is_empty()) {
         let id = message.message_id();
         properties::set(&mut properties, key::ORIGIN_MESSAGE_ID, &id);

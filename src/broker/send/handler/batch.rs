@@ -54,7 +54,7 @@ pub(crate) fn prepare_for_store(
         return Err(Error::MessageIllegal { reason: "a batch cannot contain a transactional message".to_owned() });
     }
     let delay_level = directives.delay_level;
-    crate::broker::lite::attributes::set_lite_queue_property(topic_config, &mut properties)?;
+    crate::broker::lite::attributes::set_lite_queue_property(topic_config, header.producer_group, &mut properties)?;
     light_queues::check_dispatch_list(context, header.topic, &properties)?;
     handler::apply_delay_level(schedule, delay_level, &mut message.topic, &mut message.queue, &mut properties);
     message.properties = properties.into();

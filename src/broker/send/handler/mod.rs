@@ -39,6 +39,7 @@ use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::pop::Source;
 use crate::protocol::properties::{self, Directives, key};
 use crate::protocol::short_text::ShortText;
 use crate::protocol::sys_flag::{self, perm};
@@ -120,7 +121,7 @@ impl Core {
         let mut reported_queue =
             if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = copy_with_room_for_broker_properties(&self.context, client_properties);
-        crate::broker::lite::attributes::set_lite_queue_property(config, &mut properties)?;
+        crate::broker::lite::attributes::set_lite_queue_property(config, header.producer_group, &mut properties)?;
         light_queues::check_dispatch_list(&self.context, header.topic, &properties)?;
         let dead_letter_queue = redirect_to_dead_letter_queue(
             &mut self.metadata,
@@ -434,6 +435,13 @@ fn redirect_to_dead_letter_queue(
     properties: &mut String,
 ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
     let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
+    // A resent dead letter goes to a POP retry topic, whose name may be too long to be that of a group.
+    let is_pop_retry = |owner| Source::popped_topic(header.topic, owner) != header.topic;
+    if topic_name::check_group(group).is_err()
+        && properties::get(properties, key::ORIGIN_GROUP).is_some_and(is_pop_retry)
+    {
+        return Ok(None);
+    }
     let (group, settings) = metadata.get_or_create_group_despite_low_memory(context, group)?;
     let reconsume_times_max =
         crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
