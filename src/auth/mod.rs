@@ -31,6 +31,7 @@ mod signature;
 mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod yaml;
 
 pub use address::{AddressError, AddressList};
 pub use basic_header::parse_basic_header;

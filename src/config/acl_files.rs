@@ -1,13 +1,17 @@
 //! Finds and reads the ACL 1.0 files that a configuration names.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
-use super::BrokerAccess;
+use super::{BrokerAccess, decode_yaml_text};
 use crate::env::Disk;
 
 /// Maximum number of files and directories below `acl.directory`. The limit also stops the search in a cycle of
 /// symbolic links.
 const ENTRIES_MAX: usize = 1_000;
+
+/// In a mounted ConfigMap or Secret, a link to a sibling directory, which is searched anyway.
+const KUBERNETES_LINK: &str = "..data";
 
 impl BrokerAccess {
     /// Returns the name and content of each file in Java's order: every YAML file below `acl.directory`, then
@@ -20,7 +24,7 @@ impl BrokerAccess {
         }
         let read = |path: PathBuf| {
             let content = disk.read(&path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-            Ok((path.display().to_string(), String::from_utf8_lossy(&content).into_owned()))
+            Ok((path.display().to_string(), decode_yaml_text(&content).into_owned()))
         };
         paths.into_iter().map(read).collect()
     }
@@ -39,11 +43,17 @@ fn find_yaml_files(
             return Err(format!("acl.directory has more than {ENTRIES_MAX} entries"));
         }
         let path = dir.join(&entry.name);
-        if entry.is_dir {
-            find_yaml_files(disk, &path, found, entry_count)?;
-        } else if path.extension().is_some_and(|extension| extension == "yml" || extension == "yaml") {
+        if !entry.is_dir && path.extension().is_some_and(|extension| extension == "yml" || extension == "yaml") {
             found.push(path);
+        } else if entry.is_dir || (entry.name != KUBERNETES_LINK && is_link_to_dir(disk, &path)) {
+            find_yaml_files(disk, &path, found, entry_count)?;
         }
     }
     Ok(())
+}
+
+/// Returns whether `path`, which is not itself a directory, leads to one. Java follows such links. A directory that may
+/// not be read counts too, so that its accounts are not skipped silently.
+fn is_link_to_dir(disk: &dyn Disk, path: &Path) -> bool {
+    disk.list(path).err().is_none_or(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }

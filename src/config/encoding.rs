@@ -31,6 +31,12 @@ pub fn decode_properties_text(content: &[u8]) -> Cow<'_, str> {
     })
 }
 
+/// Decodes a YAML file. Bytes that are not valid UTF-8, as in a comment in a legacy encoding, are replaced.
+pub(crate) fn decode_yaml_text(content: &[u8]) -> Cow<'_, str> {
+    decode(content)
+        .unwrap_or_else(|_| String::from_utf8_lossy(content.strip_prefix(UTF8_BYTE_ORDER_MARK).unwrap_or(content)))
+}
+
 fn decode_utf8(content: &[u8]) -> Result<Cow<'_, str>, usize> {
     str::from_utf8(content).map(Cow::from).map_err(|error| error.valid_up_to())
 }

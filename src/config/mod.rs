@@ -65,6 +65,7 @@ pub use checked::{
 pub use checked::{BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
 pub use encoding::decode_properties_text as text_of_properties;
+pub(crate) use encoding::decode_yaml_text;
 #[expect(deprecated, reason = "the former name stays reachable")]
 pub use error::Place;
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};

@@ -4,6 +4,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
+const IPV6_PARTS: usize = 8;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AddressPattern {
     /// The pattern as it was written.
@@ -23,6 +25,7 @@ impl AddressPattern {
         } else if let Some((prefix, list)) = text.strip_suffix('}').and_then(|text| text.split_once('{')) {
             let prefix = Some(prefix).filter(|prefix| prefix.ends_with(['.', ':']))?;
             list.split(',')
+                .filter(|last| !last.is_empty())
                 .map(|last| parse_single_address(&format!("{prefix}{}", last.trim())))
                 .collect::<Option<_>>()?
         } else if !text.contains(['*', '-']) {
@@ -30,9 +33,14 @@ impl AddressPattern {
         } else if text.contains(':') {
             vec![ipv6_range(text)?]
         } else {
-            vec![ipv4_range(text)?]
+            ipv4_ranges(text)?
         };
         Some(AddressPattern { text: text.to_owned(), ranges })
+    }
+
+    /// Returns whether no address matches.
+    pub(super) fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
     }
 
     pub(super) fn matches(&self, address: IpAddr) -> bool {
@@ -51,30 +59,36 @@ fn part_range(part: &str, radix: u32, max: u16) -> Option<(u16, u16)> {
     (first <= last && last <= max).then_some((first, last))
 }
 
-/// Parses an IPv4 pattern. As in Java, the parts after the first `*` or range are ignored: `10.*.0.1` matches all of
-/// `10.*.*.*`.
-fn ipv4_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
-    let parts: [&str; 4] = text.split('.').map(str::trim).collect::<Vec<_>>().try_into().ok()?;
-    let range_index = parts.iter().position(|part| part.contains(['*', '-'])).filter(|range_index| *range_index > 0)?;
+/// Parses an IPv4 pattern into at most one range. As in Java, the parts after the first `*` or range are ignored:
+/// `10.*.0.1` matches all of `10.*.*.*`. Java compares the parts before it as text, so `10.00.*.*` matches nothing.
+fn ipv4_ranges(text: &str) -> Option<Vec<RangeInclusive<IpAddr>>> {
+    let parts: Vec<&str> = text.split('.').filter(|part| !part.is_empty()).map(str::trim).collect();
+    let parts: [&str; 4] = parts.try_into().ok()?;
+    let range_index = (1..parts.len()).find(|index| parts[*index].contains(['*', '-']))?;
     let (mut first, mut last) = ([0; 4], [u8::MAX; 4]);
     for (index, part) in parts[..range_index].iter().enumerate() {
-        first[index] = part.parse().ok()?;
-        last[index] = first[index];
+        let Some(number) = part.parse().ok().filter(|number: &u8| number.to_string() == *part) else {
+            return Some(Vec::new());
+        };
+        (first[index], last[index]) = (number, number);
     }
     let (low, high) = part_range(parts[range_index], 10, u8::MAX.into())?;
     (first[range_index], last[range_index]) = (low.try_into().ok()?, high.try_into().ok()?);
-    Some(IpAddr::from(first)..=IpAddr::from(last))
+    Some(vec![IpAddr::from(first)..=IpAddr::from(last)])
 }
 
-/// Parses an IPv6 pattern: `prefix:*`, `prefix:1-ff` or `prefix:1-ff:*`, where the prefix may contain `::`.
+/// Parses an IPv6 pattern: `prefix:*`, `prefix:1-ff` or `prefix:1-ff:*`, where the prefix may contain `::`. A shorter
+/// pattern without `::`, such as `2001:db8:*`, gives the beginning of the address.
 fn ipv6_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
     // `prefix:1-ff:*` covers the addresses from `prefix:1:0` to `prefix:ff:ffff`.
-    let (rest, [low_tail, high_tail]) = match text.strip_suffix(":*").filter(|rest| rest.contains('-')) {
-        Some(rest) => (rest, [":0", ":ffff"]),
-        None => (text, ["", ""]),
+    let rest = text.strip_suffix(":*").filter(|rest| rest.contains('-')).unwrap_or(text);
+    let open_parts = match text.contains("::") {
+        true => usize::from(rest != text),
+        false => IPV6_PARTS.checked_sub(rest.split(':').count())?,
     };
+    let [low_tail, high_tail] = [":0", ":ffff"].map(|part| part.repeat(open_parts));
     let (prefix, part) = rest.rsplit_once(':')?;
     let (low, high) = part_range(part, 16, u16::MAX)?;
     let address = |part: u16, tail: &str| format!("{prefix}:{part:x}{tail}").parse::<Ipv6Addr>().ok().map(IpAddr::V6);
-    Some(address(low, low_tail)?..=address(high, high_tail)?)
+    Some(address(low, &low_tail)?..=address(high, &high_tail)?)
 }

@@ -1,6 +1,7 @@
 //! Tests of access control. `tests/interop/access/verdicts.rs` compares its decisions with Java's.
 
 mod plain;
+mod plain_forms;
 mod rights;
 mod signature;
 mod table;

@@ -67,7 +67,10 @@ fn every_way_to_send_or_consume_is_checked() {
         assert!(!allows(code, "orders", "g"), "{code}");
     }
     assert!(allows(GET_MAX_OFFSET, "typo", "h"));
-    assert_eq!(acl.warnings(), [r#"plain_acl.yml: account "shipping": the unknown permission "pub" counts as DENY"#]);
+    assert_eq!(
+        acl.warnings(),
+        [r#"plain_acl.yml: line 12: the unknown permission "pub" in topicPerms counts as DENY"#]
+    );
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::values::ScopeOptions;
 use super::{Error, Output, user};
 use crate::admin::{AclEntry, AdminClient, User};
 use crate::auth::{self, AddressList, Effect, PlainAcl, PolicyType, Resource, ResourcePattern};
+use crate::config::decode_yaml_text;
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::headers::access::ExplainRequest;
 
@@ -188,7 +189,7 @@ async fn explain(arguments: Explain, admin: &AdminClient, out: &mut Output) -> R
 
 fn migrate(paths: &[PathBuf], out: &mut Output) -> Result<(), Error> {
     let read = |path: &PathBuf| match SystemDisk.read(path) {
-        Ok(bytes) => Ok((path.display().to_string(), String::from_utf8_lossy(&bytes).into_owned())),
+        Ok(bytes) => Ok((path.display().to_string(), decode_yaml_text(&bytes).into_owned())),
         Err(error) => Err(Error::Failed(format!("cannot read {}: {error}", path.display()))),
     };
     let files = paths.iter().map(read).collect::<Result<Vec<_>, _>>()?;
