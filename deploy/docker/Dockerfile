@@ -19,6 +19,7 @@ LABEL org.opencontainers.image.licenses="Apache-2.0"
 ARG ROCKETMQ_VERSION=5.5.0
 ENV ROCKETMQ_VERSION=${ROCKETMQ_VERSION}
 ENV ROCKETMQ_HOME=/home/rocketmq/rocketmq-${ROCKETMQ_VERSION}
+# Java's commands use HOME only for a user id without a passwd entry, and to find data that release 0.1.0 wrote as root.
 ENV HOME=/home/rocketmq
 ENV PATH=${PATH}:${ROCKETMQ_HOME}/bin
 

@@ -7,13 +7,16 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value as Json, json};
 
-use super::encoding::decode_properties_text;
+use super::encoding::decode_yaml_text;
 use super::error::Error;
 use super::host_env::HostEnv;
 use super::keys::Section;
 use super::quotas;
 use super::resolve::Diagnostics;
+use super::rules::normalize_path;
+use super::system_properties::ACL_FILE;
 use super::values::{Entry, Value, Values};
+use crate::auth::yaml::Node;
 use crate::auth::{Credentials, Secret};
 use crate::protocol::json;
 
@@ -90,14 +93,22 @@ pub(super) fn acl_v1_enable_key(section: Section) -> &'static str {
 /// Returns the computed default of an access control key.
 pub(super) fn computed_default(key: &str, host_env: &HostEnv) -> Option<Value> {
     match key {
-        "acl.file" => Some(Value::Path(conf_dir(host_env).join("plain_acl.yml"))),
+        "acl.file" => Some(Value::Path(match host_env.system_property(ACL_FILE) {
+            // Java appends the property to ROCKETMQ_HOME even if it begins with a slash.
+            Some(file) => normalize_path(&rocketmq_home(host_env).join(file.trim_start_matches('/'))),
+            None => conf_dir(host_env).join("plain_acl.yml"),
+        })),
         "acl.directory" => Some(Value::Path(conf_dir(host_env).join("acl"))),
         _ => None,
     }
 }
 
+fn rocketmq_home(host_env: &HostEnv) -> PathBuf {
+    PathBuf::from((host_env.var)("ROCKETMQ_HOME").unwrap_or_default())
+}
+
 fn conf_dir(host_env: &HostEnv) -> PathBuf {
-    PathBuf::from((host_env.var)("ROCKETMQ_HOME").unwrap_or_default()).join("conf")
+    rocketmq_home(host_env).join("conf")
 }
 
 /// Checks that the access control keys of one broker or of the Proxy are consistent.
@@ -159,27 +170,27 @@ fn check_enable_keys(values: &Values, diagnostics: &mut Diagnostics) {
 /// with the credentials that `mqadmin` uses. This function reads them from `conf/tools.yml`, as in Java.
 pub(super) fn read_tools_credentials(values: &mut Values, host_env: &HostEnv, diagnostics: &mut Diagnostics) {
     const KEY: &str = "enableAclRpcHookForClusterMode";
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct ToolsFile {
-        access_key: String,
-        secret_key: String,
-    }
     if !values.bool(KEY) || values.secret(INNER_CREDENTIALS.key).is_some() {
         return;
     }
     let content = (host_env.read)(&conf_dir(host_env).join("tools.yml")).ok();
-    match content.and_then(|content| serde_saphyr::from_str::<ToolsFile>(&decode_properties_text(&content)).ok()) {
-        Some(file) => {
-            let text = json!({ "accessKey": file.access_key, "secretKey": file.secret_key }).to_string();
+    match content.and_then(|content| credentials_as_json(&decode_yaml_text(&content))) {
+        Some(text) => {
             values
                 .entries
                 .insert(INNER_CREDENTIALS.key, Entry { value: Value::Secret(Secret::new(text)), location: None });
         }
         None => {
             const WARNING: &str =
-                "has no effect: $ROCKETMQ_HOME/conf/tools.yml is missing or lacks accessKey or secretKey";
+                "has no effect: $ROCKETMQ_HOME/conf/tools.yml is missing, is malformed or lacks accessKey or secretKey";
             diagnostics.warnings.push(&values.location(KEY), KEY, WARNING);
         }
     }
+}
+
+/// Converts the text of a `tools.yml` into a value of `innerClientAuthenticationCredentials`.
+fn credentials_as_json(tools_file: &str) -> Option<String> {
+    let file = Node::parse(tools_file).ok()?;
+    let [access_key, secret_key] = ["accessKey", "secretKey"].map(|key| file.get_text(key).ok().flatten());
+    Some(json!({ "accessKey": access_key?, "secretKey": secret_key? }).to_string())
 }

@@ -32,4 +32,11 @@ impl HostEnv {
     pub(crate) fn home(&self) -> PathBuf {
         (self.var)("HOME").map_or_else(|| self.current_dir.clone(), PathBuf::from)
     }
+
+    /// Returns this host with the environment variable `name` set to `value`.
+    pub(crate) fn with_variable(self, name: &'static str, value: String) -> HostEnv {
+        let original = self.var;
+        let var = move |requested: &str| if requested == name { Some(value.clone()) } else { original(requested) };
+        HostEnv { var: Box::new(var), ..self }
+    }
 }

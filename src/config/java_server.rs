@@ -14,6 +14,7 @@ use super::host_env::HostEnv;
 use super::keys::Section;
 use super::load::{build, document_for_section};
 use super::properties::read_properties;
+use super::proxy_json::read_json;
 use super::raw::{Document, RawEntry, RawTable, RawValue};
 use super::resolve::Diagnostics;
 use super::tls::properties_entry;
@@ -136,7 +137,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
     let content = (host_env.read)(file).map_err(|error| errors.0.extend(Errors::unreadable(file, &error).0)).ok()?;
     let text = decode_properties_text(&content);
     if is_json {
-        return proxy::read_json(&location.file, &text, errors);
+        return read_json(&location.file, &text, errors);
     }
     // Reject TOML and JSON. Read as properties, they would yield only unknown keys, and the server would start with its
     // defaults.

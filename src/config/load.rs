@@ -21,8 +21,8 @@ use super::properties::read_properties;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
 use super::resolve::{Diagnostics, broker_default, container_default, namesrv_default, resolve};
 use super::rules::{
-    check_broker, check_broker_conflicts, check_client_networks, check_process_ports, warn_broker,
-    warn_unreachable_brokers,
+    check_broker, check_broker_conflicts, check_client_networks, check_path_separator, check_process_ports,
+    warn_broker, warn_unreachable_brokers, wildcard_address_error, wildcard_address_keys,
 };
 use super::values::{Entry, Value, Values};
 use super::{access, controller, memory_limit, proxy, secrets, security, time_zone, tls};
@@ -218,7 +218,7 @@ pub(super) fn build(
     }
     warn_overridden_name_servers(&container, &brokers, &mut diagnostics.warnings);
     let http = build_http(document, diagnostics);
-    let uses_tls = any_component_sets_use_tls(&container, namesrv.as_ref(), controller.as_ref(), &brokers);
+    let uses_tls = use_tls_setting(document, &container, namesrv.as_ref(), controller.as_ref(), &brokers);
     let tls = tls::build(document.tls.as_ref(), file_start, uses_tls, host_env, diagnostics)?;
     let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, &tls, host_env, diagnostics));
     if proxy::is_proxy_only(document) {
@@ -271,14 +271,24 @@ fn check_not_empty(file_start: &SourceLocation, document: &Document, config: &Co
     }
 }
 
-fn any_component_sets_use_tls(
+/// Returns the process's setting of `useTLS`. Any component can switch TLS on. Only the server that the main file
+/// configures can switch it off, because in Java a broker's setting applies neither to its container nor to its Proxy.
+fn use_tls_setting(
+    document: &Document,
     container: &Container,
     namesrv: Option<&Namesrv>,
     controller: Option<&Controller>,
     brokers: &[Broker],
-) -> bool {
+) -> Option<bool> {
+    const KEY: &str = "useTLS";
     let servers = [Some(&container.values), namesrv.map(|it| &it.values), controller.map(|it| &it.values)];
-    servers.into_iter().flatten().chain(brokers.iter().map(|it| &it.values)).any(|values| values.bool("useTLS"))
+    let mut servers = servers.into_iter().flatten();
+    if servers.clone().chain(brokers.iter().map(|it| &it.values)).any(|values| values.bool(KEY)) {
+        return Some(true);
+    }
+    let is_set_for_lone_broker =
+        |broker: &Broker| broker.is_standalone && document.proxy.is_none() && broker.values.is_set(KEY);
+    (servers.any(|values| values.is_set(KEY)) || brokers.iter().any(is_set_for_lone_broker)).then_some(false)
 }
 
 /// Returns whether the table was read from a properties file.
@@ -537,10 +547,21 @@ fn build_broker(
     let mut values = values?;
     // Java reads `.conf` files as ISO-8859-1, which garbles non-ASCII paths. If a Java process has left its data under
     // the garbled path, use that path.
-    use_java_paths_that_hold_data(&mut values, entries, computed_default, host_env, diagnostics);
+    use_java_paths_that_hold_data(&mut values, entries.clone(), computed_default, host_env, diagnostics);
     let values = secrets::load(values, host_env, diagnostics)?;
     access::check(&values, diagnostics);
     check_broker(&values, &mut diagnostics.errors);
+    check_path_separator(&values, host_env, &mut diagnostics.errors);
+    for key in wildcard_address_keys(&values).filter(|key| values.is_set(key)) {
+        // Java starts with such an address, so its files must too.
+        if entries.clone().rfind(|entry| entry.key == key).is_some_and(|entry| entry.properties_info.is_some()) {
+            const WARNING: &str = "only clients and slaves on this machine can connect to this address; to choose \
+                                   where to listen, set bindAddress instead";
+            diagnostics.warnings.push(&values.location(key), key, WARNING);
+        } else {
+            diagnostics.errors.push(wildcard_address_error(&values, key));
+        }
+    }
     warn_broker(&values, &mut diagnostics.warnings);
     Some(Broker::from_values(values, source.conf_file.clone()))
 }

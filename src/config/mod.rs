@@ -23,6 +23,7 @@ mod acl_files;
 mod address_updates;
 mod checked;
 mod controller;
+mod data_dirs;
 mod declarations;
 mod encoding;
 mod error;
@@ -37,6 +38,7 @@ mod memory_limit;
 mod parse_value;
 mod properties;
 mod proxy;
+mod proxy_json;
 mod quotas;
 mod raw;
 mod reference_docs;
@@ -64,6 +66,7 @@ pub use checked::{
 };
 pub use checked::{BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
+pub(crate) use data_dirs::DefaultDataDir;
 pub use encoding::decode_properties_text as text_of_properties;
 pub(crate) use encoding::decode_yaml_text;
 #[expect(deprecated, reason = "the former name stays reachable")]

@@ -5,16 +5,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde_json::{Map, Value as Json};
-
 use super::Tls;
 use super::checked::{Container, Proxy};
 use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
-use super::keys::{Kind, Section};
+use super::keys::Section;
 use super::load::{INCLUDE, document_from_properties, read_conf, resolve_relative_to};
-use super::raw::{Document, PropertiesEntryInfo, RawEntry, RawTable, RawValue, line_number_at};
+use super::proxy_json::read_json;
+use super::raw::{Document, RawTable, RawValue};
 use super::resolve::{Diagnostics, resolve};
 use super::tls::{PLAINTEXT_WARNING, mode_name};
 use super::values::{Value, Values};
@@ -81,8 +80,8 @@ pub fn build(
         Some(path) => read_include(&table.location, path, host_env, &mut diagnostics.errors)?.entries,
         None => Vec::new(),
     };
-    let home =
-        PathBuf::from(["RMQ_PROXY_HOME", "ROCKETMQ_HOME"].into_iter().find_map(&*host_env.var).unwrap_or_default());
+    let mut homes = ["RMQ_PROXY_HOME", "ROCKETMQ_HOME"].into_iter().filter_map(&*host_env.var);
+    let home = PathBuf::from(homes.find(|home| !home.is_empty()).unwrap_or_default());
     // Without a certificate of its own, the Proxy inherits the certificate and key (the identity) of `[tls]`.
     let inherited_identity = |values: &Values| tls.server.identity.as_ref().filter(|_| !values.is_set("tlsCertPath"));
     let computed_default = |key: &str, values: &Values| match key {
@@ -160,45 +159,4 @@ pub fn text_value<'t>(table: &'t RawTable, key: &str) -> Option<&'t str> {
         RawValue::Text(text) => Some(text),
         _ => None,
     }
-}
-
-/// Parses the text of an `rmq-proxy.json`.
-pub fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<RawTable> {
-    let location = |line: usize| SourceLocation { file: Arc::clone(file), line: line.max(1) };
-    let syntax_error =
-        |error: serde_json::Error| Error::Syntax { place: location(error.line()), message: error.to_string() };
-    let object: Map<String, Json> =
-        serde_json::from_str(text).map_err(|error| errors.push(syntax_error(error))).ok()?;
-    let entries = object.into_iter().filter_map(|(key, value)| {
-        let value = match value {
-            Json::Null => return None,
-            Json::String(text) if text.is_empty() => return None,
-            Json::String(text) => RawValue::Text(text),
-            Json::Bool(value) => RawValue::Bool(value),
-            // Java expects credentials as JSON within a string. A plain object is accepted too, because that is the
-            // obvious way to write them.
-            Json::Object(_) if is_secret(&key) => RawValue::Text(value.to_string()),
-            other => other.as_i64().map_or_else(|| RawValue::Other(other.to_string()), RawValue::Int),
-        };
-        let location = location(line_number_at(text.as_bytes(), text.find(&format!("\"{key}\"")).unwrap_or(0)));
-        Some(RawEntry {
-            key: canonical_key(key),
-            value,
-            location,
-            properties_info: Some(PropertiesEntryInfo::default()),
-        })
-    });
-    Some(RawTable { location: location(1), entries: entries.collect() })
-}
-
-fn is_secret(key: &str) -> bool {
-    Section::Proxy.key(&canonical_key(key.to_owned())).is_some_and(|key| key.kind == Kind::Secret)
-}
-
-/// Returns the canonical spelling of a key. Java's JSON parser has long ignored case, dashes and underscores in keys,
-/// and Java's manual writes `nameSrvAddr`.
-fn canonical_key(key: String) -> String {
-    let normalized = key.replace(['_', '-'], "");
-    let mut known = Section::Proxy.keys().map(|key| key.name);
-    known.find(|name| name.eq_ignore_ascii_case(&normalized)).map_or(key, str::to_owned)
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::checked::parse_member_number;
+use super::data_dirs::STORE_DIR;
 use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::keys::{Default, Key, Kind, Section};
@@ -270,7 +271,7 @@ pub fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> Option<
         "haListenPort" => Some(Value::Int(broker.number::<i64>("listenPort") + 1)),
         "brokerIP1" => Some(Value::Ip(host_env.local_address)),
         "brokerIP2" => broker.entries.get("brokerIP1").map(|entry| entry.value.clone()),
-        "storePathRootDir" => Some(Value::Path(host_env.home().join("store"))),
+        "storePathRootDir" => Some(Value::Path(host_env.home().join(STORE_DIR))),
         "storePathCommitLog" => Some(Value::Path(broker.path("storePathRootDir").join("commitlog"))),
         "storePathBrokerIdentity" => Some(Value::Path(broker.path("storePathRootDir").join("brokerIdentity"))),
         "storePathEpochFile" => Some(Value::Path(broker.path("storePathRootDir").join("epochFileCheckpoint"))),

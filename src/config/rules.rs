@@ -7,6 +7,8 @@ use std::path::{Component, Path, PathBuf};
 
 use super::checked::{Broker, ClientNetworks, Config, Container, Peer, parse_member_number, parse_network_addresses};
 use super::error::{Error, Errors, PathCollision, SourceLocation, Warnings};
+use super::host_env::HostEnv;
+use super::system_properties::PATH_SEPARATOR;
 use super::values::Values;
 
 /// Checks that one broker's values are consistent with each other.
@@ -189,16 +191,38 @@ fn check_addresses(values: &Values, errors: &mut Errors) {
         let place = values.location("networks.addresses");
         errors.push(Error::Contradiction { place, what: format!("networks.addresses: {error}") });
     }
-    for key in ["brokerIP1", "brokerIP2"] {
-        if let Ok(ip) = values.host(key)
-            && ip.is_unspecified()
-        {
-            let message = format!(
-                "{key} = {ip}: clients and slaves cannot connect to this address; to choose where to listen, set \
-                 bindAddress"
-            );
-            errors.push(Error::Contradiction { place: values.location(key), what: message });
-        }
+}
+
+/// Returns the keys that hold a wildcard address, such as 0.0.0.0, although they name an address to advertise.
+pub fn wildcard_address_keys(values: &Values) -> impl Iterator<Item = &'static str> {
+    let is_wildcard = |key: &&str| values.host(key).is_ok_and(|ip| ip.is_unspecified());
+    ["brokerIP1", "brokerIP2"].into_iter().filter(is_wildcard)
+}
+
+pub fn wildcard_address_error(values: &Values, key: &str) -> Error {
+    let address = values.host(key).map_or_else(str::to_owned, |ip| ip.to_string());
+    let what = format!(
+        "{key} = {address}: clients and slaves cannot connect to this address; to choose where to listen, set \
+         bindAddress"
+    );
+    Error::Contradiction { place: values.location(key), what }
+}
+
+/// Refuses a commit log that Java would split into several directories at `-Drocketmq.broker.multiPathSplitter`.
+/// Taken as one path, the value would name a new and empty directory.
+pub fn check_path_separator(values: &Values, host_env: &HostEnv, errors: &mut Errors) {
+    let log = values.path("storePathCommitLog").display().to_string();
+    if host_env.system_property(PATH_SEPARATOR).is_some_and(|separator| separator != "," && log.contains(&separator)) {
+        errors.push(several_log_dirs_error(values));
+    }
+}
+
+fn several_log_dirs_error(values: &Values) -> Error {
+    Error::Unsupported {
+        place: values.location("storePathCommitLog"),
+        key: "storePathCommitLog",
+        value: values.path("storePathCommitLog").display().to_string(),
+        why: "several directories for one commit log are not supported",
     }
 }
 
@@ -217,8 +241,10 @@ pub fn warn_unreachable_brokers(container: &Container, brokers: &[Broker], warni
     const ONLY_LOOPBACK_WARNING: &str = "this host has no address other than loopback, so only local clients can connect; set this \
                               key, or start the broker after the network is up";
     for broker in brokers {
-        let advertises_loopback =
-            broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
+        let advertises_loopback = broker
+            .values
+            .host("brokerIP1")
+            .map_or_else(|name| name == "localhost", |ip| ip.is_loopback() || ip.is_unspecified());
         if container.bind.is_loopback() && !advertises_loopback {
             warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", WARNING);
         } else if advertises_loopback && !container.bind.is_loopback() && !broker.values.is_set("brokerIP1") {
@@ -233,12 +259,7 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
     let log = values.path("storePathCommitLog");
     let location = values.location("storePathCommitLog");
     if log.to_string_lossy().contains(',') {
-        errors.push(Error::Unsupported {
-            place: location,
-            key: "storePathCommitLog",
-            value: log.display().to_string(),
-            why: "several directories for one commit log are not supported",
-        });
+        errors.push(several_log_dirs_error(values));
         return;
     }
     let (root, log) = (normalize_path(&root), normalize_path(&log));

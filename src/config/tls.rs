@@ -1,12 +1,13 @@
 //! Loading of `[tls]`. A process that is started with a configuration file in Java's format also takes `tls.*` keys
-//! from that file, from `-D` options in JAVA_OPT and JAVA_OPT_EXT, and from `tls.properties`.
+//! from that file, from the `-D` options in its environment, and from `tls.properties`.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::host_env::HostEnv;
-use super::keys::Section;
+use super::keys::{Kind, Section};
 use super::load::read_conf;
 use super::raw::{Document, PropertiesEntryInfo, RawEntry, RawTable, RawValue};
 use super::resolve::{Diagnostics, resolve};
@@ -54,13 +55,12 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Loads the settings that a Java tool would use: the `-Dtls.*` options in JAVA_OPT and JAVA_OPT_EXT, and
-    /// `tls.properties`.
+    /// Loads the settings that a Java tool would use: the `-Dtls.*` options and `tls.properties`.
     pub(crate) fn from_java_options(host_env: &HostEnv) -> Result<(Tls, Warnings), Errors> {
         let file_start = SourceLocation { file: Path::new("environment").into(), line: 1 };
         let document = gather_java_keys(Document::default(), &file_start, host_env);
         let mut diagnostics = Diagnostics::default();
-        let uses_tls = false;
+        let uses_tls = None;
         let tls = build(document.tls.as_ref(), &file_start, uses_tls, host_env, &mut diagnostics);
         Ok((diagnostics.errors.into_result(tls)?, diagnostics.warnings))
     }
@@ -79,8 +79,7 @@ impl Tls {
     }
 }
 
-/// Moves the `tls.*` keys of a Java configuration file, and the `-Dtls.*` options in JAVA_OPT and JAVA_OPT_EXT, into
-/// the `[tls]` table.
+/// Moves the `tls.*` keys of a Java configuration file, and the `-Dtls.*` options, into the `[tls]` table.
 pub(super) fn gather_java_keys(mut document: Document, file_start: &SourceLocation, host_env: &HostEnv) -> Document {
     let mut entries = system_property_entries(host_env);
     let Document { container, namesrv, controller, standalone_broker, proxy, .. } = &mut document;
@@ -96,11 +95,12 @@ pub(super) fn gather_java_keys(mut document: Document, file_start: &SourceLocati
     Document { tls: Some(RawTable { location: file_start.clone(), entries }), ..document }
 }
 
-/// Returns the `-Dtls.*` options, without the prefix.
+/// Returns the last `-Dtls.*` option of each name, without the prefix.
 fn system_property_entries(host_env: &HostEnv) -> Vec<RawEntry> {
-    let entries = host_env.system_properties().into_iter().filter_map(|property| {
+    let by_name: BTreeMap<_, _> = host_env.system_properties().into_iter().map(|it| (it.name.clone(), it)).collect();
+    let entries = by_name.into_values().filter_map(|property| {
         let location = SourceLocation { file: Path::new(property.variable).into(), line: 1 };
-        Some(properties_entry(property.name.strip_prefix(PREFIX)?, &property.value, location))
+        without_prefix(properties_entry(&property.name, &property.value, location))
     });
     entries.collect()
 }
@@ -112,23 +112,24 @@ pub(super) fn properties_entry(key: &str, value: &str, location: SourceLocation)
 }
 
 /// Removes `tls.` from an entry's key, and trims its value unless it is a password. Returns `None` if the key lacks the
-/// prefix or the value is blank.
+/// prefix or the value is blank. As in Java, the mode of client authentication may be in any letter case.
 fn without_prefix(entry: RawEntry) -> Option<RawEntry> {
     let key = entry.key.strip_prefix(PREFIX)?.to_owned();
     let value = match entry.value {
         RawValue::Text(text) if text.trim().is_empty() => return None,
+        RawValue::Text(text) if key.ends_with("need.client.auth") => RawValue::Text(text.trim().to_ascii_lowercase()),
         RawValue::Text(text) if !key.ends_with("Password") => RawValue::Text(text.trim().to_owned()),
         other => other,
     };
     Some(RawEntry { key, value, ..entry })
 }
 
-/// Builds the TLS settings. `uses_tls` is whether any table sets `useTLS`, which becomes the default of `enable`.
+/// Builds the TLS settings. `uses_tls` is the value of `useTLS`, if it is set, and becomes the default of `enable`.
 /// `file_start` is the location that errors name if there is no `[tls]` table. Returns `None` if a value is invalid.
 pub(super) fn build(
     table: Option<&RawTable>,
     file_start: &SourceLocation,
-    uses_tls: bool,
+    uses_tls: Option<bool>,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<Tls> {
@@ -136,10 +137,19 @@ pub(super) fn build(
     let table = table.unwrap_or(&empty);
     let from_tls_properties = read_tls_properties(table, host_env, diagnostics)?;
     // As in Java, `tls.properties` overrides the `-D` options from the environment. The main file overrides both.
-    let (from_environment, from_main_file): (Vec<_>, Vec<_>) =
+    let (mut from_environment, from_main_file): (Vec<_>, Vec<_>) =
         table.entries.iter().partition(|entry| entry.location.file != table.location.file);
+    if let Some(uses_tls) = uses_tls {
+        let overridden = from_environment.extract_if(.., |entry| entry.key == "enable");
+        for entry in overridden.filter(|entry| Kind::Bool.read(&entry.value) != Some(Value::Bool(uses_tls))) {
+            diagnostics.warnings.push(&entry.location, "tls.enable", "overridden by useTLS in the file, as in Java");
+        }
+    }
+    // As in Java, `-Dtls.server.mode=enforcing` also switches on TLS for outgoing requests.
+    let is_mode_an_option = from_main_file.iter().all(|entry| entry.key != "server.mode");
+    let is_enforced_by_option = |values: &Values| is_mode_an_option && values.text("server.mode") == "enforcing";
     let computed_default = |key: &str, values: &Values| match key {
-        "enable" => Some(Value::Bool(uses_tls)),
+        "enable" => Some(Value::Bool(uses_tls.unwrap_or_else(|| is_enforced_by_option(values)))),
         TEST_MODE_KEY => Some(Value::Bool(!CERTIFICATE_FILE_KEYS.iter().any(|key| values.is_set(key)))),
         "server.authClient" => Some(Value::Bool(values.is_set("server.trustCertPath"))),
         "client.authServer" => Some(Value::Bool(values.is_set("client.trustCertPath"))),

@@ -19,7 +19,7 @@ use super::java_server::NO_FILE;
 use super::keys::{Key, Kind};
 use super::properties::{read_properties, with_value};
 use super::raw::RawEntry;
-use super::rules::check_broker;
+use super::rules::{check_broker, wildcard_address_error, wildcard_address_keys};
 use super::values::{Entry, Values};
 
 /// Keys that can never be changed at run time (Java: `AdminBrokerProcessor.initConfigBlackList` and its counterparts in
@@ -49,6 +49,12 @@ pub struct Change {
     pub file: Option<PathBuf>,
 }
 
+/// Refuses `changes` that make a broker advertise a wildcard address. Only a Java file may start a broker with one.
+pub(super) fn refuse_new_wildcard_addresses(values: &Values, changes: &[Change], errors: &mut Errors) {
+    let keys = wildcard_address_keys(values).filter(|key| changes.iter().any(|change| change.key == *key));
+    errors.0.extend(keys.map(|key| wildcard_address_error(values, key)));
+}
+
 impl Broker {
     /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
@@ -58,6 +64,7 @@ impl Broker {
         let (values, mut changes) = update_values(&self.values, text, self.unshared_conf_file())?;
         let mut errors = Errors::default();
         check_broker(&values, &mut errors);
+        refuse_new_wildcard_addresses(&values, &changes, &mut errors);
         // `origin` is the path of the broker's `.conf` file.
         let mut new = Broker::from_values(values, self.origin.clone()).with_addresses(self.addresses);
         // The bound ports stay as they are. A new `listenPort` changes only the advertised port.

@@ -14,7 +14,9 @@ use super::load::STANDALONE_BROKER_CONTAINER_KEYS;
 use super::properties::{properties_text, read_properties};
 use super::raw::{RawEntry, RawValue};
 use super::rules::check_broker;
-use super::update::{Change, NOT_SAVED, is_blacklisted, is_reloadable, needs_restart_error};
+use super::update::{
+    Change, NOT_SAVED, is_blacklisted, is_reloadable, needs_restart_error, refuse_new_wildcard_addresses,
+};
 use super::values::Entry;
 
 /// Keys that an existing store depends on. If one of them changed, the next start would refuse the store or open a
@@ -161,6 +163,7 @@ impl Broker {
         let mut next_start = config.values.clone();
         next_start.entries.extend(saved_for_restart.clone());
         check_broker(&next_start, &mut errors);
+        refuse_new_wildcard_addresses(&next_start, &after_restart, &mut errors);
         config.values.saved_for_restart = saved_for_restart;
         if applied.iter().chain(&after_restart).any(|change| MAY_CONFLICT_KEYS.contains(&change.key)) {
             config.check_saved_ports(&mut errors);

@@ -2,7 +2,8 @@
 //!
 //! An option has a short name of one or two letters and a long name. The long name may be abbreviated, and may be
 //! written with one dash or two. A value is the next word, follows `=`, or is attached to a one-letter name. Words that
-//! belong to no option are positional.
+//! belong to no option are positional. One argument may hold several options, because Java's scripts split their
+//! arguments at whitespace.
 
 use std::fmt::Write;
 
@@ -53,9 +54,10 @@ pub const BROKER_WITH_PROXY: &[Flag] =
 /// Returns the options that the start command of `server` accepts. `words` is its command line, in which
 /// `--enable-proxy` makes a broker accept the Proxy's options too.
 pub(super) fn flags(server: JavaServer, words: &[String]) -> &'static [Flag] {
+    let mut words = words.iter().flat_map(|word| word.split_whitespace());
     match server {
         JavaServer::NameServer | JavaServer::Controller => &[CONFIG, NAMESRV, PRINT_ALL, HELP],
-        JavaServer::Broker if words.iter().any(|word| word == "--enable-proxy") => BROKER_WITH_PROXY,
+        JavaServer::Broker if words.any(|word| word == "--enable-proxy") => BROKER_WITH_PROXY,
         JavaServer::Broker => &[CONFIG, NAMESRV, PRINT_ALL, PRINT_IMPORTANT, ENABLE_PROXY, HELP],
         JavaServer::Proxy => &[PROXY_CONFIG, PROXY_MODE, BROKER_CONFIG, NAMESRV, HELP],
         JavaServer::Container => &[CONFIG, BROKER_FILES, NAMESRV, PRINT_ALL, PRINT_IMPORTANT, HELP],
@@ -89,20 +91,20 @@ impl Arguments {
     /// Returns the first unknown or incomplete option.
     pub fn parse(flags: &[Flag], words: &[String]) -> Result<Arguments, Error> {
         let mut arguments = Arguments::default();
-        let mut words = words.iter().peekable();
+        let mut words = words.iter().flat_map(|word| split_options(flags, word)).peekable();
         while let Some(word) = words.next() {
             if word == "--" {
-                arguments.positional.extend(words.by_ref().cloned());
+                arguments.positional.extend(words.by_ref().map(str::to_owned));
             } else if word == "-" || !word.starts_with('-') {
-                arguments.positional.push(word.clone());
+                arguments.positional.push(word.to_owned());
             } else {
-                let (flag, attached_value) = find_flag(flags, word).ok_or_else(|| Error::Unknown(word.clone()))?;
+                let (flag, attached_value) = find_flag(flags, word).ok_or_else(|| Error::Unknown(word.to_owned()))?;
                 let value = match (flag.value_name, attached_value) {
                     (None, _) => "",
                     (Some(_), Some(value)) => value,
                     (Some(_), None) => words
                         .next_if(|next| find_flag(flags, next).is_none())
-                        .ok_or_else(|| Error::MissingValue(word.clone()))?,
+                        .ok_or_else(|| Error::MissingValue(word.to_owned()))?,
                 };
                 arguments.options.push((flag, without_quotes(value).to_owned()));
             }
@@ -118,6 +120,19 @@ impl Arguments {
     pub(super) fn value(&self, flag: Flag) -> Option<&str> {
         let (_, value) = self.options.iter().find(|(given, _)| *given == flag)?;
         Some(value.trim()).filter(|value| !value.is_empty())
+    }
+}
+
+/// Splits an argument at whitespace if it has an option in it. Java's scripts split every argument, but a path with a
+/// space is kept whole here.
+fn split_options<'w>(flags: &[Flag], argument: &'w str) -> Vec<&'w str> {
+    let words: Vec<&str> = argument.split_whitespace().collect();
+    let is_bare_option = |word: &&str| find_flag(flags, word).is_some_and(|(_, value)| value.is_none());
+    let is_option = |word: &&str| find_flag(flags, word).is_some();
+    if words.iter().any(is_bare_option) || words.iter().all(is_option) && !words.is_empty() {
+        words
+    } else {
+        vec![argument]
     }
 }
 

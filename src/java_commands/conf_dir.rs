@@ -9,15 +9,17 @@
 use std::path::{Path, PathBuf};
 
 use crate::config::{HostEnv, normalize_path};
-use crate::env::{Disk, SystemDisk, is_shared_dir};
+use crate::env::{Disk, SystemDisk, is_same_file, is_shared_dir};
 
-/// The queries that this module makes of the file system.
+/// The queries that the commands make of the file system.
 pub(super) trait Directories {
     fn exists(&self, path: &Path) -> bool;
     /// Returns the paths of the entries of `dir`, or none if it cannot be read.
     fn list(&self, dir: &Path) -> Vec<PathBuf>;
     /// Returns whether every user may create entries in `dir` but remove only their own, as in `/tmp`.
     fn is_shared_dir(&self, dir: &Path) -> bool;
+    /// Returns whether both paths exist and lead to the same directory.
+    fn is_same_dir(&self, one: &Path, other: &Path) -> bool;
 }
 
 impl Directories for SystemDisk {
@@ -31,6 +33,10 @@ impl Directories for SystemDisk {
 
     fn is_shared_dir(&self, dir: &Path) -> bool {
         is_shared_dir(dir)
+    }
+
+    fn is_same_dir(&self, one: &Path, other: &Path) -> bool {
+        is_same_file(one, other)
     }
 }
 

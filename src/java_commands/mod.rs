@@ -4,7 +4,7 @@
 //! ```text
 //! arguments ----------+
 //! system_properties --+--> plan --> config::JavaOptions --> start: print the configuration, or run the container
-//! conf_dir -----------+                                       '--> boot_lines, on stdout and in the log file
+//! conf_dir, home_dir -+                                       '--> boot_lines, on stdout and in the log file
 //! ```
 //!
 //! `plan` works out which configuration a command asks for, and `boot_lines` are the success messages that Java prints
@@ -13,6 +13,7 @@
 pub mod arguments;
 mod boot_lines;
 mod conf_dir;
+mod home_dir;
 mod plan;
 mod shutdown;
 mod start;
@@ -100,11 +101,12 @@ pub(crate) fn run(command: Command, log_filter: Option<&str>) -> Result<CommandO
     }
 }
 
-/// Returns the host environment for `mqadmin`. A deployment written for the official Docker image may mount the
-/// credentials file outside ROCKETMQ_HOME, for example as `rocketmq-5.3.1/conf/tools.yml` (see `conf_dir.rs`).
-/// ROCKETMQ_HOME is then set to that versioned directory.
+/// Returns the host environment for `mqadmin`, with variables overridden by system properties.
+///
+/// A deployment written for the official Docker image may mount the credentials file outside ROCKETMQ_HOME, for example
+/// as `rocketmq-5.3.1/conf/tools.yml` (see `conf_dir.rs`). ROCKETMQ_HOME is then set to that versioned directory.
 pub(crate) fn mqadmin_host_env() -> Result<HostEnv, Error> {
-    Ok(plan::with_mounted_tools_file(container::host_env(), &SystemDisk)?)
+    Ok(plan::with_mounted_tools_file(container::host_env().with_variables_from_properties(), &SystemDisk)?)
 }
 
 /// The names under which Java knows one kind of server.

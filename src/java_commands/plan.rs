@@ -13,13 +13,21 @@ use super::arguments::{
     Arguments, BROKER_CONFIG, BROKER_FILES, CONFIG, ENABLE_PROXY, NAMESRV, PROXY_CONFIG, PROXY_MODE,
 };
 use super::conf_dir::{AmbiguousMountError, ConfDir, Directories};
-use super::system_properties::{PROXY_CONFIG_PATH, SystemProperties, with_variable};
+use super::home_dir;
+use super::system_properties::{self, PROXY_CONFIG_PATH};
+
+/// What a JVM learns from the operating system, apart from the contents of `HostEnv`.
+pub(super) struct Machine {
+    pub(super) host_name: String,
+    /// The home directory in the user's passwd entry.
+    pub(super) passwd_home: Option<String>,
+}
 
 /// The input for loading the configuration.
 pub(super) struct Plan {
     pub(super) options: JavaOptions,
-    /// The host environment, with variables overridden by system properties, and with ROCKETMQ_HOME set to the mount if
-    /// there is one.
+    /// The host environment, with variables overridden by system properties, with HOME set to the server's home
+    /// directory, and with ROCKETMQ_HOME set to the mount if there is one.
     pub(super) host_env: HostEnv,
     pub(super) warnings: Vec<String>,
 }
@@ -29,22 +37,26 @@ impl Plan {
         server: JavaServer,
         arguments: &Arguments,
         host_env: HostEnv,
-        host_name: String,
+        machine: Machine,
         directories: &dyn Directories,
     ) -> Result<Plan, AmbiguousMountError> {
-        let properties = SystemProperties::from_environment(&host_env);
-        let mut host_env = properties.override_variables(host_env);
+        let mut host_env = host_env.with_variables_from_properties();
         let dir_from_var = |name| (host_env.var)(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-        let (home, proxy_home) = (dir_from_var("ROCKETMQ_HOME"), dir_from_var("RMQ_PROXY_HOME"));
+        let proxy_home =
+            dir_from_var("RMQ_PROXY_HOME").filter(|dir| Some(dir) != dir_from_var("ROCKETMQ_HOME").as_ref());
         let conf = ConfDir::find(&host_env, directories)?;
+        let default_proxy_file = |name: &str| {
+            let in_proxy_home = proxy_home.as_ref().map(|dir| dir.join("conf").join(name));
+            in_proxy_home.filter(|file| directories.exists(file)).or_else(|| conf.default_file(Path::new(name)))
+        };
 
         let mut options = JavaOptions {
             server: if arguments.has(ENABLE_PROXY) { JavaServer::Proxy } else { server },
             file: arguments.value(CONFIG).map(|file| conf.locate(file)),
             overrides: Vec::new(),
-            default_broker_file: conf.default_file(Path::new("broker.conf")),
-            broker_overrides: properties.broker_overrides(),
-            host_name,
+            default_broker_file: default_proxy_file("broker.conf"),
+            broker_overrides: system_properties::broker_overrides(&host_env),
+            host_name: machine.host_name,
         };
         let mut add_override = |key, value: Option<String>, source| {
             options.overrides.extend(value.map(|value| Override { key, value, source }));
@@ -68,17 +80,12 @@ impl Plan {
                 arguments.value(CONFIG).or(arguments.value(BROKER_CONFIG)).map(locate),
                 "-bc",
             );
-            let explicit_file = arguments.value(PROXY_CONFIG).or(properties.get(PROXY_CONFIG_PATH));
-            let separate_proxy_home = proxy_home.filter(|dir| Some(dir) != home.as_ref());
-            options.file = explicit_file
-                .map(|file| conf.locate(file))
-                .or(separate_proxy_home
-                    .map(|dir| dir.join("conf/rmq-proxy.json"))
-                    .filter(|file| directories.exists(file)))
-                .or_else(|| conf.default_file(Path::new("rmq-proxy.json")));
+            let property = host_env.system_property(PROXY_CONFIG_PATH);
+            let explicit_file = arguments.value(PROXY_CONFIG).or(property.as_deref());
+            options.file = explicit_file.map(|file| conf.locate(file)).or_else(|| default_proxy_file("rmq-proxy.json"));
         }
 
-        let mut warnings: Vec<String> = properties.warnings().collect();
+        let mut warnings: Vec<String> = system_properties::warnings(&host_env);
         warnings.extend(arguments.positional.iter().map(|word| match word.split_once('=') {
             Some((key, _)) => format!("the argument {key}=... is ignored, as in Java; set the key in the file"),
             None => format!("the argument {word:?} is ignored, as in Java"),
@@ -87,8 +94,9 @@ impl Plan {
             warnings.push(format!("the files in {mount}/conf take precedence over those in $ROCKETMQ_HOME/conf"));
             // Point ROCKETMQ_HOME to the mount, because the default paths of the ACL files and of the Proxy's
             // certificate are derived from that variable.
-            host_env = with_variable(host_env, "ROCKETMQ_HOME", mount);
+            host_env = host_env.with_variable("ROCKETMQ_HOME", mount);
         }
+        let host_env = home_dir::choose(&options, host_env, machine.passwd_home, directories, &mut warnings);
         Ok(Plan { options, host_env, warnings })
     }
 }
@@ -100,7 +108,7 @@ pub(super) fn with_mounted_tools_file(
 ) -> Result<HostEnv, AmbiguousMountError> {
     let conf = ConfDir::find(&host_env, directories)?;
     Ok(match conf.mount().filter(|mount| directories.exists(&mount.join("conf/tools.yml"))) {
-        Some(mount) => with_variable(host_env, "ROCKETMQ_HOME", mount.display().to_string()),
+        Some(mount) => host_env.with_variable("ROCKETMQ_HOME", mount.display().to_string()),
         None => host_env,
     })
 }

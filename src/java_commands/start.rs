@@ -11,7 +11,7 @@ use crate::store::owner;
 
 use super::arguments::{self, Arguments, HELP, PRINT_ALL, PRINT_IMPORTANT};
 use super::boot_lines::BootLines;
-use super::plan::Plan;
+use super::plan::{Machine, Plan};
 use super::{CommandOutcome, Error, server_names};
 
 /// Maximum size of one log file in `~/logs/rocketmqlogs`.
@@ -35,8 +35,9 @@ pub(super) fn run(
     if arguments.has(HELP) {
         return Ok(CommandOutcome::TextToPrint(arguments::help(server_names(server).command, flags)));
     }
+    let machine = Machine { host_name: env::host_name(), passwd_home: env::passwd_home() };
     let Plan { options, host_env, mut warnings } =
-        Plan::new(server, &arguments, container::host_env(), env::host_name(), &SystemDisk)?;
+        Plan::new(server, &arguments, container::host_env(), machine, &SystemDisk)?;
     let (config, config_warnings) = load(&options, &host_env, &mut warnings)?;
     if arguments.has(PRINT_ALL) || arguments.has(PRINT_IMPORTANT) {
         let mut values = effective_values(server, &config);

@@ -1,13 +1,9 @@
-//! The `-D` options that Java's scripts pass to the JVM from JAVA_OPT and JAVA_OPT_EXT. Other JVM options, such as heap
-//! sizes, have no meaning here. `config` reads the `tls.*` properties itself.
+//! The `-D` options that only the start commands read, and the warnings about those that nothing reads. `config` parses
+//! the options, and itself reads those for access control and TLS.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use crate::config::{HostEnv, Override};
-
-/// Pairs of a property and the environment variable that it overrides.
-const VARIABLES: [(&str, &str); 3] =
-    [("user.home", "HOME"), ("rocketmq.home.dir", "ROCKETMQ_HOME"), ("rocketmq.namesrv.addr", "NAMESRV_ADDR")];
 
 /// Pairs of a property and the broker configuration key that it overrides. The property is a fraction, such as 0.85,
 /// and the key is a percentage.
@@ -19,60 +15,46 @@ const DISK_RATIOS: [(&str, &str); 2] = [
 /// The property that names the Proxy's configuration file if `mqproxy` is run without `-pc`.
 pub(super) const PROXY_CONFIG_PATH: &str = "com.rocketmq.proxy.configPath";
 
-/// The system properties by name.
-#[derive(Debug)]
-pub(super) struct SystemProperties(BTreeMap<String, String>);
+/// The beginnings of the names of properties that have no effect, each with advice for the operator.
+const IGNORED: [(&[&str], &str); 4] = [
+    (&["rocketmq.namesrv.domain"], "address servers are not supported; use -n or NAMESRV_ADDR"),
+    (
+        &["javax.net.ssl.", "jdk.tls.", "jdk.certpath.", "java.security.properties"],
+        "the JVM's TLS settings do not apply; use -Dtls.protocols, -Dtls.ciphers and the trustCertPath options",
+    ),
+    (
+        &["rmq.logback.", "logback.", "rocketmq.log.", "brokerLogDir"],
+        "the log is written to logs/rocketmqlogs in the home directory; -Duser.home changes that directory",
+    ),
+    (&["user.dir"], "relative paths start from the working directory"),
+];
 
-impl SystemProperties {
-    /// Reads the properties from the environment. If a property is set twice, the last value wins, and JAVA_OPT_EXT is
-    /// read after JAVA_OPT.
-    pub(super) fn from_environment(host_env: &HostEnv) -> SystemProperties {
-        SystemProperties(
-            host_env.system_properties().into_iter().map(|property| (property.name, property.value)).collect(),
-        )
-    }
-
-    /// Returns a property's value. An empty value counts as not set.
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
-    }
-
-    /// Returns `host_env` with each environment variable of `VARIABLES` overridden by its property, if that is set.
-    pub(super) fn override_variables(&self, host_env: HostEnv) -> HostEnv {
-        VARIABLES.into_iter().fold(host_env, |host_env, (property, variable)| match self.get(property) {
-            Some(value) => with_variable(host_env, variable, value.to_owned()),
-            None => host_env,
-        })
-    }
-
-    /// Returns the broker configuration values that the properties override.
-    pub(super) fn broker_overrides(&self) -> Vec<Override> {
-        let overrides = DISK_RATIOS.into_iter().filter_map(|(property, key)| {
-            let text = self.get(property)?;
-            // A non-numeric value is passed on unchanged, so that the validation of the key reports it.
-            let percent = text.parse::<f64>().map_or_else(|_| text.to_owned(), |ratio| format!("{:.0}", ratio * 100.0));
-            Some(Override { key, value: percent, source: property })
-        });
-        overrides.collect()
-    }
-
-    /// Returns a warning for each property of RocketMQ that has no effect here. The warning omits the value, which may
-    /// be secret.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let is_supported = |name: &str| {
-            name == PROXY_CONFIG_PATH || VARIABLES.iter().chain(&DISK_RATIOS).any(|(property, _)| *property == name)
-        };
-        let ignored = self.0.keys().filter(move |name| name.contains("rocketmq.") && !is_supported(name));
-        ignored.map(|name| match name.starts_with("rocketmq.namesrv.domain") {
-            true => format!("-D{name} is ignored: address servers are not supported; use -n or NAMESRV_ADDR"),
-            false => format!("-D{name} is ignored: mqcontainer has no such setting"),
-        })
-    }
+/// Returns the broker configuration values that the properties override.
+pub(super) fn broker_overrides(host_env: &HostEnv) -> Vec<Override> {
+    let overrides = DISK_RATIOS.into_iter().filter_map(|(property, key)| {
+        let text = host_env.system_property(property)?;
+        // A non-numeric value is passed on unchanged, so that the validation of the key reports it.
+        let percent = text.parse::<f64>().map_or(text, |ratio| format!("{:.0}", ratio * 100.0));
+        Some(Override { key, value: percent, source: property })
+    });
+    overrides.collect()
 }
 
-/// Returns `host_env` with the environment variable `name` set to `value`.
-pub(super) fn with_variable(host_env: HostEnv, name: &'static str, value: String) -> HostEnv {
-    let read_original = host_env.var;
-    let var = move |requested: &str| if requested == name { Some(value.clone()) } else { read_original(requested) };
-    HostEnv { var: Box::new(var), ..host_env }
+/// Returns a warning for each property that would affect a Java server but has no effect here. The warning omits the
+/// value, which may be secret.
+pub(super) fn warnings(host_env: &HostEnv) -> Vec<String> {
+    let is_read_here = |name: &str| name == PROXY_CONFIG_PATH || DISK_RATIOS.iter().any(|it| it.0 == name);
+    let unread =
+        host_env.system_properties().into_iter().filter(|it| !it.is_read_by_config() && !is_read_here(&it.name));
+    let names: BTreeSet<String> = unread.map(|property| property.name).collect();
+    let warnings = names.iter().filter_map(|name| {
+        let listed = IGNORED.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| name.starts_with(prefix)));
+        let advice = match listed {
+            Some((_, advice)) => *advice,
+            None if name.contains("rocketmq.") => "mqcontainer has no such setting",
+            None => return None,
+        };
+        Some(format!("-D{name} is ignored: {advice}"))
+    });
+    warnings.collect()
 }

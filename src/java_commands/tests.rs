@@ -12,7 +12,7 @@ use proptest::test_runner::RngSeed;
 use super::arguments::{self, Arguments, BROKER_WITH_PROXY, CONFIG, NAMESRV, PROXY_CONFIG};
 use super::boot_lines::BootLines;
 use super::conf_dir::Directories;
-use super::plan::Plan;
+use super::plan::{Machine, Plan};
 use crate::config::JavaServer::{Broker, Container, Controller, NameServer, Proxy};
 use crate::config::{Config, HostEnv, JavaServer};
 use crate::env::TlsMode;
@@ -22,6 +22,8 @@ const STOCK_CONF: &str = "/home/rocketmq-5.5.0/conf/broker.conf";
 /// A file that a deployment still mounts into the directory of an earlier image version.
 const MOUNTED_CONF: &str = "/home/rocketmq-5.3.1/conf/broker.conf";
 const NAMESRV_ADDR: (&str, &str) = ("NAMESRV_ADDR", "env:1");
+/// Not a variable: stands for the home directory in the user's passwd entry, which is missing by default.
+const PASSWD_HOME: &str = "passwd";
 
 /// Files as (path, content), or environment variables as (name, value).
 type Pairs<'a> = &'a [(&'a str, &'a str)];
@@ -42,18 +44,25 @@ impl Directories for BTreeMap<PathBuf, String> {
     fn is_shared_dir(&self, _dir: &Path) -> bool {
         false
     }
+
+    fn is_same_dir(&self, one: &Path, other: &Path) -> bool {
+        one == other
+    }
 }
 
+/// Splits a command line into arguments. A `+` stands for a space within an argument.
 fn words(line: &str) -> Vec<String> {
-    line.split_whitespace().map(str::to_owned).collect()
+    line.split_whitespace().map(|word| word.replace('+', " ")).collect()
 }
 
 /// Loads the configuration as the command `line` would in the working directory `/home/rocketmq-5.5.0/bin`. Returns it
-/// with the command's warnings, or the error.
+/// with the command's warnings, or the error. In `vars`, an empty value removes a variable.
 fn try_load(server: JavaServer, line: &str, files: Pairs<'_>, vars: Pairs<'_>) -> Result<(Config, String), String> {
     let files: BTreeMap<PathBuf, String> = files.iter().map(|(path, text)| (path.into(), (*text).into())).collect();
     let vars = [("HOME", "/home"), ("ROCKETMQ_HOME", "/home/rocketmq-5.5.0")].iter().chain(vars);
-    let vars: BTreeMap<String, String> = vars.map(|(name, value)| ((*name).into(), (*value).into())).collect();
+    let mut vars: BTreeMap<String, String> = vars.map(|(name, value)| ((*name).into(), (*value).into())).collect();
+    vars.retain(|_, value| !value.is_empty());
+    let machine = Machine { host_name: "host-1".into(), passwd_home: vars.remove(PASSWD_HOME) };
     let contents = files.clone();
     let host_env = HostEnv {
         read: Box::new(move |path| Ok(contents.get(path).ok_or(io::ErrorKind::NotFound)?.clone().into_bytes())),
@@ -64,7 +73,7 @@ fn try_load(server: JavaServer, line: &str, files: Pairs<'_>, vars: Pairs<'_>) -
     };
     let words = words(line);
     let arguments = Arguments::parse(arguments::flags(server, &words), &words).map_err(|error| error.to_string())?;
-    let plan = Plan::new(server, &arguments, host_env, "host-1".into(), &files).map_err(|error| error.to_string())?;
+    let plan = Plan::new(server, &arguments, host_env, machine, &files).map_err(|error| error.to_string())?;
     let (config, _) = Config::load_java(&plan.options, &plan.host_env).map_err(|errors| errors.to_string())?;
     assert_eq!(config.reload(&plan.host_env).as_ref(), Some(&config));
     Ok((config, plan.warnings.join("\n")))
@@ -244,4 +253,117 @@ fn boot_success_lines_are_printed_once_after_their_broker_has_started() {
         "The Name Server boot success. serializeType=JSON, address 0.0.0.0:9876\n\
          The ControllerManager boot success. serializeType=JSON\n"
     );
+}
+
+#[test]
+fn one_argument_may_hold_several_options() {
+    let files = [("/f", "listenPort=7000"), ("/a - b/f", "listenPort=7000")];
+    for line in
+        ["-n+a:1+-c+/f", "-n a:1+-c+/f", "+-c=/f++-n=a:1", "-n+a:1 -c /a+-+b/f", "--enable-proxy+-n+a:1+-c+/f+x=y"]
+    {
+        let config = load(Broker, line, &files, &[]);
+        assert_eq!((config.brokers[0].ports.main, config.container.namesrv_addrs), (7000, vec!["a:1".to_owned()]));
+        assert_eq!(config.proxy.is_some(), line.contains("proxy"), "{line}");
+    }
+}
+
+#[test]
+fn the_proxy_home_comes_from_its_variable_and_then_from_its_property() {
+    let files = [
+        (STOCK_CONF, "brokerName=stock"),
+        ("/a/conf/broker.conf", "brokerName=a"),
+        ("/b/conf/broker.conf", "brokerName=b"),
+    ];
+    let broker_name = |variable| {
+        let vars = [NAMESRV_ADDR, ("RMQ_PROXY_HOME", variable), ("JAVA_OPT", "-DRMQ_PROXY_HOME=/b")];
+        load(Proxy, "-pm local", &files, &vars).brokers.remove(0).identity.name
+    };
+    assert_eq!(["/a", ""].map(broker_name), ["a", "b"]);
+}
+
+#[test]
+fn jvm_options_for_tls_and_paths_either_apply_or_are_reported() {
+    let warnings = |name: &str| try_load(Broker, "", &[], &[("JAVA_OPT", &format!("-D{name}=hidden"))]).unwrap().1;
+    for name in ["rocketmq.acl.plain.file", "rocketmq.home.dir", "rocketmq.broker.multiPathSplitter", "user.home"] {
+        assert_eq!(warnings(name), "");
+    }
+    for name in [
+        "rocketmq.client.keyFile",
+        "javax.net.ssl.trustStore",
+        "jdk.tls.server.protocols",
+        "rmq.logback.configurationFile",
+        "brokerLogDir",
+        "user.dir",
+    ] {
+        assert!(warnings(name).starts_with(&format!("-D{name} is ignored")), "{name}");
+    }
+}
+
+/// A kind of server, with a file in its default data directory.
+const SERVERS_WITH_DATA: [(JavaServer, &str); 4] = [
+    (Broker, "store/checkpoint"),
+    (Container, "store/commitlog/00000000000000000000"),
+    (NameServer, "namesrv/kvConfig.json"),
+    (Controller, "DLedgerController/controller-n0/log"),
+];
+
+/// Returns the home directory below which the server keeps its data, and the warnings. The user's passwd entry has
+/// `/root`, and `/f` is the server's file.
+fn data_home(server: JavaServer, keys: &str, data_files: &[String], vars: Pairs<'_>) -> (String, String) {
+    let files: Vec<_> = data_files.iter().map(|file| (file.as_str(), "")).chain([("/f", keys)]).collect();
+    let vars = [&[(PASSWD_HOME, "/root")], vars].concat();
+    let keys = if server == Container { "-c /f -b /b" } else { "-c /f" };
+    let (config, warnings) = try_load(server, keys, &[&files[..], &[("/b", "brokerName=b")]].concat(), &vars).unwrap();
+    let dir = match server {
+        NameServer => Path::new(&config.namesrv.unwrap().effective()["kvConfigPath"]).parent().unwrap().to_owned(),
+        Controller => config.controller.unwrap().effective()["controllerStorePath"].clone().into(),
+        _ => config.brokers[0].store.root.clone(),
+    };
+    (dir.parent().unwrap().display().to_string(), warnings)
+}
+
+#[test]
+fn the_home_directory_comes_from_the_option_then_the_passwd_entry_then_the_variable() {
+    for (server, _) in SERVERS_WITH_DATA {
+        let home = |vars: Pairs<'_>| data_home(server, "", &[], vars).0;
+        assert_eq!(home(&[("JAVA_TOOL_OPTIONS", "-Duser.home=/opt")]), "/opt");
+        assert_eq!([home(&[]), home(&[("HOME", "")])], ["/root"; 2]);
+        assert_eq!(home(&[(PASSWD_HOME, "")]), "/home");
+        assert!(data_home(server, "", &[], &[]).1.contains("-Duser.home=/home"), "a volume may be mounted in HOME");
+        assert_eq!(data_home(server, "", &[], &[("HOME", "/root")]).1, "");
+    }
+}
+
+#[test]
+fn data_below_home_or_the_working_directory_stays_in_use() {
+    for (server, file) in SERVERS_WITH_DATA {
+        let dir = file.split('/').next().unwrap();
+        for (variable, former) in [("/home", "/home"), ("", "/home/rocketmq-5.5.0/bin")] {
+            let with_data_in = |homes: &[&str]| {
+                let files: Vec<_> = homes.iter().map(|home| format!("{home}/{file}")).collect();
+                data_home(server, "", &files, &[("HOME", variable)])
+            };
+            assert_eq!(with_data_in(&["/root"]), ("/root".to_owned(), String::new()));
+            assert_eq!(with_data_in(&[former]).0, former);
+            let (home, warning) = with_data_in(&[former, "/root"]);
+            assert_eq!(home, former);
+            assert!(warning.contains(&format!("data in /root/{dir}")), "{warning}");
+            assert!(warning.contains(&format!("uses {former}/{dir}")), "{warning}");
+        }
+    }
+}
+
+#[test]
+fn only_a_servers_own_data_keeps_the_former_home_directory() {
+    let files = ["store/lock", "store/other-broker/checkpoint", "DLedgerController/controller-n0/log"];
+    let files = files.map(|file| format!("/home/{file}"));
+    assert_eq!([Broker, NameServer].map(|server| data_home(server, "", &files, &[]).0), ["/root"; 2]);
+    assert_eq!(data_home(NameServer, "enableControllerInNamesrv=true", &files, &[]).0, "/home");
+
+    let files = ["/home/store/checkpoint".to_owned()];
+    assert_eq!(data_home(Broker, "storePathRootDir=/data/a", &files, &[]), ("/data".to_owned(), String::new()));
+    // Release 0.1.0 read the option only from the first of these variables.
+    let homes =
+        ["JAVA_OPT", "JAVA_TOOL_OPTIONS"].map(|it| data_home(Broker, "", &files, &[(it, "-Duser.home=/opt")]).0);
+    assert_eq!(homes, ["/opt", "/home"]);
 }

@@ -1,17 +1,15 @@
 //! The options with which a command connects to a cluster. Each setting comes from its flag, else from the environment,
 //! else from the connection file. The timeout has only a flag, and host name verification has no environment variable.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use crate::admin::AdminClient;
+use crate::auth::yaml::{Node, YamlError};
 use crate::auth::{Credentials, Secret};
-use crate::config::{HostEnv, units};
+use crate::config::{HostEnv, decode_yaml_text, units};
 use crate::remoting::{TlsClient, TlsClientOptions, TlsIdentity, Transport};
 
 /// The heading of these options in `--help`.
@@ -68,11 +66,13 @@ pub struct AccessOptions {
     /// Also require that a server's certificate names the host that was dialed
     #[arg(long, global = true, help_heading = HEADING)]
     tls_verify_host_name: bool,
+    /// Whether requests go unsigned if the connection file has only one of the two keys, as with Java's tools.
+    #[arg(skip)]
+    ignores_incomplete_file: bool,
 }
 
 /// The content of the connection file. Other keys are ignored, because the file may be shared with Java's tools.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[derive(Default)]
 struct ConnectionFile {
     namesrv_addr: Option<String>,
     access_key: Option<String>,
@@ -87,11 +87,31 @@ struct ConnectionFile {
 
 const TLS_KEYS: [&str; 6] = ["tls", "tlsCa", "tlsCert", "tlsKey", "tlsKeyPassword", "tlsVerifyHostName"];
 
-/// Returns whether the file has an unknown YAML key that starts with "tls". Ignoring such a misspelling would silently
-/// switch off encryption or verification.
-fn has_unknown_tls_key(content: &[u8]) -> bool {
-    let keys: BTreeMap<String, IgnoredAny> = serde_saphyr::from_slice(content).unwrap_or_default();
-    keys.keys().any(|key| key.to_lowercase().starts_with("tls") && !TLS_KEYS.contains(&key.as_str()))
+impl ConnectionFile {
+    fn parse(content: &str) -> Result<ConnectionFile, YamlError> {
+        let file = Node::parse(content)?;
+        // Ignoring a misspelled TLS key would silently switch off encryption or verification.
+        let is_misspelled = |key: &str| key.to_lowercase().starts_with("tls") && !TLS_KEYS.contains(&key);
+        if let Some(member) = file.members("the file")?.iter().find(|member| is_misspelled(member.key())) {
+            let reason = format!("a TLS key is misspelled; the keys are {}", TLS_KEYS.join(", "));
+            return Err(YamlError { line: member.line(), reason });
+        }
+        let text = |key| file.get_text(key).map(|text| text.map(str::to_owned));
+        // An empty path is kept, so that it fails instead of switching off verification.
+        let path = |key| file.get(key)?.map_or(Ok(None), |value| value.text(key).map(|text| text.map(PathBuf::from)));
+        let flag = |key| file.get(key)?.map_or(Ok(false), |value| value.bool(key));
+        Ok(ConnectionFile {
+            namesrv_addr: text("namesrvAddr")?,
+            access_key: text("accessKey")?,
+            secret_key: text("secretKey")?,
+            tls: flag("tls")?,
+            tls_ca: path("tlsCa")?,
+            tls_cert: path("tlsCert")?,
+            tls_key: path("tlsKey")?,
+            tls_key_password: text("tlsKeyPassword")?,
+            tls_verify_host_name: flag("tlsVerifyHostName")?,
+        })
+    }
 }
 
 /// The settings for connecting to a cluster, combined from all sources.
@@ -128,9 +148,9 @@ impl ConnectionOptions {
 }
 
 impl AccessOptions {
-    /// Returns the options as if `--connection <path>` were the only flag given.
-    pub(super) fn from_file(path: Option<PathBuf>) -> AccessOptions {
-        AccessOptions { connection: path, ..AccessOptions::default() }
+    /// Returns the options of `mqadmin`, which has no flags for them and reads the connection file `path`.
+    pub(super) fn for_mqadmin(path: Option<PathBuf>) -> AccessOptions {
+        AccessOptions { connection: path, ignores_incomplete_file: true, ..AccessOptions::default() }
     }
 
     /// Returns whether `--connection` is given.
@@ -146,14 +166,7 @@ impl AccessOptions {
             Some(path) => {
                 let invalid = |reason| InvalidConnectionSettings(format!("cannot read {}: {reason}", path.display()));
                 let content = (host.read)(&path).map_err(|error| invalid(error.to_string()))?;
-                if has_unknown_tls_key(&content) {
-                    return Err(invalid(format!("a TLS key is misspelled; the keys are {}", TLS_KEYS.join(", "))));
-                }
-                // The parser's message is not shown, because it quotes the file, which holds a secret.
-                serde_saphyr::from_slice(&content).map_err(|error| {
-                    let line = error.location().map(|at| format!(" (line {})", at.line())).unwrap_or_default();
-                    invalid(format!("expected YAML with one \"key: value\" per line{line}"))
-                })?
+                ConnectionFile::parse(&decode_yaml_text(&content)).map_err(|error| invalid(error.to_string()))?
             }
             None => ConnectionFile::default(),
         };
@@ -161,6 +174,7 @@ impl AccessOptions {
         let chosen_user = self.access_key.clone().or_else(|| env_var("MQCONTAINER_ACCESS_KEY"));
         // The secret key in the file applies only to the user that the file names.
         let is_other_user = chosen_user.is_some() && file.access_key.is_some() && chosen_user != file.access_key;
+        let is_from_file_alone = chosen_user.is_none() && env_var("MQCONTAINER_SECRET_KEY").is_none();
         let access_key = chosen_user.or(file.access_key);
         let file_secret = file.secret_key.filter(|_| !is_other_user);
         // If a Kubernetes Secret was created from a file, the variable includes that file's final line break.
@@ -169,6 +183,7 @@ impl AccessOptions {
         let credentials = match (access_key, self.secret_key.clone().or(secret_key)) {
             (Some(access_key), Some(secret_key)) => Some(Credentials { access_key, secret_key }),
             (None, None) => None,
+            _ if self.ignores_incomplete_file && is_from_file_alone => None,
             _ => {
                 return Err(InvalidConnectionSettings(
                     "an access key and a secret key must be given together".to_owned(),

@@ -60,6 +60,15 @@ pub fn run_script(script: &str) -> TestResult<()> {
     if status.success() { Ok(()) } else { Err(format!("{script}: {status}").into()) }
 }
 
+/// Makes a file in `dir` the only source of users. Its one user is root, with the home directory `home`, where Java's
+/// commands store their data and logs. Use it only inside [`run_isolated`].
+pub fn mount_passwd(dir: &Path, home: &Path) -> TestResult<()> {
+    std::fs::write(dir.join("passwd"), format!("root:x:0:0::{}:/bin/sh\n", home.display()))?;
+    std::fs::write(dir.join("users.nsswitch"), "passwd: files\nhosts: files\n")?;
+    let dir = dir.display();
+    run_script(&format!("mount --bind {dir}/passwd /etc/passwd; mount --bind {dir}/users.nsswitch /etc/nsswitch.conf"))
+}
+
 /// A replacement for /etc/hosts that stands in for DNS. Use it only inside [`run_isolated`].
 pub struct HostsFile(PathBuf);
 

@@ -57,7 +57,7 @@ pub(super) const KEYS: &[Key] = &[
         "acl.file",
         Kind::Path,
         "$ROCKETMQ_HOME/conf/plain_acl.yml",
-        "The main ACL 1.0 file (Java: -Drocketmq.acl.plain.file).",
+        "The main ACL 1.0 file. -Drocketmq.acl.plain.file replaces conf/plain_acl.yml in the default.",
     ),
     Key::with_derived_default(
         "acl.directory",

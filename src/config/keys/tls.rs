@@ -19,7 +19,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::with_derived_default(
         "enable",
         Kind::Bool,
-        "true if useTLS is set anywhere",
+        "useTLS if it is set, else true with -Dtls.server.mode=enforcing",
         "Use TLS for requests to NameServers, Controllers and brokers in other processes.",
     ),
     Key::new(

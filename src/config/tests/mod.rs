@@ -3,6 +3,7 @@
 mod access;
 mod conf_files;
 mod dledger;
+mod java_options;
 mod java_paths;
 mod key_table;
 mod loading;

@@ -4,12 +4,13 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::{HostEnv, Tls, Warning};
+use crate::config::{HostEnv, Tls};
 use crate::remoting::TlsClient;
 use crate::tools::commands::Error;
 use crate::tools::connection::{AccessOptions, ConnectionSettings, env_var};
 
-/// Returns the connection settings, and warnings about TLS options that have no effect. `namesrv` is the value of `-n`.
+/// Returns the connection settings, and warnings about options that have no effect. `namesrv` is the value of `-n`.
+/// The variables of `host` already reflect the `-D` options that override them.
 ///
 /// The `MQCONTAINER_*` environment variables, which configure commands such as `mqcontainer topic`, apply too and
 /// override `conf/tools.yml`.
@@ -17,22 +18,19 @@ pub(super) fn connection(
     namesrv: Option<String>,
     timeout: Duration,
     host: &HostEnv,
-) -> Result<(ConnectionSettings, Vec<Warning>), Error> {
+) -> Result<(ConnectionSettings, Vec<String>), Error> {
     let file = env_var(host, "MQCONTAINER_CONNECTION").map(PathBuf::from).or_else(|| tools_file(host));
-    let mut connection = AccessOptions::from_file(file).resolve(host)?;
+    let mut connection = AccessOptions::for_mqadmin(file).resolve(host)?;
     connection.timeout = timeout;
-    connection.credentials.take_if(|credentials| credentials.access_key.trim().is_empty());
-    connection.namesrv = namesrv
-        .or_else(|| host.system_property("rocketmq.namesrv.addr"))
-        .or_else(|| env_var(host, "NAMESRV_ADDR"))
-        .or(connection.namesrv);
+    connection.namesrv = namesrv.or_else(|| env_var(host, "NAMESRV_ADDR")).or(connection.namesrv);
+    let mut warnings = socks_warnings(host);
     if host.system_property("tls.enable").is_none_or(|value| value.eq_ignore_ascii_case("false")) {
-        return Ok((connection, Vec::new()));
+        return Ok((connection, warnings));
     }
-    let (tls, mut warnings) = Tls::from_java_options(host).map_err(|errors| Error::Failed(errors.to_string()))?;
+    let (tls, tls_warnings) = Tls::from_java_options(host).map_err(|errors| Error::Failed(errors.to_string()))?;
     // Keep only the warnings about client options. When `mqadmin` runs in a broker's environment, such as the broker's
     // Docker container, JAVA_OPT and JAVA_OPT_EXT also hold the broker's TLS options.
-    warnings.0.retain(|warning| warning.key.starts_with("tls.client."));
+    warnings.extend(tls_warnings.0.iter().filter(|it| it.key.starts_with("tls.client.")).map(ToString::to_string));
     // If Java's TLS options name no trusted certificates, the client accepts any server. Such options must not replace
     // the TLS settings of the connection file (`MQCONTAINER_CONNECTION` or `conf/tools.yml`), which may verify the
     // server.
@@ -41,12 +39,21 @@ pub(super) fn connection(
             TlsClient::new(&tls.client).map_err(|error| Error::Failed(format!("cannot set up TLS: {error}")))?;
         connection.tls = Some(client);
     }
-    Ok((connection, warnings.0))
+    Ok((connection, warnings))
+}
+
+/// Returns a warning for each setting with which Java's tool would connect through a SOCKS proxy.
+fn socks_warnings(host: &HostEnv) -> Vec<String> {
+    const VARIABLE: &str = "socksProxyJson";
+    const PROPERTY: &str = "com.rocketmq.socks.proxy.config";
+    let settings = [env_var(host, VARIABLE).and(Some(VARIABLE)), host.system_property(PROPERTY).and(Some(PROPERTY))];
+    let warning = |name| format!("{name} is ignored: SOCKS proxies are not supported, so connections are direct");
+    settings.into_iter().flatten().map(warning).collect()
 }
 
 /// Returns the path of `conf/tools.yml`, unless there is no such file.
 fn tools_file(host: &HostEnv) -> Option<PathBuf> {
-    let home = host.system_property("rocketmq.home.dir").or_else(|| env_var(host, "ROCKETMQ_HOME"))?;
+    let home = env_var(host, "ROCKETMQ_HOME")?;
     let path = PathBuf::from(home).join("conf/tools.yml");
     let is_missing = (host.read)(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     (!is_missing).then_some(path)

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{DEFAULTS, PROGRAM};
 use crate::cluster::network::Network;
-use crate::support::namespaces::{run_isolated, run_script};
+use crate::support::namespaces::{mount_passwd, run_isolated, run_script};
 use crate::support::process::Process;
 use crate::support::shell::Exited;
 use crate::support::{TestClient, TestResult, until};
@@ -25,6 +25,7 @@ fn in_sandbox(test: &str, body: impl AsyncFnOnce(&Path) -> TestResult<()>) -> Te
         let dir = TempDir::new()?;
         fs::write(dir.path().join("container.toml"), format!("[namesrv]\n{DEFAULTS}{BROKER}"))?;
         run_script("ip link set lo up")?;
+        mount_passwd(dir.path(), dir.path())?;
         tokio::runtime::Runtime::new()?.block_on(body(dir.path()))
     })
 }

@@ -3,6 +3,7 @@
 //! `health` see only its processes.
 
 mod health;
+mod home_dir;
 mod scripts;
 mod servers;
 mod systemd;
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 use mqcontainer::env::ChildProcess;
 use tempfile::TempDir;
 
-use crate::support::namespaces::run_isolated;
+use crate::support::namespaces::{mount_passwd, run_isolated};
 use crate::support::shell::Exited;
 use crate::support::{DEADLINE, TestResult};
 
@@ -38,6 +39,7 @@ fn on_new_host(test: impl FnOnce(&Host) -> TestResult<()>) -> TestResult<()> {
     run_isolated(&name, || {
         Exited::run(Command::new("ip").args(["link", "set", "lo", "up"]), b"").ok();
         let host = Host { home: tempfile::tempdir()? };
+        mount_passwd(host.home.path(), host.home.path())?;
         fs::create_dir_all(host.bin())?;
         Exited::run(Command::new("cp").args(["-R", &format!("{SCRIPTS}/.")]).arg(host.bin()), b"").ok();
         std::os::unix::fs::symlink(BINARY, host.bin().join("mqcontainer"))?;

@@ -141,12 +141,15 @@ async fn address_credentials_and_tls_come_from_java_s_environment() -> TestResul
     run("-Dtls.enable=true").expect(FAILED, "NO_PERMISSION");
     let tools_file = home.path().join("conf/tools.yml");
     fs::create_dir(home.path().join("conf"))?;
-    for without_credentials in ["", "# A comment\n", "accessKey:\nsecretKey:\n"] {
+    for without_credentials in ["", "# A comment\n", "accessKey:\nsecretKey:\n", "accessKey: root\nsecretKey: ''\n"] {
         fs::write(&tools_file, without_credentials)?;
         run("-Dtls.enable=true").expect(FAILED, "NO_PERMISSION");
     }
-    fs::write(&tools_file, "accessKey: root\nsecretKey: 012345678\n")?;
+    // As in Java, the file may be in UTF-16, and the last occurrence of a key counts.
+    let repeated_keys = "\u{feff}accessKey: sample\nsecretKey: sample\naccessKey: root\nsecretKey: 012345678\n";
+    fs::write(&tools_file, repeated_keys.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())?;
     run("-Dtls.enable=true").ok();
+    run("-Dtls.enable=true -Dcom.rocketmq.socks.proxy.config={}").expect(0, "SOCKS proxies are not supported");
     run(&format!("-Dtls.enable=true -Drocketmq.home.dir={dir}/missing")).expect(FAILED, "NO_PERMISSION");
     let trusting = |name| format!("-Dtls.enable=true -Dtls.client.trustCertPath={dir}/{name}.crt");
     run(&trusting("server")).ok();

@@ -25,7 +25,8 @@ async fn check(port: u16, text: &str, code: i32, remark: &str) {
 /// NameServer at `namesrv`.
 fn start(name: &str, conf: &Path, namesrv: &str) -> TestResult<Process> {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    command.args([name, "-n", namesrv, "-c"]).arg(conf).env("HOME", conf.parent().unwrap());
+    command.args([name, "-n", namesrv, "-c"]).arg(conf);
+    command.env("JAVA_OPT_EXT", format!("-Duser.home={}", conf.parent().unwrap().display()));
     command.stderr(std::process::Stdio::null());
     Ok(Process::start_until_output(&mut command, "boot success")?.0)
 }
