@@ -4,6 +4,7 @@
 //! request --Signature--> AccessTable::authenticate --> User
 //!         --required_rights--> [Right] --AccessTable::decide--> Verdict          (ACL 2.0)
 //! request --PlainAcl::check--> PlainAllowReason or PlainRefusal                    (ACL 1.0)
+//! request --RecordRights::attach_to--> broker --RecordScope--> decision on each stored message
 //! ```
 //!
 //! A right is an action on a resource, such as Pub on a topic. "Plain" is Java's name for ACL 1.0.
@@ -11,20 +12,22 @@
 //! Invariants:
 //! - A request is refused if its code has no access rule or it cannot be decoded.
 //! - The topics and groups of a request are read with the same decoder that its handler uses.
+//! - A request by offset, id or handle, and a request for a retry topic, is also decided on the stored message.
 //! - No `Debug` output or error text contains a secret.
 
 mod address;
 pub mod audit;
 mod basic_header;
-mod binding;
 pub mod challenge;
 mod edit;
 mod plain;
 mod policy;
 pub mod quota;
+mod record_rights;
 mod refusal;
 mod resource;
 mod rights;
+mod scope;
 mod secret;
 mod shared;
 mod signature;
@@ -35,16 +38,17 @@ pub(crate) mod yaml;
 
 pub use address::{AddressError, AddressList};
 pub use basic_header::parse_basic_header;
-pub use binding::{RecordScope, require_topic_match};
 pub use edit::{
     ADDRESSES_PER_ENTRY_MAX, ENTRIES_PER_USER_MAX, EditError, NAME_BYTES_MAX, SECRET_BYTES_MAX, TABLE_BYTES_MAX,
     TableError, USERS_MAX,
 };
 pub use plain::{MigrationNote, PLAIN_FILE_BYTES_MAX, PlainAcl, PlainAclError, PlainAllowReason, PlainRefusal};
 pub use policy::{Effect, PolicyEntry, PolicyType};
+pub use record_rights::{RECORD_RIGHTS_FIELD, RecordActions, RecordRights};
 pub use refusal::refuses_credentials;
 pub use resource::{Action, Actions, ParseError, Resource, ResourceKind, ResourcePattern, Right};
 pub use rights::{Rights, RightsError, required_rights};
+pub use scope::{RecordScope, Selection, possible_group_topic_pairs, require_topic_match};
 pub use secret::{Credentials, Secret};
 pub use shared::SharedAccessTable;
 pub use signature::{ACCESS_KEY_FIELD, AuthenticationError, CODE_FIELD, SIGNATURE_FIELD, Signature};

@@ -52,9 +52,18 @@ impl PolicyEntry {
                 && !actions.contains(Action::List)
                 && self.resource.applies_to(resource.kind)
         };
-        (self.resource.matches(resource) || denies_any_of_type())
-            && self.actions.iter().any(|action| *action == Action::All || actions.contains(*action))
+        (self.resource.matches(resource) || denies_any_of_type()) && self.covers(actions, source)
+    }
+
+    /// Returns whether the entry applies to any of the actions and to the client's address.
+    pub(super) fn covers(&self, actions: Actions, source: IpAddr) -> bool {
+        self.actions.iter().any(|action| *action == Action::All || actions.contains(*action))
             && (self.sources.is_empty() || self.sources.contains(source))
+    }
+
+    /// Returns a key that is greatest for the entry that decides among those that match.
+    pub(super) fn precedence(&self) -> impl Ord + use<> {
+        (self.policy == PolicyType::Custom, self.resource.specificity(), self.effect)
     }
 
     pub(super) fn to_info(&self) -> PolicyEntryInfo {
@@ -93,8 +102,5 @@ pub(super) fn deciding_entry<'e>(
             actions.iter().filter_map(|action| deciding_entry(entries, resource, action.into(), source));
         return entry_per_action.min_by_key(|entry| entry.effect);
     }
-    entries
-        .iter()
-        .filter(|entry| entry.matches(resource, actions, source))
-        .max_by_key(|entry| (entry.policy == PolicyType::Custom, entry.resource.specificity(), entry.effect))
+    entries.iter().filter(|entry| entry.matches(resource, actions, source)).max_by_key(|entry| entry.precedence())
 }

@@ -47,8 +47,8 @@ pub enum RightsError {
 
 /// Returns the rights that a request to a port needs. `cluster` is the name of the broker's cluster.
 ///
-/// Once the policies have allowed the request, call [`require_topic_match`](super::require_topic_match), so that the
-/// broker refuses a commit log offset whose message is not in the topic that the request names.
+/// These rights follow from the names in the request. Once they are granted, attach the caller's
+/// [`RecordRights`](super::RecordRights), so that the broker also decides on the messages that it finds.
 ///
 /// # Errors
 /// The request has no rule or cannot be decoded.
@@ -118,9 +118,7 @@ fn producer_request_rights<'a>(command: &'a Command, cluster: &'a str) -> Result
         }
         // Checking the named topic is enough, because the handler rejects a recall handle of another topic.
         RECALL_MESSAGE => Some(send::RecallRequest::decode(ext)?.topic),
-        // Clients before 5.2 name no topic, so their request needs no right. To keep a user from ending the
-        // transactions of others, the broker verifies that every request gives the id of its half message (see
-        // `binding.rs`).
+        // Clients before 5.2 name no topic. In any case, the broker requires Pub on the topic of the half message.
         END_TRANSACTION => non_blank(transaction::EndTransaction::decode(ext)?.topic),
         code => return Err(RightsError::NoRule(code)),
     };
@@ -168,7 +166,9 @@ fn request_resources(command: &Command) -> Result<Resources<'_>, RightsError> {
         }
         CONSUMER_SEND_MSG_BACK => {
             from_header!(command, send::SendBackRequest, |h| {
-                [group(h.group), named_topic_or_all(h.origin_topic.map(|topic| original_topic(topic, h.group)))]
+                // Older C++ clients name no topic. In any case, the broker requires Sub on the topic of the message.
+                let named_topic = non_blank(h.origin_topic).map(|name| topic(original_topic(name, h.group)));
+                [Some(group(h.group)), named_topic].into_iter().flatten()
             })
         }
         QUERY_CONSUMER_OFFSET => {

@@ -225,6 +225,12 @@ pub enum Error {
         /// The group name.
         group: String,
     },
+    /// The caller lacks a right on a stored message, or on the consumers of a retry that it sends.
+    #[error("{reason}")]
+    MessageForbidden {
+        /// The missing right, and what to do.
+        reason: String,
+    },
     /// An operator has forbidden the group to consume the topic.
     #[error("the consumer group[{group}] is forbidden for topic[{topic}]")]
     GroupForbiddenForTopic {
@@ -417,7 +423,9 @@ impl Error {
             Error::MessageNotFound { .. } | Error::FilterUnsupported { .. } => response::SYSTEM_ERROR,
             Error::TimerDisabled | Error::TableFull { .. } | Error::NotEnoughReplicas(_) => response::SYSTEM_ERROR,
             Error::TimerCongested { .. } | Error::LowMemory(_) => response::SYSTEM_ERROR,
-            Error::RecallDisabled | Error::SuperUserRequired => response::NO_PERMISSION,
+            Error::RecallDisabled | Error::SuperUserRequired | Error::MessageForbidden { .. } => {
+                response::NO_PERMISSION
+            }
             Error::UserEdit(error) => error.code(),
             Error::RecallReadOnly => response::SERVICE_NOT_AVAILABLE,
             Error::RecallIllegal { .. } => response::ILLEGAL_OPERATION,

@@ -15,6 +15,7 @@ use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeIn
 use crate::protocol::headers::query::ViewMessageRequest;
 use crate::protocol::headers::send::SendBackRequest;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset, millis};
+use crate::protocol::lmq;
 use crate::protocol::pop::Handle;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::{DLQ_PREFIX, POP_KEPT};
@@ -216,7 +217,10 @@ impl<'a> Delivery<'a> {
         let request = command(request::VIEW_MESSAGE_BY_ID, |ext| header.encode(ext));
         let body = shared.brokers.request(&Requester::Proxy, &master, request).await?.body.to_bytes();
         // Only mqcontainer has `POP_KEPT`, and it sends such a copy back only for the group that has popped it.
-        let is_of_topic = |record: RecordView<'_>| record.topic == topic || record.topic == POP_KEPT;
+        let is_of_topic = |record: RecordView<'_>| {
+            let mut light_queues = lmq::dispatch_list(record.properties).into_iter().flat_map(lmq::split_list);
+            record.topic == topic || record.topic == POP_KEPT || light_queues.any(|queue| queue == topic)
+        };
         require!(
             RecordView::parse(&body, BodyCrc::Trust).is_ok_and(is_of_topic),
             InvalidReceiptHandle,

@@ -12,8 +12,8 @@ pub use file::{PLAIN_FILE_BYTES_MAX, PlainAclError};
 pub use migration::MigrationNote;
 
 use super::{
-    Action, Actions, AuthenticationError, Permission, Resource, ResourceKind, Right, RightsError, Secret, Signature,
-    required_rights,
+    Action, Actions, AuthenticationError, Permission, RecordActions, RecordRights, Resource, ResourceKind, Right,
+    RightsError, Secret, Signature, required_rights,
 };
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -126,7 +126,7 @@ impl Account {
             Permission::SubOrGet if !matches!(code, request::QUERY_MESSAGE | request::GET_CONSUMER_LIST_BY_GROUP) => {
                 Ok(())
             }
-            // As in Java, only the permission on the group is checked, not that on the topic.
+            // As in Java, the topic that the request names is not checked. The topic of the stored message is.
             Permission::Sub if code == request::CONSUMER_SEND_MSG_BACK => {
                 let group = SendBackRequest::decode(&command.ext).map_err(RightsError::from)?.group;
                 self.authorize(&[Right::new(Resource::group(group), Action::Sub)])
@@ -216,6 +216,24 @@ impl PlainAcl {
             Some(Action::Create | Action::Delete) => account.is_admin,
             Some(Action::All) | None => account.is_unrestricted(),
         })
+    }
+
+    /// Returns an account's rights on stored messages, or `None` if they do not restrict a request with `actions`.
+    /// ACL 1.0 has no Get, so viewing a message needs any permission on its topic, or an administrator.
+    #[must_use]
+    pub fn record_rights(&self, access_key: &str, actions: RecordActions) -> Option<RecordRights> {
+        let mut rights = RecordRights::default();
+        let Some(account) = self.accounts.get(access_key) else { return Some(rights) };
+        let is_view = actions.on_topic == Actions::from(Action::Get);
+        if account.is_unrestricted() || is_view && account.is_admin || actions.on_topic.contains(Action::Update) {
+            return None;
+        }
+        for ((kind, needed), grants) in actions.by_kind().into_iter().zip([&account.topics, &account.groups]) {
+            let is_allowed = |granted: Actions| granted.iter().any(|action| is_view || needed.contains(action));
+            grants.by_name.iter().for_each(|(name, granted)| rights.add_name(kind, name, is_allowed(*granted)));
+            rights.add_prefix(kind, "", is_allowed(grants.default));
+        }
+        Some(rights)
     }
 
     /// Returns whether an account exists and is an administrator.

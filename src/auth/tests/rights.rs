@@ -137,7 +137,7 @@ fn special_topic_names_map_to_the_rights_of_their_group_or_topic() {
         "Get on Group:g, Get on Topic:a, Get on Topic:b",
     );
     check(VIEW_MESSAGE_BY_ID, &[("topic", " ")], "Get on Topic:*");
-    check(CONSUMER_SEND_MSG_BACK, &[("originTopic", "")], "Sub on Group:g, Sub on Topic:*");
+    check(CONSUMER_SEND_MSG_BACK, &[("originTopic", "")], "Sub on Group:g");
 }
 
 #[test]

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::auth::{RecordScope, Selection};
+use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -20,7 +22,7 @@ use crate::protocol::pop::Source;
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::RETRY_PREFIX;
-use crate::store::{GetStatus, ReadBatch, ReadResult};
+use crate::store::{GetStatus, NewMessage, ReadBatch, ReadResult};
 
 const ATTRIBUTE_PREFIX: &str = "discarded:";
 const ANY: &str = "*";
@@ -177,29 +179,6 @@ impl RetryFilter {
         is_own && !self.discards.iter().any(|discard| discard.covers(record))
     }
 
-    /// Removes the records that the filter does not accept from a pull's batch.
-    #[must_use]
-    pub fn filter_batch(&self, batch: ReadBatch) -> ReadBatch {
-        if batch.result.status != GetStatus::Found {
-            return batch;
-        }
-        let (mut records, mut lengths, mut rest) = (Vec::new(), Vec::new(), &batch.records[..]);
-        for length in &batch.lengths {
-            let (record, remaining) = rest.split_at(*length);
-            rest = remaining;
-            if RecordView::parse(record, BodyCrc::Trust).ok().is_none_or(|record| self.accepts(&record)) {
-                records.extend_from_slice(record);
-                lengths.push(*length);
-            }
-        }
-        let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
-        ReadBatch {
-            result: ReadResult { status, bytes: records.len(), ..batch.result },
-            records: records.into(),
-            lengths,
-        }
-    }
-
     /// Returns the owning group if the record is a POP retry. `ORIGIN_GROUP` alone does not prove that, because a pull
     /// retry may have inherited the property. A pull retry is recognized by having this topic as its `REAL_TOPIC`.
     fn pop_group_of<'a>(&self, record: &RecordView<'a>) -> Option<&'a str> {
@@ -209,6 +188,47 @@ impl RetryFilter {
             && record.property(key::REAL_TOPIC) != Some(&*self.topic);
         is_pop_retry.then_some(group)
     }
+}
+
+/// Returns the records of a pull's batch that `select` delivers. The batch ends before a withheld record.
+#[must_use]
+pub fn filter_batch(batch: ReadBatch, select: impl Fn(&RecordView<'_>) -> Selection) -> ReadBatch {
+    if batch.result.status != GetStatus::Found {
+        return batch;
+    }
+    let (mut records, mut lengths, mut rest) = (Vec::new(), Vec::new(), &batch.records[..]);
+    let mut next = batch.result.next;
+    for length in &batch.lengths {
+        let (bytes, remaining) = rest.split_at(*length);
+        rest = remaining;
+        let Ok(record) = RecordView::parse(bytes, BodyCrc::Trust) else { continue };
+        match select(&record) {
+            Selection::Deliver => {
+                records.extend_from_slice(bytes);
+                lengths.push(*length);
+            }
+            Selection::Skip => {}
+            Selection::Withhold => {
+                next = record.queue_offset;
+                break;
+            }
+        }
+    }
+    let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
+    ReadBatch {
+        result: ReadResult { status, next, bytes: records.len(), ..batch.result },
+        records: records.into(),
+        lengths,
+    }
+}
+
+/// Refuses a retry that would be delivered as a message of a topic, or to a group, on which the caller lacks Sub.
+pub(crate) fn check_may_store(metadata: &Metadata, scope: &RecordScope, message: &NewMessage) -> Result<(), Error> {
+    if scope.may_store(&message.topic, &message.properties, |topic| metadata.topics.get(topic).is_some()) {
+        return Ok(());
+    }
+    let reason = "the retry was not stored, because it needs Sub on its group and on its original topic".to_owned();
+    Err(Error::MessageForbidden { reason })
 }
 
 /// Attribute that marks a retry topic whose pull group was deleted while POP groups still share the topic. `mqadmin

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use crate::auth::RecordScope;
 use crate::broker::engine::request::RequestId;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::GroupQueue;
@@ -42,6 +43,8 @@ pub(super) struct Poll {
     pub attempt_id: Option<Arc<str>>,
     pub tags: TagFilter,
     pub sql_filter: Option<Arc<Filter>>,
+    /// The messages that access control lets the consumer read.
+    pub scope: RecordScope,
     /// The time at which the poll gets an empty response.
     pub deadline: Moment,
     /// How many milliseconds after the client's deadline (`bornTime + pollTime`) the request arrived, or `None` if it

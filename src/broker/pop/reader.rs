@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::cursors::initial_offset_by_age;
 use super::long_poll::Poll;
 use super::{PopScanResult, ScanOutput};
+use crate::auth::Selection;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::filter::budget::FilterBudget;
@@ -60,6 +61,13 @@ impl QueueBacklog {
 
     fn accepts(&self, record: &RecordView<'_>) -> bool {
         self.retry_filter.as_ref().is_none_or(|filter| filter.accepts(record))
+    }
+
+    /// Returns whether a poll may read an in-flight message of this queue, whose record may be a copy in `POP_KEPT`.
+    fn is_in_scope(&self, poll: &Poll, record: &[u8]) -> bool {
+        poll.scope.is_unrestricted()
+            || RecordView::parse(record, BodyCrc::Trust)
+                .is_ok_and(|record| poll.scope.contains(&self.queue.topic_group.topic, record.properties))
     }
 
     pub fn len(&self) -> usize {
@@ -280,6 +288,9 @@ impl Reader<'_> {
                         .is_ok_and(|parsed_record| backlog.accepts(&parsed_record))
             };
             match read_in_flight_message(self.view, &backlog.queue, &lease, self.read_mode)?.filter(is_wanted) {
+                // Another user may have popped the message, or a forged handle may have created its lease. It stays in
+                // flight for a consumer that may read it.
+                Some(record) if !backlog.is_in_scope(poll, &record) => self.bytes_read += record.len(),
                 Some(record) => {
                     self.bytes_read += record.len();
                     self.add_message(PoppedMessage { lease, previous_checkpoint: Some(id), record }, &mut messages);
@@ -328,6 +339,11 @@ impl Reader<'_> {
                 continue;
             }
             let offset = lmq::offset_in(&parsed_record, request.topic);
+            match poll.scope.select(&backlog.queue.topic_group.group, request.topic, parsed_record.properties) {
+                Selection::Deliver => {}
+                Selection::Skip => continue,
+                Selection::Withhold => return Ok(offset),
+            }
             // After an offset reset, a message may be both in flight and unread.
             let is_taken = messages.iter().any(|message| message.lease.offset == offset);
             let next_offset = offset + 1;

@@ -11,6 +11,7 @@ use super::PopEffect;
 use super::long_poll::{Poll, PollKind};
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
+use crate::auth::RecordScope;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::error::Error;
@@ -110,6 +111,7 @@ impl PopService {
             attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,
             sql_filter,
+            scope: RecordScope::of(command),
             deadline: cx.broker.time.steady.plus(if is_at_poll_limit {
                 0
             } else {

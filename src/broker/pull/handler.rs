@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::auth::RecordScope;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
@@ -95,6 +96,7 @@ impl Core {
         let TopicGroup { topic, group } = topic_group;
         let pull = Box::new(Pull {
             retry_filter,
+            scope: RecordScope::of(command),
             request_id: to,
             connection: client.connection,
             group,
@@ -272,6 +274,16 @@ pub(in crate::broker) fn on_empty_pull(
     // This broker may have lost leadership since the pull arrived, so its queues may now end before the consumer's
     // offset.
     pull.response_policy.may_have_incomplete_queues |= ha.may_have_incomplete_queues(context);
+    // A read that has found messages stays at its start only if the first of them is withheld.
+    if !pull.scope.is_unrestricted() && read.status == GetStatus::NoMatchedMessage && read.next == pull.from {
+        let reason = format!(
+            "the retry at offset {} of {} needs Sub on its original topic; grant that right, or reset the offset of \
+             group {} past the retry",
+            pull.from, pull.topic, pull.group
+        );
+        return actions
+            .push(Action::Reply { to: pull.request_id, response: Error::MessageForbidden { reason }.to_response() });
+    }
     // `OffsetOverflowOne` is Java's status for a pull from exactly the end of the queue.
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
     // If an SQL92 filter rejected all messages read, continue after them, unless `record_skipped` reports that the
@@ -464,6 +476,7 @@ mod tests {
             tags: TagFilter::All,
             sql_search: None,
             retry_filter: None,
+            scope: RecordScope::default(),
             hold_until: None,
             topic_sys_flag: 0,
             group_sys_flag: 0,

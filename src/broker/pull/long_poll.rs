@@ -14,6 +14,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
+use crate::auth::RecordScope;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
@@ -61,6 +62,8 @@ pub struct Pull {
     /// Set when the topic is a retry topic of the group. It hides the retries of other groups that share the topic, and
     /// those that an offset reset or a deletion has discarded.
     pub retry_filter: Option<Arc<RetryFilter>>,
+    /// The messages that access control lets the consumer read.
+    pub scope: RecordScope,
     /// The long-poll deadline, or `None` if the pull must get a response even if it finds nothing.
     pub hold_until: Option<Moment>,
     /// `topicSysFlag` of the response.
@@ -271,6 +274,7 @@ mod tests {
             tags,
             sql_search: None,
             retry_filter: None,
+            scope: RecordScope::default(),
             hold_until: Some(Moment(until)),
             topic_sys_flag: 0,
             group_sys_flag: 0,

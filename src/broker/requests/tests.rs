@@ -1,6 +1,6 @@
-//! Tests of requests that identify a message by its commit log offset. Access control can check only the topic that
-//! such a request names, which need not be the message's topic. It therefore *binds* the request to the named topic
-//! (`require_topic_match`), which makes the broker reject it if the message is in another topic.
+//! Tests of requests that identify a message by its commit log offset. The Proxy *binds* such a request to the topic
+//! that it names (`require_topic_match`), which makes the broker reject it if the message is in another topic.
+//! `tests/integration/access/stored_messages.rs` tests the rights of users on stored messages.
 //!
 //! Response code 0 is SUCCESS.
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use crate::auth::Selection;
 use crate::env::mailbox::Sender;
 use crate::env::{Computation, ComputeQueue, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, let_sockets_be_polled};
 use crate::protocol::command::Command;
@@ -29,6 +30,7 @@ use crate::broker::engine::action::AfterRecordRead;
 use crate::broker::engine::event::{DelayedEntry, Event, PullCompleted};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
+use crate::broker::filter::retry::filter_batch;
 use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::broker::pull::handler;
 use crate::broker::pull::long_poll::Pull;
@@ -418,13 +420,16 @@ fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command
     (completed, handler::pull_response(pull, &batch.result, batch.records))
 }
 
-/// Reads the messages that pass the pull's subscription and, if it has one, its filter for retry topics.
+/// Reads the messages that pass the pull's subscription, its filter for retry topics and its access scope.
 pub(crate) fn read_batch(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
     let batch = read_matching_subscription(view, pull, read_mode)?;
-    Ok(match &pull.retry_filter {
-        Some(filter) => filter.filter_batch(batch),
-        None => batch,
-    })
+    if pull.retry_filter.is_none() && pull.scope.is_unrestricted() {
+        return Ok(batch);
+    }
+    Ok(filter_batch(batch, |record| match &pull.retry_filter {
+        Some(filter) if !filter.accepts(record) => Selection::Skip,
+        _ => pull.scope.select(&pull.group, record.topic, record.properties),
+    }))
 }
 
 fn read_matching_subscription(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {

@@ -22,7 +22,6 @@ use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
-use crate::protocol::properties;
 use crate::protocol::short_text::ShortText;
 use crate::protocol::topic_name;
 use crate::store::NewMessage;
@@ -71,7 +70,7 @@ pub struct Request {
     pub physical_offset: PhysicalOffset,
     /// The producer's decision, or `None` if an operator wants checks to resume.
     pub end_request: Option<EndRequest>,
-    /// The topics in which access control lets the operator resume checks: one topic, or all.
+    /// The topics in which access control lets the caller end transactions or resume checks.
     pub scope: RecordScope,
 }
 
@@ -114,6 +113,7 @@ impl Transactions {
             .as_ref()
             .and_then(|end_request| self.open_half_at(end_request.half_queue_offset, request.physical_offset));
         let cached = open_offset.and_then(|offset| self.table.take_cached(offset));
+        let cached = cached.filter(|half| request.scope.contains_topic(&half.message.topic));
         if let (Some(end_request), Some(half)) = (&request.end_request, cached) {
             validate_end(context, end_request, &half)?;
             self.end_transaction(context, (&request, end_request), *half, (open_offset, None), resolve_queue, effects)?;
@@ -175,7 +175,8 @@ impl Transactions {
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
         let is_in_scope = |message: &NewMessage| {
-            request.scope.contains(&message.topic, |name| properties::get_stored(&message.properties, name))
+            let real_topic = TransactionProperties::parse(&message.properties).topic;
+            request.scope.contains_topic(real_topic) || request.scope.contains_topic(&message.topic)
         };
         let result = match stored {
             Ok(Some(stored)) if is_in_scope(&stored.message) => {

@@ -56,11 +56,10 @@ pub(crate) fn handle(
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
     let invalid = |reason| Error::InvalidParameter { reason };
-    // Access control may restrict the request to records of the topic that it names.
-    let mut scope = RecordScope::default();
+    let mut named_topic = None;
     let (half_physical_offset, end_request) = if command.code == request::RESUME_CHECK_HALF_MESSAGE {
         let header = ResumeCheck::decode(&command.ext)?;
-        scope = RecordScope::new(command, header.topic);
+        named_topic = header.topic;
         let decoded_id = message_id::decode(header.msg_id);
         (decoded_id.ok_or_else(|| invalid("msgId must be the offsetMsgId of a half message".to_owned()))?.1, None)
     } else {
@@ -79,9 +78,8 @@ pub(crate) fn handle(
             group: header.producer_group.into(),
             ids: [header.transaction_id.unwrap_or_default().into(), header.msg_id.into()],
             is_check_response: header.from_transaction_check,
-            // If access control has checked only the topic that the request names, the offset could still point to
-            // another topic's half message. The producer must then prove that it knows the transaction's id.
-            requires_matching_id: RecordScope::is_bound_to_named_topic(command),
+            // A Proxy of 0.1.0 attaches no rights, so the id is then the only proof that the transaction is the caller's.
+            requires_matching_id: RecordScope::applies_to(command),
         };
         (header.commit_log_offset, Some(end_request))
     };
@@ -90,7 +88,7 @@ pub(crate) fn handle(
         expects_response: !command.is_oneway(),
         physical_offset: half_physical_offset,
         end_request,
-        scope,
+        scope: RecordScope::with_named_topic(command, named_topic),
     };
     crate::broker::requests::deferred(transactions.handle_request(
         context,

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use super::decision::{Caller, Denial, DenialCause, verify_container_signature};
 use super::{AclFiles, Quotas};
 use crate::auth::{
-    AccessTable, AuthenticationError, Credentials, PlainAcl, PlainAllowReason, PlainRefusal, Right, Rights, Secret,
-    SharedAccessTable, Signature, User, required_rights,
+    AccessTable, AuthenticationError, Credentials, PlainAcl, PlainAllowReason, PlainRefusal, RecordActions,
+    RecordRights, Right, Rights, Secret, SharedAccessTable, Signature, User, required_rights,
 };
 use crate::config::{self, BrokerAccess, Security};
 use crate::env::{Entropy, Env};
@@ -259,6 +259,30 @@ impl BrokerPolicy {
             return Err(denial);
         }
         Ok(Allowed { caller, rights: Some(rights) })
+    }
+
+    /// Returns the rights with which an allowed request may reach stored messages, or `None` if it needs no
+    /// restriction.
+    pub(super) fn record_rights(
+        &self,
+        rules: &Rules,
+        caller: &Caller,
+        command: &Command,
+        source: IpAddr,
+    ) -> Option<RecordRights> {
+        let actions = RecordActions::for_request(command)?;
+        match (rules, caller) {
+            (Rules::AclV1(acl), Caller::User { name, .. }) => acl.record_rights(name, actions),
+            (Rules::AclV2(table), Caller::User { .. } | Caller::Anonymous)
+                if self.requires_authorization(command.code) =>
+            {
+                match caller.user().and_then(|name| table.user(name)) {
+                    Some(user) => RecordRights::of_user(user, actions, source),
+                    None => Some(RecordRights::default()),
+                }
+            }
+            _ => None,
+        }
     }
 
     /// Returns whether a caller that was authenticated earlier would still be authenticated under `rules`.

@@ -14,7 +14,7 @@ use super::server_policy::ServerPolicy;
 use super::session::{Session, Sessions};
 use super::{AuditLog, PendingCharge, explain};
 use crate::auth::audit::{AuditRecord, AuditVerdict, truncate_text};
-use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, require_topic_match};
+use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, RecordRights};
 use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
@@ -43,8 +43,8 @@ pub struct Guard {
 struct AllowedRequest {
     caller: Caller,
     kind: RequestKind,
-    /// Whether ACL 2.0 policies allowed the request.
-    is_authorized_by_acl_v2: bool,
+    /// The rights that the broker must apply to the stored messages that the request reaches.
+    record_rights: Option<RecordRights>,
 }
 
 impl Guard {
@@ -132,10 +132,8 @@ impl Guard {
         if !allowed.caller.is_authenticated() {
             command.ext.remove(ACCESS_KEY_FIELD);
         }
-        if allowed.is_authorized_by_acl_v2 {
-            // The rights were checked for the topic in the header, so the broker must refuse a commit log offset that
-            // points to a message of another topic. This call marks the request for that check.
-            require_topic_match(command);
+        if let Some(record_rights) = &allowed.record_rights {
+            record_rights.attach_to(command);
         }
         let Some(broker) = self.broker_policy() else { return Ok(()) };
         if command.code == mqcontainer_request::EXPLAIN_ACCESS {
@@ -177,7 +175,7 @@ impl Guard {
             Policy::Broker(broker) => decide_for_broker(broker, kind, command, connection, session),
             Policy::Server(server) => {
                 let caller = server.decide(command, connection.remote().ip());
-                caller.map(|caller| AllowedRequest { caller, kind, is_authorized_by_acl_v2: false })
+                caller.map(|caller| AllowedRequest { caller, kind, record_rights: None })
             }
         };
         match &decision {
@@ -244,7 +242,7 @@ fn decide_for_broker(
 ) -> Result<AllowedRequest, Box<Denial>> {
     let rules = broker.rules();
     let Allowed { caller, rights } = broker.decide(&rules, command, connection.remote().ip())?;
-    let is_authorized_by_acl_v2 = rights.is_some();
+    let record_rights = broker.record_rights(&rules, &caller, command, connection.remote().ip());
     if matches!(kind, RequestKind::Poll | RequestKind::ClientRegistration) {
         // With ACL 1.0, the decision does not list the rights, so derive them from the request.
         let rights = match (&rules, &caller) {
@@ -256,7 +254,7 @@ fn decide_for_broker(
             return Err(revocation_denial());
         }
     }
-    Ok(AllowedRequest { caller, kind, is_authorized_by_acl_v2 })
+    Ok(AllowedRequest { caller, kind, record_rights })
 }
 
 /// Adds the users, topics and other names that an admin request concerns to the `resources` of its audit record.

@@ -54,9 +54,8 @@ header! {
 }
 
 header! {
-    /// A field that access control adds to a request that addresses a message by its commit log offset. The broker then
-    /// requires that message to belong to the topic named in the request. Otherwise a user with a right on one topic
-    /// could reach the messages of another by their offsets. Java ignores the field.
+    /// A field that the Proxy adds to a request that addresses a message by its commit log offset. The broker then
+    /// requires that message to belong to the topic named in the request. Java ignores the field.
     TopicBinding = "TopicBinding" {
         /// Whether the message must belong to the topic that the request names.
         is_bound: bool => "boundToTopic" or false,

@@ -8,7 +8,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::auth::{AccessTable, AuthenticationError, PlainAcl, PlainRefusal, Right, Secret};
+use crate::auth::{
+    AccessTable, AuthenticationError, PlainAcl, PlainRefusal, RecordActions, RecordRights, Right, Secret,
+};
 use crate::config::{BrokerAccess, Whitelist};
 use crate::protocol::codes::request_name;
 
@@ -85,6 +87,31 @@ pub(super) enum Denial {
     },
     /// The broker's users could not be loaded, so no decision is possible. The client may try again.
     UsersUnavailable,
+}
+
+/// Returns the rights with which a request that [`decide`] has allowed may reach stored messages, or `None` if it needs
+/// no restriction.
+pub(super) fn record_rights(
+    settings: &BrokerAccess,
+    users: &Users,
+    identity: &Identity,
+    request: RequestName,
+    actions: RecordActions,
+) -> Option<RecordRights> {
+    let name = identity.name.as_deref();
+    match users {
+        _ if identity.has_container_credentials => None,
+        Users::AclV1(acl) if acl.is_whitelisted(name, identity.source) => None,
+        Users::AclV1(acl) => acl.record_rights(name.unwrap_or_default(), actions),
+        Users::AclV2(_) if !settings.authorizes || request.is_in(&settings.authorization_whitelist) => None,
+        Users::AclV2(table) => match name.and_then(|name| table.user(name)) {
+            // The authentication whitelist may have admitted the request without a valid signature.
+            Some(user) if user.is_enabled && identity.secret.as_ref() == Ok(&user.secret) => {
+                RecordRights::of_user(user, actions, identity.source)
+            }
+            _ => Some(RecordRights::default()),
+        },
+    }
 }
 
 /// Decides whether the sender may make a request that needs `rights`. `settings` are those of the Proxy or of the

@@ -4,10 +4,10 @@
 //! `master` is the destination broker. A `Requester` says on whose behalf the request is sent. An account is a client's
 //! user with its policies.
 
-use super::decision::{Denial, decide};
+use super::decision::{Denial, Users, decide, record_rights};
 use super::requester::ClientRequester;
 use super::{Access, Requester, users_of, users_unavailable};
-use crate::auth::{Credentials, SIGNATURE_FIELD, require_topic_match};
+use crate::auth::{Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, require_topic_match};
 use crate::dispatch::access::{BrokerPolicy, LocalBroker, PendingCharge};
 use crate::protocol::command::Command;
 use crate::proxy::Error;
@@ -85,9 +85,9 @@ impl Access {
                 charges.0.extend(quotas.admit(requester.quota_user(), command).map_err(quota_error)?);
             }
             if self.settings.authorizes || policy.is_some_and(|policy| policy.config().authorizes) {
-                // Make the broker verify that a message addressed by commit log offset belongs to the authorized topic.
                 require_topic_match(command);
             }
+            self.attach_record_rights(requester, master, command);
         }
         let credentials = match local_broker {
             Some(_) => policy.and_then(BrokerPolicy::proxy_credentials),
@@ -97,6 +97,26 @@ impl Access {
             credentials.sign(command);
         }
         Ok(charges)
+    }
+
+    /// Attaches the client's rights to an allowed request, if `master` must apply them to the messages that it finds.
+    pub(in crate::proxy) fn attach_record_rights(&self, requester: &Requester, master: &Master, command: &mut Command) {
+        let Requester::Client(client) = requester else { return };
+        let Some(actions) = RecordActions::for_request(command) else { return };
+        let local_broker = self.local_broker(master);
+        let broker_users = || self.broker_users(client, master, local_broker.as_deref());
+        let rights_under = |settings, users: Option<Users>| match users {
+            Some(users) => record_rights(settings, &users, &client.identity, client.request, actions),
+            None => Some(RecordRights::default()),
+        };
+        let policy = local_broker.as_deref().and_then(LocalBroker::enforced_policy);
+        let mut rights = policy.and_then(|policy| rights_under(policy.config(), broker_users()));
+        if rights.is_none() && self.requires_credentials() {
+            rights = rights_under(&self.settings, self.proxy_acl_v1_users().or_else(broker_users));
+        }
+        if let Some(rights) = rights {
+            rights.attach_to(command);
+        }
     }
 
     /// Admits the request of a remoting client under the Proxy's quotas. If a quota is exhausted, the error is the
@@ -185,20 +205,30 @@ impl Access {
         }
     }
 
+    /// Returns the users of `master` that the Proxy knows, or `None` if they are unavailable.
+    fn broker_users(
+        &self,
+        client: &ClientRequester,
+        master: &Master,
+        local_broker: Option<&LocalBroker>,
+    ) -> Option<Users> {
+        match (local_broker, &client.remote_user) {
+            (Some(broker), _) => users_of(broker),
+            (None, Some(remote_user)) if !client.identity.has_container_credentials => {
+                remote_user.cached_account(&master.name, self.clock.monotonic())
+            }
+            // An empty table suffices: the sender has no account to look up, or has signed with the container's own
+            // credentials, which carry all rights.
+            (None, _) => Some(Users::AclV2(Default::default())),
+        }
+    }
+
     /// Decides on a client's request using the users of `master`. The request must pass under the Proxy's access
     /// settings, and also under the broker's if that is a protected local broker.
     pub(super) fn decide_with_broker_users(&self, client: &ClientRequester, master: &Master) -> Result<(), Denial> {
         let ClientRequester { identity, request, required_rights, .. } = client;
         let local_broker = self.local_broker(master);
-        let users = || match (&local_broker, &client.remote_user) {
-            (Some(broker), _) => users_of(broker),
-            (None, Some(remote_user)) if !identity.has_container_credentials => {
-                remote_user.cached_account(&master.name, self.clock.monotonic())
-            }
-            // An empty table suffices: the sender has no account to look up, or has signed with the container's own
-            // credentials, which carry all rights.
-            (None, _) => Some(super::Users::AclV2(Default::default())),
-        };
+        let users = || self.broker_users(client, master, local_broker.as_deref());
         if self.requires_credentials() {
             // If the Proxy has its own ACL 1.0 files, their accounts take the place of the broker's users.
             let users = self.proxy_acl_v1_users().or_else(users).ok_or(Denial::UsersUnavailable)?;

@@ -5,16 +5,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::error_response;
-use crate::auth::{Permission, Resource, Right, Rights, RightsError, Signature, required_rights};
+use crate::auth::{Permission, RecordScope, Resource, Right, Rights, RightsError, Signature, required_rights};
 use crate::config::BrokerAccess;
 use crate::env::Computation;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
+use crate::protocol::headers::query::ViewMessageRequest;
 use crate::protocol::headers::send::SendBackRequest;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::requests::Port;
 use crate::proxy::access::{RequestName, Requester};
 use crate::proxy::api::Code;
+use crate::proxy::brokers;
 use crate::proxy::routes::Master;
 use crate::proxy::{Error, Shared};
 
@@ -55,11 +57,39 @@ fn rights<'a>(settings: &BrokerAccess, command: &'a Command, cluster: &'a str) -
     };
     let mut rights = if needs_rights { required_rights(port, command, cluster)? } else { Rights::new() };
     if settings.uses_acl_v1 && command.code == request::CONSUMER_SEND_MSG_BACK {
-        // Like a broker with ACL 1.0, check only the permission for the consumer group.
+        // Like a broker with ACL 1.0, do not check the topic that the request names.
         let group = SendBackRequest::decode(&command.ext)?.group;
         rights.retain(|right| right.resource == Resource::group(group));
     }
     Ok(rights)
+}
+
+/// Checks a send-back that names no topic against its message, if `master` is in another process. Java and 0.1.0 ignore
+/// the rights that are attached to `command`, and would copy any message.
+pub(super) async fn check_send_back_without_topic(
+    shared: &Shared,
+    master: &Master,
+    command: &Command,
+) -> Result<(), Error> {
+    if command.code != request::CONSUMER_SEND_MSG_BACK || !shared.access.must_verify_offset_topic(master) {
+        return Ok(());
+    }
+    let Ok(SendBackRequest { offset, origin_topic, .. }) = SendBackRequest::decode(&command.ext) else { return Ok(()) };
+    let scope = RecordScope::of(command);
+    if scope.is_unrestricted() || origin_topic.is_some_and(|topic| !topic.trim().is_empty()) {
+        return Ok(());
+    }
+    let view =
+        brokers::command(request::VIEW_MESSAGE_BY_ID, |ext| ViewMessageRequest { offset, topic: None }.encode(ext));
+    match shared.brokers.request(&Requester::Proxy, master, view).await {
+        Ok(response) if scope.contains_record(&response.body.to_bytes()) => Ok(()),
+        // Both get the same response, which therefore does not reveal where the messages of others start.
+        Ok(_) | Err(Error::Broker { .. }) => Err(Error::Refused(
+            Code::Unauthorized,
+            format!("no message that the user may consume is at offset {offset}"),
+        )),
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns the response to a request that access control has rejected.

@@ -179,8 +179,11 @@ impl Link {
         };
         let signing = shared.access.signing(&requester, &master);
         if shared.access.requires_credentials() && signing.allows_changes(&command) {
-            // Make the broker verify that a commit log offset in the request belongs to the authorized topic.
             require_topic_match(&mut command);
+            shared.access.attach_record_rights(&requester, &master, &mut command);
+            if let Err(error) = access::check_send_back_without_topic(shared, &master, &command).await {
+                return reply.respond(access::refusal(shared, &error));
+            }
         }
         let poll_time = destination::poll_time(&command);
         let permit = match poll_time {

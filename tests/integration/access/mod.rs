@@ -2,6 +2,7 @@
 
 mod access_check;
 mod acl_v1;
+mod arbitrary_offsets;
 mod audit;
 mod certificates;
 mod client_certificates;
@@ -22,6 +23,7 @@ mod revocation;
 mod rolling_closure;
 mod secure_command;
 mod setup;
+mod stored_messages;
 mod stored_users;
 mod tls;
 pub mod user_admin;

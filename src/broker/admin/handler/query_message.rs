@@ -36,6 +36,7 @@ pub struct KeyLookup {
     messages_max: usize,
     begin_time: Millis,
     end_time: Millis,
+    scope: RecordScope,
 }
 
 /// A lookup that is ready to run.
@@ -45,7 +46,7 @@ pub enum Query {
     Message {
         /// The commit log offset of the message.
         physical_offset: PhysicalOffset,
-        /// The messages that access control lets the caller see: those of one topic, or all.
+        /// The messages that access control lets the caller see.
         scope: RecordScope,
     },
     /// QUERY_MESSAGE.
@@ -79,9 +80,14 @@ pub(crate) fn decode_query(context: &BrokerContext, command: &Command) -> Result
     let query = match command.code {
         request::VIEW_MESSAGE_BY_ID => {
             let header = ViewMessageRequest::decode(ext)?;
-            Query::Message { physical_offset: header.offset, scope: RecordScope::new(command, header.topic) }
+            Query::Message {
+                physical_offset: header.offset,
+                scope: RecordScope::with_named_topic(command, header.topic),
+            }
         }
-        request::QUERY_MESSAGE => Query::Key(key_lookup(context, &QueryMessageRequest::decode(ext)?)),
+        request::QUERY_MESSAGE => {
+            Query::Key(key_lookup(context, &QueryMessageRequest::decode(ext)?, RecordScope::of(command)))
+        }
         request::SEARCH_OFFSET_BY_TIMESTAMP => {
             let header = SearchOffsetRequest::decode(ext)?;
             let lite_queue_name =
@@ -102,7 +108,7 @@ pub(crate) fn decode_query(context: &BrokerContext, command: &Command) -> Result
     Ok(query)
 }
 
-fn key_lookup(context: &BrokerContext, header: &QueryMessageRequest<'_>) -> KeyLookup {
+fn key_lookup(context: &BrokerContext, header: &QueryMessageRequest<'_>, scope: RecordScope) -> KeyLookup {
     // `query_messages` is `maxMsgsNumBatch`, the maximum number of messages that one query returns.
     let limit = usize::try_from(context.config.requests.query_messages).unwrap_or(usize::MAX);
     let requested = usize::try_from(header.max_num).unwrap_or(0);
@@ -114,6 +120,7 @@ fn key_lookup(context: &BrokerContext, header: &QueryMessageRequest<'_>) -> KeyL
         messages_max: messages_max.min(limit),
         begin_time: header.begin_timestamp,
         end_time: header.end_timestamp,
+        scope,
     }
 }
 
@@ -162,9 +169,10 @@ fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<
         // An index lookup reads from all over the index file, so assume that it needs disk I/O.
         return Err(ReadError::WouldBlock);
     }
-    let KeyLookup { topic, key, by_tag, messages_max, begin_time: begin, end_time: end } = lookup;
+    let KeyLookup { topic, key, by_tag, messages_max, begin_time: begin, end_time: end, scope } = lookup;
     let query = KeyQuery { topic, key, is_tag: *by_tag, max: *messages_max, begin: *begin, end: *end };
-    let found = view.query_key(&query)?;
+    let mut found = view.query_key(&query)?;
+    found.records.retain(|record| scope.contains_record(record));
     let mut response = if found.records.is_empty() {
         let reason = "can not find message, maybe time range not correct".to_owned();
         Error::NotFound { reason }.to_response()

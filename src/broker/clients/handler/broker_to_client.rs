@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::auth::{ACCESS_KEY_FIELD, CODE_FIELD, RecordScope, SIGNATURE_FIELD};
+use crate::auth::{ACCESS_KEY_FIELD, CODE_FIELD, RECORD_RIGHTS_FIELD, RecordScope, SIGNATURE_FIELD};
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterRecordRead};
 use crate::broker::engine::context::BrokerContext;
@@ -112,12 +112,13 @@ pub(crate) fn consume_directly(
 pub(in crate::broker) fn on_consume_directly_record(
     reply_to: RequestId,
     client: ConnectionId,
-    command: Command,
+    mut command: Command,
     record: Result<Option<Bytes>, String>,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    // If access control authorized the request for one topic only, a message of another topic counts as not found.
-    let scope = RecordScope::new(&command, ConsumeDirectlyRequest::decode(&command.ext)?.topic);
+    // A message that the caller may not consume counts as not found.
+    let scope = RecordScope::with_named_topic(&command, ConsumeDirectlyRequest::decode(&command.ext)?.topic);
+    command.ext.remove(RECORD_RIGHTS_FIELD);
     let record = record.map_err(|reason| Error::Read { reason })?;
     let record = record.filter(|record| scope.contains_record(record)).ok_or_else(|| {
         let id = command.ext.get("msgId").unwrap_or_default();

@@ -29,6 +29,7 @@ use crate::protocol::json::JsonError;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
+use crate::auth::possible_group_topic_pairs;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::LoadedMetadata;
@@ -38,7 +39,6 @@ use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::broker::pop::request_modes::RequestModes;
-use crate::broker::retry::handler::admin::possible_group_topic_pairs;
 use crate::broker::runtime::startup::StartError;
 use crate::broker::scheduled::delay::levels::Delays;
 

@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::auth::possible_group_topic_pairs;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, may_hold_pull_retries};
@@ -39,13 +40,6 @@ use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
 /// Maximum size of the attributes of one retry topic. It is enough to record about a hundred discards.
 const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
-
-/// Returns every pair of group and topic whose POP retry topic would have this name. The v1 naming separates the two
-/// with `_`, and the v2 naming with `+`.
-pub(crate) fn possible_group_topic_pairs(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
-    let rest = retry_topic.strip_prefix(RETRY_PREFIX).unwrap_or_default();
-    rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
-}
 
 fn to_topic_group((group, topic): (&str, &str)) -> TopicGroup {
     TopicGroup { topic: topic.into(), group: group.into() }

@@ -22,6 +22,7 @@ use crate::broker::engine::action::{Action, AfterAppend, AfterEscape, AfterRecor
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
+use crate::broker::filter::retry::check_may_store;
 use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::pop::inflight::LeaseTable;
@@ -50,7 +51,7 @@ const FIRST_RETRY_LEVEL: i32 = 3;
 pub struct SendBack {
     request_id: RequestId,
     physical_offset: PhysicalOffset,
-    /// The messages that access control allows this request to name: those of one topic, or all.
+    /// The messages that access control allows this request to name.
     scope: RecordScope,
     group: Arc<str>,
     retry_queue_count: i32,
@@ -68,17 +69,20 @@ impl SendBack {
 
     /// Returns whether access control allows the client to send this record back.
     ///
-    /// Records in the internal topic `POP_KEPT` need a special check. They are copies of unacknowledged POP messages,
-    /// made before retention deleted the originals, and do not name their original topic. That topic is therefore
-    /// looked up in `leases`, the table of in-flight POP messages: the group must hold a lease on the copy, and the
-    /// request must be authorized for the lease's topic.
-    fn is_authorized_for_record(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
+    /// Records in the internal topic `POP_KEPT` are copies of unacknowledged POP messages, made before retention
+    /// deleted the originals. Such a copy counts as a message of the queue in which the group holds its lease. `leases`
+    /// is the table of in-flight POP messages, or `None` while it is being loaded.
+    fn is_authorized_for_record(&self, record: &[u8], leases: Option<&LeaseTable>) -> Result<bool, Error> {
         if self.scope.contains_record(record) {
-            return true;
+            return Ok(true);
         }
-        let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return false };
-        record.topic == topic_name::POP_KEPT
-            && self.leased_topic(&record, leases).is_some_and(|topic| self.scope.contains_topic(topic))
+        let record = RecordView::parse(record, BodyCrc::Trust).ok();
+        let Some(copy) = record.filter(|record| record.topic == topic_name::POP_KEPT) else { return Ok(false) };
+        let leases = leases.ok_or_else(|| Error::Busy {
+            reason: "the broker has not loaded its in-flight POP messages yet; try again".to_owned(),
+        })?;
+        let topic = self.leased_topic(&copy, Some(leases));
+        Ok(topic.is_some_and(|topic| self.scope.contains(topic, copy.properties)))
     }
 
     /// Returns the topic of the group's lease on `copy`, which is a record in `POP_KEPT`.
@@ -90,6 +94,19 @@ impl SendBack {
                 && checkpoint.leases.iter().any(|lease| lease.retention_copy_offset == Some(copy.queue_offset))
         })?;
         Some(&checkpoint.key.queue.topic_group.topic)
+    }
+
+    /// Makes a retry readable for the caller, and for no group that shares its retry topic. A message that was consumed
+    /// from a dead letter topic names an original topic on which the caller needs no right.
+    fn label_retry(&self, consumed_from: &str, properties: &mut String) {
+        if self.scope.is_unrestricted() {
+            return;
+        }
+        let original_topic = properties::get(properties, key::RETRY_TOPIC).unwrap_or_default();
+        if !topic_name::is_retry(consumed_from) && !self.scope.allows_topic(original_topic) {
+            properties::set(properties, key::RETRY_TOPIC, consumed_from);
+        }
+        self.scope.label_retry(&topic_name::retry_topic(&self.group), properties);
     }
 
     /// Returns the delay level that the client requested or, if it left the choice to the broker, one that rises with
@@ -122,7 +139,7 @@ impl Core {
         let send_back = SendBack {
             request_id,
             physical_offset: header.offset,
-            scope: RecordScope::new(command, header.origin_topic),
+            scope: RecordScope::with_named_topic(command, header.origin_topic),
             group,
             retry_queue_count: settings.retry_queue_nums,
             retry_queue: self.pick_queue(settings.retry_queue_nums),
@@ -150,8 +167,10 @@ impl Core {
             actions.push(Action::Reply { to: send_back.request_id, response: crate::broker::engine::request::ok() });
             return Ok(());
         }
-        let record =
-            lookup.into_record().filter(|record| send_back.is_authorized_for_record(record, self.pop.leases()));
+        let record = match lookup.into_record() {
+            Some(record) if send_back.is_authorized_for_record(&record, self.pop.leases())? => Some(record),
+            _ => None,
+        };
         let found = (record, self.pop.leases());
         on_send_back_record(&mut self.metadata, &self.schedule, &self.ha, &self.context, send_back, found, actions)
     }
@@ -230,6 +249,7 @@ fn on_send_back_record(
             properties::set(&mut properties, key::ORIGIN_QUEUE_ID, &message.queue_id.to_string());
         }
         properties::set(&mut properties, key::DELAY_TIME_LEVEL, &level.to_string());
+        send_back.label_retry(stored_in, &mut properties);
         (retry_topic(metadata, context, send_back)?, send_back.retry_queue, level)
     };
     apply_delay_level(schedule, level, &mut topic, &mut queue, &mut properties);
@@ -251,6 +271,7 @@ fn on_send_back_record(
         // converted to text. Store the original message's properties instead.
         copy.properties = record.slice_ref(message.properties);
     }
+    check_may_store(metadata, &send_back.scope, &copy)?;
     let (to, group) = (send_back.request_id, Arc::clone(&send_back.group));
     if context.is_slave() {
         actions.push(escape_action(

@@ -19,12 +19,14 @@ use std::time::Duration;
 use smallvec::{SmallVec, smallvec};
 
 use super::result::{AppendResponseFields, SendResponseDraft};
+use crate::auth::RecordScope;
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
+use crate::broker::filter::retry::check_may_store;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::topics::NewTopic;
 use crate::broker::metrics::stats::{MessageKind, Stats};
@@ -132,6 +134,7 @@ impl Core {
             command,
             &mut properties,
         )?;
+        RecordScope::of(command).label_retry(header.topic, &mut properties);
         // A dead letter is never delayed.
         let (delay_level, is_timer) =
             if dead_letter_queue.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
@@ -165,6 +168,7 @@ impl Core {
         if was_stored_before || topic_name::is_retry(header.topic) {
             property_limit::shrink_to_limit(&mut message);
         }
+        check_may_store(&self.metadata, &RecordScope::of(command), &message)?;
         let recall_handle =
             timer_slot.and_then(|slot| recall::encode_handle(&self.context, header.topic, slot, &unique_key));
         let half = is_half

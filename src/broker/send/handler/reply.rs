@@ -16,11 +16,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::smallvec;
 
+use crate::auth::RecordScope;
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
+use crate::broker::filter::retry::check_may_store;
 use crate::broker::ha::HaState;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
@@ -76,6 +78,8 @@ impl Core {
         let reported_queue =
             if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
         let (mut queue, mut properties) = (reported_queue, client_properties.to_owned());
+        let scope = RecordScope::of(command);
+        scope.label_retry(header.topic, &mut properties);
         apply_delay_level(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
@@ -91,6 +95,7 @@ impl Core {
             body: command.body.to_bytes(),
         };
         enqueue::transform_timer_message(&self.context, &mut message)?;
+        check_may_store(&self.metadata, &scope, &message)?;
         if self.context.config.requests.store_replies {
             self.lmq_reservations.reserve(&self.context, header.topic, std::slice::from_ref(&message))?;
         }
