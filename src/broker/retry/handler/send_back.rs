@@ -283,9 +283,8 @@ fn on_send_back_record(
     }
     // In DLedger and Controller mode, wait for replication. After the response, the consumer commits an offset beyond
     // the message. If that offset reached the next master and this copy did not, the message would never be retried.
-    // `wait_store_ok` requests the wait in Controller mode; a DLedger group always waits.
-    let wait_store_ok = ha.controller_replica().is_some();
-    let durability = ha.required_durability(context, wait_store_ok)?;
+    // The last argument requests the wait in Controller mode; a DLedger group always waits.
+    let durability = ha.required_durability(context, ha.controller_replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())
