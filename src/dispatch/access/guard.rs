@@ -107,7 +107,7 @@ impl Guard {
     fn check(&self, request: &mut Request) -> Result<(), Box<Command>> {
         let Request { command, reply, connection } = request;
         if let Some(broker) = self.broker_policy().filter(|broker| !broker.config().is_enabled()) {
-            if let Some(charge) = broker.quotas().admit(None, command)? {
+            if let Some(charge) = broker.quotas().admit(None, None, command)? {
                 reply.filter_response(move |response| charge_response(Some(charge), response));
             }
             return Ok(());
@@ -143,7 +143,7 @@ impl Guard {
         if allowed.caller == Caller::Proxy {
             return Ok(());
         }
-        let charge = broker.quotas().admit(allowed.caller.user(), command)?;
+        let charge = broker.quotas().admit(allowed.caller.user(), None, command)?;
         if allowed.kind == RequestKind::Poll {
             let connection = connection.clone();
             // Check the rights again when the long poll completes. A background task closes connections whose rights

@@ -3,10 +3,10 @@
 //! A quota limits the rate of one user or topic with a token bucket. To "charge" is to take tokens from it. A fetch is
 //! a pull, POP or peek request; its size is known only from its response, so it is charged afterwards.
 //!
-//! Some clients ignore a refused send-back and commit an offset past its message. A send-back above the quota is
-//! therefore stored, and the consumer's fetches are refused instead. Only the repetition of a recent send-back is
-//! refused, because its message is stored already. Send-backs do not draw on the buckets of sends: an application that
-//! sends while it consumes would otherwise lose more of its quota with each refusal.
+//! Some clients ignore a refused send-back and commit an offset past its message. The first send-back of a message is
+//! therefore stored even above the quota. Only a repetition is refused, because its copy is stored already. Send-backs
+//! do not draw on the buckets of sends: an application that sends while it consumes would otherwise lose more of its
+//! quota with each refusal.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -104,13 +104,15 @@ impl Quotas {
     }
 
     /// Admits a remoting request. For a fetch or send-back that is subject to a quota, it returns a `PendingCharge`, to
-    /// which the caller must pass the response.
+    /// which the caller must pass the response. `destination` is the address of the broker to which a Proxy sends the
+    /// request, and `None` at the broker itself.
     ///
     /// # Errors
     /// A quota is used up. The error is the response: `FLOW_CONTROL` for a fetch, and otherwise `SYSTEM_BUSY`.
     pub fn admit(
         self: &Arc<Self>,
         user: Option<&str>,
+        destination: Option<&str>,
         command: &Command,
     ) -> Result<Option<PendingCharge>, Box<Command>> {
         use request::*;
@@ -134,11 +136,16 @@ impl Quotas {
                     .map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))?;
                 Ok(None)
             }
-            CONSUMER_SEND_MSG_BACK if self.send_back.is_some() => {
-                self.admit_send_back(user, command).map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))
-            }
-            PULL_MESSAGE | LITE_PULL_MESSAGE | POP_MESSAGE | POP_LITE_MESSAGE | PEEK_MESSAGE => {
-                self.admit_fetch(user, command).map_err(|exceeded| refusal(response::FLOW_CONTROL, &exceeded))
+            CONSUMER_SEND_MSG_BACK if self.send_back.is_some() => self
+                .admit_send_back(user, destination, command)
+                .map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded)),
+            PULL_MESSAGE | LITE_PULL_MESSAGE | POP_MESSAGE | POP_LITE_MESSAGE | PEEK_MESSAGE
+                if self.receive.is_some() =>
+            {
+                let topic = command.ext.get("topic").unwrap_or_default();
+                self.check(Direction::Receive, user, topic)
+                    .map_err(|exceeded| refusal(response::FLOW_CONTROL, &exceeded))?;
+                Ok(Some(self.pending_charge(user, topic, ChargedRequest::Fetch)))
             }
             _ => Ok(None),
         }
@@ -147,6 +154,7 @@ impl Quotas {
     fn admit_send_back(
         self: &Arc<Self>,
         user: Option<&str>,
+        destination: Option<&str>,
         command: &Command,
     ) -> Result<Option<PendingCharge>, QuotaExceeded> {
         let Ok(header) = SendBackRequest::decode(&command.ext) else { return Ok(None) };
@@ -154,31 +162,13 @@ impl Quotas {
             true => topic_name::dlq_topic(header.group),
             false => topic_name::retry_topic(header.group),
         };
-        // At a Proxy, the offset is ambiguous without the broker's name or the message's id.
-        let key = self.hasher.hash_one((&topic, header.offset.0, command.ext.get("bname"), header.origin_msg_id));
+        // The key has only what selects the message and its copy's topic, so that no other field hides a repetition.
+        let key = self.hasher.hash_one((destination, header.offset.0, &topic));
         let is_repeated = locked(&self.recent_send_backs).contains(self.clock.monotonic(), key);
         if is_repeated {
             self.check(Direction::SendBack, user, &topic)?;
         }
         Ok(Some(self.pending_charge(user, &topic, ChargedRequest::SendBack { key })))
-    }
-
-    fn admit_fetch(
-        self: &Arc<Self>,
-        user: Option<&str>,
-        command: &Command,
-    ) -> Result<Option<PendingCharge>, QuotaExceeded> {
-        if self.send_back.is_some() {
-            let group = command.ext.get("consumerGroup").unwrap_or_default();
-            self.check(Direction::SendBack, user, &topic_name::retry_topic(group))?;
-            self.check(Direction::SendBack, None, &topic_name::dlq_topic(group))?;
-        }
-        if self.receive.is_none() {
-            return Ok(None);
-        }
-        let topic = command.ext.get("topic").unwrap_or_default();
-        self.check(Direction::Receive, user, topic)?;
-        Ok(Some(self.pending_charge(user, topic, ChargedRequest::Fetch)))
     }
 
     fn pending_charge(self: &Arc<Self>, user: Option<&str>, topic: &str, request: ChargedRequest) -> PendingCharge {

@@ -82,7 +82,8 @@ impl Access {
                 let quota_error = |refusal: Box<Command>| {
                     Error::Refused(Code::TooManyRequests, format!("flow limit; {}", refusal.remark.unwrap_or_default()))
                 };
-                charges.0.extend(quotas.admit(requester.quota_user(), command).map_err(quota_error)?);
+                let admitted = quotas.admit(requester.quota_user(), Some(&*master.address), command);
+                charges.0.extend(admitted.map_err(quota_error)?);
             }
             if self.settings.authorizes || policy.is_some_and(|policy| policy.config().authorizes) {
                 require_topic_match(command);
@@ -124,9 +125,11 @@ impl Access {
     pub(in crate::proxy) fn admit_forwarded(
         &self,
         requester: &Requester,
+        master: &Master,
         command: &Command,
     ) -> Result<PendingQuotaCharges, Box<Command>> {
-        Ok(PendingQuotaCharges(Vec::from_iter(self.quotas.admit(requester.quota_user(), command)?)))
+        let charge = self.quotas.admit(requester.quota_user(), Some(&*master.address), command)?;
+        Ok(PendingQuotaCharges(Vec::from_iter(charge)))
     }
 
     /// Decides how the requests of a remoting client are signed for `master`. For a protected local broker, they are

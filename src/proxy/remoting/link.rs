@@ -173,7 +173,7 @@ impl Link {
             return reply.respond(access::refusal(shared, &error));
         }
         // Apply the Proxy's quotas. When the response arrives, `charges` deducts its messages from those quotas.
-        let charges = match shared.access.admit_forwarded(&requester, &command) {
+        let charges = match shared.access.admit_forwarded(&requester, &master, &command) {
             Ok(charges) => charges,
             Err(refusal) => return reply.respond(*refusal),
         };

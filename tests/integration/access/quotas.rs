@@ -70,7 +70,7 @@ async fn topic_quotas_work_without_access_control() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn send_backs_over_the_quota_are_stored_once_and_pause_the_consumer() -> TestResult<()> {
+async fn send_backs_over_the_quota_are_stored_once_and_do_not_stop_the_consumer() -> TestResult<()> {
     let fixture = AccessFixture::start(&format!("{ACL_V2}quota.user.send_bytes_per_second = 100"), "").await?;
     let ann = fixture.add_user("ann", &[("Topic:*", "Pub,Sub"), ("Group:*", "Sub")]).await?;
     let mut send_backs = Vec::new();
@@ -88,7 +88,9 @@ async fn send_backs_over_the_quota_are_stored_once_and_pause_the_consumer() -> T
         ann.call(send_back.clone()).await?;
     }
     assert_eq!(ann.call_any_code(send_backs[1].clone()).await?.code, response::SYSTEM_BUSY);
-    assert_eq!(pull().await, response::FLOW_CONTROL);
+    send_backs[1].ext.set("originMsgId", "another");
+    assert_eq!(ann.call_any_code(send_backs[1].clone()).await?.code, response::SYSTEM_BUSY);
+    assert_eq!(pull().await, response::SUCCESS);
     assert_eq!(ann.send("T").await, response::SUCCESS);
     let labels = ["direction=\"send_back\"", "name=\"ann\""];
     assert_eq!(fixture.metric("mqcontainer_quota_messages_total", &labels).await, 2);
