@@ -30,7 +30,7 @@ use crate::protocol::headers::send::{SendBackRequest, SendRequest};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::pop::Source as PopSource;
 use crate::protocol::properties::{self, key};
-use crate::protocol::{sys_flag, topic_name};
+use crate::protocol::{lmq, sys_flag, topic_name};
 
 /// Properties that describe an earlier delivery, and would delay or misdirect a resent message.
 const DELIVERY_PROPERTIES: [&str; 17] = [
@@ -87,7 +87,8 @@ impl Message {
             return other_groups_topic;
         }
         let topic = self.property(key::RETRY_TOPIC).or(dlq_origin)?;
-        Some(PopSource::popped_topic(topic, group))
+        // Release 0.1.0 named `POP_KEPT` if retention had deleted the original of a popped message.
+        Some(PopSource::popped_topic(topic, group)).filter(|topic| *topic != topic_name::POP_KEPT)
     }
 }
 
@@ -111,6 +112,20 @@ struct GroupConsumption {
 }
 
 impl GroupConsumption {
+    /// Returns the group's topic if it has only one, apart from its own retry topics.
+    fn only_topic(&self, group: &str) -> Option<&str> {
+        let pull_retries = topic_name::retry_topic(group);
+        let topics = self.topics.iter().filter(|topic| **topic != pull_retries);
+        let topics: BTreeSet<&str> = topics.map(|topic| PopSource::popped_topic(topic, group)).collect();
+        topics.first().copied().filter(|topic| topics.len() == 1 && !topic_name::is_lmq(topic))
+    }
+
+    /// Returns whether the group has received a message of `topic` through a light message queue.
+    fn reads_through_lmq(&self, topic: &str, dead_letter: &Message) -> bool {
+        let mut listed = dead_letter.property(key::INNER_MULTI_DISPATCH).into_iter().flat_map(lmq::split_list);
+        topic_name::is_lmq(topic) || !self.topics.contains(topic) && listed.any(|name| self.topics.contains(name))
+    }
+
     /// Infers how the group consumes `topic`. `stored_in` is the topic that held the message when it became a dead
     /// letter.
     fn infer_mode(&self, group: &str, topic: &str, stored_in: Option<&str>) -> Option<ConsumeMode> {
@@ -304,8 +319,7 @@ impl Resender {
         let (group, consumption) = (&self.group, self.consumption.get(&dead_letter.broker));
         let cannot_resend =
             |reason: &str| Error::Invalid(format!("cannot resend message {}: {reason}", dead_letter.id));
-        let topic =
-            dead_letter.original_topic(group).ok_or_else(|| cannot_resend("it does not name its original topic"))?;
+        let topic = self.source_topic(dead_letter).unwrap_or_default();
         if consumption.is_some_and(|consumption| consumption.lite_parent.as_deref() == Some(topic)) {
             return Ok(topic.to_owned());
         }
@@ -320,6 +334,12 @@ impl Resender {
             return Err(cannot_resend(reason));
         }
         match self.mode.or(inferred) {
+            Some(ConsumeMode::Pop) if topic.is_empty() => Err(cannot_resend(
+                "it does not name its original topic, and the group has several; continue after it with --from",
+            )),
+            Some(ConsumeMode::Pop) if consumption.is_some_and(|it| it.reads_through_lmq(topic, dead_letter)) => {
+                Err(cannot_resend("the group pops a light message queue, which has no retry topic; send it anew"))
+            }
             Some(ConsumeMode::Pop) => Ok(pop_retry_topic.into_owned()),
             Some(ConsumeMode::Pull) if consumption.is_some_and(|consumption| consumption.has_retry_queues) => {
                 Ok(topic_name::retry_topic(group))
@@ -329,6 +349,15 @@ impl Resender {
                 Err(cannot_resend("it is unknown whether the group pulls or pops; start a consumer or give the mode"))
             }
         }
+    }
+
+    /// Returns the topic from which the group received a dead letter. A dead letter names none if the producer's
+    /// properties left no room for it.
+    fn source_topic<'a>(&'a self, dead_letter: &'a Message) -> Option<&'a str> {
+        dead_letter.original_topic(&self.group).or_else(|| {
+            let consumption = self.consumption.get(&dead_letter.broker)?;
+            consumption.lite_parent.as_deref().or_else(|| consumption.only_topic(&self.group))
+        })
     }
 
     /// Resends the dead letter that [`Resender::next`] has just returned, and returns the retry topic.
@@ -405,7 +434,7 @@ impl Resender {
 
     /// Sends a copy of a dead letter to `retry_topic`, which is a POP retry topic or the parent of a lite topic.
     async fn send_copy(&mut self, broker: &Broker, retry_topic: &str, dead_letter: &Message) -> Result<(), Error> {
-        let topic = dead_letter.original_topic(&self.group).unwrap_or_default();
+        let topic = &self.source_topic(dead_letter).unwrap_or_default().to_owned();
         let broker = &self.destination(broker, topic).await?;
         let group_property = match retry_topic.strip_prefix(topic_name::RETRY_PREFIX) {
             Some(placeholder) => {

@@ -154,3 +154,38 @@ async fn a_dead_letter_of_a_topic_with_the_longest_name_is_resent() -> TestResul
     assert_eq!(bodies(&consumer.pop(&topic, 1, 600_000).await), ["poison"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_without_room_for_its_topic_is_resent() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("").await?;
+    let topic = "t".repeat(120);
+    shell.ok(&format!("topic create {topic} --queues 1"));
+    let properties = format!("fill\u{1}{}\u{2}", "x".repeat(32_630));
+    TestClient::new().call(&broker, send_command(&topic, Some(&properties), "poison".into())).await?;
+    let [popping, pulling] = ["pop", "pull"].map(|group| Consumer::new(&broker, group));
+    let message = &popping.pop(&topic, 1, 600_000).await[0];
+    for (mode, consumer) in [("pop", &popping), ("pull", &pulling)] {
+        consumer.send_to_dead_letter_queue(message).await;
+        shell.await_messages(&format!("%DLQ%{mode}"), 1);
+        assert!(shell.json_lines(&format!("read %DLQ%{mode}"))[0]["properties"]["RETRY_TOPIC"].is_null());
+        shell.ok(&format!("dlq resend {mode} --mode {mode} --yes"));
+    }
+    assert_eq!(bodies(&popping.pop(&topic, 1, 600_000).await), ["poison"]);
+    shell.await_messages("%RETRY%pull", 1);
+    assert_eq!(bodies(&pulling.pull("%RETRY%pull").await), ["poison"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_that_its_group_would_not_receive_stays_pending() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("enableLmq = true\nenableMultiDispatch = true").await?;
+    shell.ok("topic create t --queues 1");
+    let listing = Some("INNER_MULTI_DISPATCH\u{1}%LMQ%door\u{2}");
+    TestClient::new().call(&broker, send_command("t", listing, "poison".into())).await?;
+    let consumer = Consumer::new(&broker, "g");
+    consumer.send_to_dead_letter_queue(&consumer.pop("%LMQ%door", 1, 600_000).await[0]).await;
+    shell.await_messages("%DLQ%g", 1);
+    shell.run("dlq resend g --mode pop --yes").expect(INCOMPLETE, "pops a light message queue");
+    assert_eq!(column(&shell.json("dlq list"), "pending"), json!([1]));
+    Ok(())
+}
