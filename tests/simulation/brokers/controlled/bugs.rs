@@ -13,6 +13,9 @@ use super::World;
 pub enum Bug {
     /// After a power failure, a replica does not tell the Controller that it may have lost acknowledged data.
     HideLogLoss,
+    /// Heartbeats lack the fields that 0.1.0 does not send: the starts of the store, the pings, the known assignment
+    /// and the confirmed offset.
+    HideHistory,
     /// A master assumes that its slaves have granted its lease, and so writes without one. A lease is their promise not
     /// to become master for a short time.
     NoLease,
@@ -37,6 +40,13 @@ impl World {
             (Bug::HideLogLoss, request::BROKER_HEARTBEAT) => {
                 // `in_doubt` is the heartbeat's flag for suspected log loss.
                 ReplicaReport { in_doubt: false, ..ReplicaReport::decode(&command.ext).ok()? }.encode(&mut command.ext);
+                return None;
+            }
+            (Bug::HideHistory, request::BROKER_HEARTBEAT | request::CONTROLLER_ALTER_SYNC_STATE_SET) => {
+                // The Controller ignores a group of fields if one of them is malformed.
+                ["lives", "knownSyncStateSet", "confirmedEnd"]
+                    .iter()
+                    .for_each(|field| command.ext.set_text(field, "-"));
                 return None;
             }
             (Bug::NoLease, request::EXCHANGE_BROKER_HA_INFO) => {

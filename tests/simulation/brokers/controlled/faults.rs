@@ -106,7 +106,7 @@ impl Scenario {
     /// Returns this scenario with the faults and settings that expose the injected bug quickly.
     pub fn tuned_for_bug(self, bug: Option<Bug>) -> Scenario {
         let (faults, is_sync_flush) = match bug {
-            None => return self,
+            None | Some(Bug::HideHistory) => return self,
             Some(Bug::HideLogLoss) => (vec![Fault::Blackout], false),
             Some(Bug::NoLease | Bug::ShrinkWithoutController | Bug::SkipTruncation) => (vec![Fault::Isolate], false),
             Some(Bug::TreatDisconnectAsExit) => (vec![Fault::Disconnect], false),

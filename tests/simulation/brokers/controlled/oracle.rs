@@ -254,12 +254,11 @@ impl World {
         }
     }
 
-    /// Checks that no other broker has the id of this one. A copy has the id of its original until the Controller
-    /// notices, but must not get an assignment while it does.
+    /// Checks that no other broker has the id of this one. A copied or restored store may hold the id of another
+    /// broker, but must not get an assignment while it does.
     fn check_id(&mut self, broker: usize) {
         let (group, replica) = (self.brokers[broker].group, self.brokers[broker].running.as_ref().unwrap().replica());
-        let is_copy = self.oracle.twins.is_some_and(|[_, copy]| copy == broker);
-        let Some(id) = replica.id().filter(|_| !is_copy || replica.term().0 > 0) else { return };
+        let Some(id) = replica.id().filter(|_| replica.term().0 > 0) else { return };
         let owner = *self.oracle.brokers.entry((group, id)).or_insert(broker);
         if owner != broker {
             assert!(self.oracle.twins == Some([owner, broker]), "two replicas have the id {id}");

@@ -61,6 +61,12 @@ fn controlled_injected_bugs_are_caught() {
     }
 }
 
+/// Without restores, the Controllers need none of the fields that 0.1.0 brokers lack.
+#[test]
+fn brokers_that_report_no_history_keep_their_guarantees() {
+    (0..3).for_each(|seed| drop(run_seed(seed, Some(Bug::HideHistory)).unwrap()));
+}
+
 /// With this seed, the master loses power before it has flushed data that its slave already has.
 #[test]
 fn a_slave_exposes_no_message_that_its_master_may_still_lose() {

@@ -1,5 +1,7 @@
 //! Scripted runs in which stores or Controllers are restored or copied, or a replica is unreachable. The invariants of
 //! `oracle.rs` are checked throughout. Brokers are numbered from 0, and the last one is a spare that starts on request.
+//!
+//! `SIM_SEED=1` prints the trace.
 
 use mqcontainer::protocol::codes::response;
 
@@ -233,6 +235,29 @@ fn a_new_epoch_shuts_out_an_original_that_lost_its_id_while_it_was_cut_off_from_
     assert_eq!((world.master(), world.epoch()), (master, epoch + 1));
     world.assert_recovers();
     assert_eq!(world.id(original), 4);
+}
+
+/// Both logs begin with epoch 1 at offset 0, so their epochs do not show that they differ.
+#[test]
+fn a_restored_log_is_kept_apart_from_one_that_an_empty_replica_has_begun() {
+    for restored in [0, 1] {
+        let mut world = World::calm(Scenario::calm(&[2]));
+        let end = world.running_broker(restored).machine.store.written();
+        world.stop([0, 1]);
+        world.restore_controllers(vec![None]);
+        world.oracle = Default::default();
+        world.replace_store(1 - restored, Vec::new());
+        world.release(1 - restored);
+        world.send(10);
+        world.release(restored);
+        world.advance(LONG_MILLIS);
+        world.send(1);
+        assert_eq!((world.master(), world.epoch()), (1 - restored, 1));
+        world.stop([1 - restored]);
+        world.advance(LONG_MILLIS);
+        let running = world.running_broker(restored);
+        assert_eq!((running.replica().status().is_ready(), running.machine.store.written()), (false, end));
+    }
 }
 
 #[test]
