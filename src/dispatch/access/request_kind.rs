@@ -40,11 +40,19 @@ impl RequestKind {
             }
             (Port::Broker, HEART_BEAT | LITE_SUBSCRIPTION_CTL) => RequestKind::ClientRegistration,
             (Port::Broker, own::WATCH_TABLES | own::SYNC_USERS) => RequestKind::Poll,
+            (Port::Broker, EXCHANGE_BROKER_HA_INFO) if is_ping(command) => RequestKind::Routine,
             _ if lane == Some(Lane::Fetch) => RequestKind::Poll,
             _ if lane == Some(Lane::Send) || is_routine(command.code) => RequestKind::Routine,
             _ => RequestKind::Admin,
         }
     }
+}
+
+/// Returns whether an EXCHANGE_BROKER_HA_INFO request changes nothing. Replicas in Controller mode ping each other so.
+fn is_ping(command: &Command) -> bool {
+    ["masterHaAddress", "masterAddress", "masterFlushOffset", "masterEpoch"]
+        .iter()
+        .all(|field| command.ext.get(field).is_none())
 }
 
 fn is_request_reply_send(command: &Command) -> bool {
