@@ -169,3 +169,45 @@ impl RecordRights {
         false
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::auth::{AddressList, PolicyEntry, PolicyType, Resource, Secret};
+
+    fn entry() -> impl Strategy<Value = PolicyEntry> {
+        let pattern = "\\*|(Topic|Group|Cluster):(\\*|[ab\t]{1,2}\\*?)";
+        let action = prop::sample::select(Action::VALUES);
+        (pattern, action, prop::sample::select(PolicyType::VALUES), prop::sample::select(Effect::VALUES)).prop_map(
+            |(pattern, action, policy, effect)| PolicyEntry {
+                policy,
+                resource: pattern.parse().unwrap(),
+                actions: vec![action],
+                sources: AddressList::default(),
+                effect,
+            },
+        )
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+        #[test]
+        fn the_attached_rules_decide_like_the_policies(entries in prop::collection::vec(entry(), 0..24)) {
+            let secret = Secret::from("secret");
+            let user = User { name: "u".into(), secret, is_super: false, is_enabled: true, entries };
+            let source = IpAddr::from([10, 0, 0, 1]);
+            let mut command = Command { code: request::VIEW_MESSAGE_BY_ID, ..Command::default() };
+            let actions = RecordActions::for_request(&command).unwrap();
+            RecordRights::of_user(&user, actions, source).unwrap().attach_to(&mut command);
+            let rights = RecordRights::attached_to(&command).unwrap();
+            for (kind, actions) in actions.by_kind() {
+                for name in ["a", "b", "aa", "ab", "ba", "abb"] {
+                    let verdict = user.decide(&Resource { kind, name: Some(name.into()) }, actions, source);
+                    prop_assert_eq!(rights.allows(kind, name), verdict.is_allowed(), "{}:{}", kind, name);
+                }
+            }
+        }
+    }
+}

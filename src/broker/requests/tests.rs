@@ -4,7 +4,7 @@
 //!
 //! Response code 0 is SUCCESS.
 
-use crate::auth::{ACCESS_KEY_FIELD, Credentials, SIGNATURE_FIELD, require_topic_match};
+use crate::auth::{ACCESS_KEY_FIELD, Credentials, RECORD_RIGHTS_FIELD, SIGNATURE_FIELD, require_topic_match};
 use crate::broker::engine::action::Action;
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, expire_first_file, send};
 use crate::broker::testing::{TestBroker, command, send_fields};
@@ -188,4 +188,30 @@ fn only_the_group_that_popped_a_message_may_send_back_its_copy_after_the_origina
     });
     assert_eq!(accepted, [false, false, true]);
     assert_eq!(bodies(&broker, "%DLQ%g"), "b");
+}
+
+#[test]
+fn the_copy_of_a_pop_retry_can_be_sent_back_under_its_original_topic_after_a_restart() {
+    let mut broker = broker_with_topic("");
+    send(&mut broker, "t", "a", &[]);
+    for invisible_time in ["1000", "600000"] {
+        let fields = [("consumerGroup", "g"), ("topic", "t"), ("maxMsgNums", "1"), ("invisibleTime", invisible_time)];
+        assert_eq!(broker.call(POP_MESSAGE, &fields, "").code, 0);
+        advance_seconds(&mut broker, 3);
+    }
+    expire_first_file(&mut broker);
+    let checkpoint = broker.machine.core.pop.leases().unwrap().checkpoints().values().next().unwrap();
+    assert_eq!(&*checkpoint.key.queue.topic_group.topic, "%RETRY%g_t");
+    let offset = checkpoint.leases[0].physical_offset.to_string();
+
+    let mut broker = broker.crash_and_reopen();
+    broker.advance_millis(1_000);
+    let accepted = ["\t+T=other\t+G=g", "\t+T=t\t+G=g"].map(|rights| {
+        let fields = [("offset", &*offset), ("group", "g"), ("delayLevel", "-1"), ("originTopic", "t")];
+        let mut request = command(CONSUMER_SEND_MSG_BACK, &fields, "");
+        request.ext.set(RECORD_RIGHTS_FIELD, rights);
+        call_bound(&mut broker, request).code == 0
+    });
+    assert_eq!(accepted, [false, true]);
+    assert_eq!(bodies(&broker, "%DLQ%g"), "a");
 }

@@ -3,19 +3,23 @@
 //! The user "tenant" has all rights on `TOPIC`, on `GROUP`, on `NAMESAKE` and on their dead letters, and none on
 //! `FOREIGN_TOPIC`. A *route* is a way to the broker: directly, or through a Proxy in the same or in another container.
 
+use std::fs;
+
 use bytes::Bytes;
 use mqcontainer::protocol::codes::{request::*, response};
 use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 use mqcontainer::protocol::{message_id, properties, topic_name};
 use mqcontainer::proxy::api::Code;
 use serde_json::json;
 
 use super::proxy_cluster::{ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, Proxy, credentials};
+use super::setup::{AccessFixture, CONTAINER, User, password};
 use crate::container::proxy::client::dead_letter_request;
 use crate::container::proxy::{GROUP, TOPIC};
 use crate::support::light_queues::{self, command, with_fields};
-use crate::support::{TestClient, send_command, until};
+use crate::support::{TestClient, TestResult, send_command, until};
 
 /// The group that pops [`FOREIGN_TOPIC`].
 pub const FOREIGN_GROUP: &str = "payroll";
@@ -301,4 +305,27 @@ async fn a_deny_entry_also_holds_for_messages_that_wait_in_system_topics() {
     assert_eq!(bodies(&tenancy.as_tenant(broker, pull_delayed()).await), [TOPIC]);
     tenancy.allow(&format!("Topic:{}", topic_name::SCHEDULE)).await;
     assert_eq!(bodies(&tenancy.as_tenant(broker, pull_delayed()).await), [FOREIGN_TOPIC, TOPIC]);
+}
+
+#[tokio::test]
+async fn an_acl_v1_account_reaches_only_the_messages_of_its_topics() -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("plain_acl.yml");
+    let account = format!("accessKey: customer\n  secretKey: {}\n  defaultGroupPerm: SUB", password("customer"));
+    fs::write(&file, format!("accounts:\n- {account}\n  topicPerms:\n  - {TOPIC}=PUB|SUB\n"))?;
+    let settings = format!("aclEnable = true\nacl.file = {file:?}\nacl.directory = {:?}", dir.path().join("acl"));
+    let fixture = AccessFixture::start_in(dir, &settings, "").await?;
+    let tenant = User::new("customer", &fixture.broker);
+    for (topic, is_allowed) in [(FOREIGN_TOPIC, false), (TOPIC, true)] {
+        let offset = offset_of(&fixture.operator.call(send(topic, "plain", &[])).await?);
+        let begun = fixture.operator.call(send(topic, "half", &half(topic))).await?;
+        for request in [view(offset, TOPIC), send_back(offset, GROUP, "-1"), commit(&begun, topic)] {
+            let code = request.code;
+            assert_eq!(tenant.call(request).await.is_ok(), is_allowed, "request {code} for {topic}");
+        }
+    }
+    let admin = TestClient::new().signing_as(CONTAINER, &password(CONTAINER));
+    assert_eq!(admin.pull_all(&fixture.broker, OWN_DEAD_LETTERS, 1).await?, ["plain"]);
+    assert_eq!(admin.offset(&fixture.broker, GET_MAX_OFFSET, FOREIGN_TOPIC).await?, QueueOffset(1));
+    fixture.stop().await.map(drop)
 }
