@@ -7,7 +7,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use super::link::{Frame, FrameSink, LinkError, ReportSource, auto_switch, local}
 use super::progress::{FollowerIdentity, Session, SessionId};
 use super::rate::Rate;
 use super::sender::{LinkCloseReason, LinkOptions, LogState, Sender, Step};
+use super::slave_ids::{SlaveIdentity, SlaveIds};
 use crate::env::mailbox::{self, Receiver};
 use crate::env::{
     AcceptedConnection, Acceptor, ConnectionLimit, Env, HandshakeLimiter, Permit, PoolShare, Stream, TaskKind, WhenFull,
@@ -80,6 +81,7 @@ pub struct LeaderTask {
     pub request_address: SocketAddr,
     security: LinkSecurity,
     next_session_id: AtomicU64,
+    slave_ids: Mutex<SlaveIds>,
     connection_limit: Arc<ConnectionLimit>,
 }
 
@@ -122,6 +124,7 @@ impl LeaderTask {
             request_address,
             security,
             next_session_id,
+            slave_ids: Mutex::default(),
             connection_limit,
         })
     }
@@ -223,16 +226,18 @@ impl LeaderTask {
                     .log_rejection(remote, &LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis });
             }
         };
-        let (dialect, replica, term, first_report) = match follower_hello {
+        let (dialect, peer, first_report) = match follower_hello {
             // `TermMismatch` is also the close reason while this broker does not accept followers.
             FollowerHello::Java(_) if !self.log_state.borrow().accepts_followers => {
                 return self
                     .log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
             }
-            FollowerHello::Java(report) => (Dialect::Java, FollowerIdentity::Host(remote.ip()), None, Some(report)),
+            FollowerHello::Java(report) => {
+                let replica = FollowerIdentity::Host(remote.ip());
+                (Dialect::Java, SessionPeer { replica, remote: Some(remote), term: None, slave: None }, Some(report))
+            }
             FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
-                self.forward_hello_to_broker(hello, remote.ip()).await;
-                let welcome = match self.build_welcome(hello) {
+                let welcome = match self.respond_to_hello(hello, remote.ip()).await {
                     Ok(welcome) => welcome.encode(),
                     Err(reason) => return self.log_rejection(remote, &reason),
                 };
@@ -248,12 +253,14 @@ impl LeaderTask {
                 } else {
                     FollowerIdentity::Learner
                 };
-                (Dialect::Ours, identity_from_id(hello.broker), hello.term, None)
+                let slave = configured_slave(hello, remote.ip());
+                let replica = identity_from_id(hello.broker);
+                (Dialect::Ours, SessionPeer { replica, remote: Some(remote), term: hello.term, slave }, None)
             }
         };
         let reports = ReportSource::Tcp(tcp::ReportSource::new(reader, dialect));
         let frames = FrameSink::Tcp(tcp::FrameSink::new(writer, dialect));
-        self.run_session(dialect, (replica, Some(remote), term), first_report, reports, frames).await;
+        self.run_session(dialect, peer, first_report, reports, frames).await;
     }
 
     async fn serve_auto_switch(self: Arc<Self>, stream: Stream, idle_timeout: Duration) {
@@ -272,14 +279,14 @@ impl LeaderTask {
         // link, the dialect only selects that start offset; the wire format is AutoSwitchHA either way.
         let dialect = if from_last_file { Dialect::Java } else { Dialect::Ours };
         let frames = FrameSink::AutoSwitch(auto_switch::FrameSink::new(writer, &log));
-        self.run_session(dialect, (replica, Some(remote), log.term), None, ReportSource::AutoSwitch(reports), frames)
-            .await;
+        let peer = SessionPeer { replica, remote: Some(remote), term: log.term, slave: None };
+        self.run_session(dialect, peer, None, ReportSource::AutoSwitch(reports), frames).await;
     }
 
     async fn serve_local(self: Arc<Self>, connect_request: local::ConnectRequest) {
         let term = connect_request.hello.term;
-        self.forward_hello_to_broker(connect_request.hello, self.request_address.ip()).await;
-        let welcome = match self.build_welcome(connect_request.hello) {
+        let slave = configured_slave(connect_request.hello, self.request_address.ip());
+        let welcome = match self.respond_to_hello(connect_request.hello, self.request_address.ip()).await {
             Ok(welcome) => welcome,
             Err(reason) => {
                 tracing::debug!(broker = %self.broker_label, replica = %connect_request.hello.broker, %reason, "follower rejected");
@@ -294,12 +301,25 @@ impl LeaderTask {
         let replica = FollowerIdentity::Broker(connect_request.hello.broker);
         self.run_session(
             Dialect::Ours,
-            (replica, None, term),
+            SessionPeer { replica, remote: None, term, slave },
             None,
             ReportSource::Local(reports),
             FrameSink::Local(frames),
         )
         .await;
+    }
+
+    /// Returns the response to the hello of a follower on `host`, or the reason why it is refused.
+    async fn respond_to_hello(&self, hello: Hello, host: IpAddr) -> Result<Welcome, LinkCloseReason> {
+        if let Some(slave) = configured_slave(hello, host) {
+            self.slave_ids().check(slave)?;
+        }
+        self.forward_hello_to_broker(hello, host).await;
+        self.build_welcome(hello)
+    }
+
+    fn slave_ids(&self) -> MutexGuard<'_, SlaveIds> {
+        self.slave_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Passes a slave's hello to the broker in plain master-slave mode, where hellos carry no term. A starting master
@@ -342,12 +362,16 @@ impl LeaderTask {
     async fn run_session(
         self: Arc<Self>,
         dialect: Dialect,
-        (replica, remote, term): (FollowerIdentity, Option<SocketAddr>, Option<Term>),
+        peer: SessionPeer,
         first_report: Option<Report>,
         mut reports: ReportSource,
         mut frames: FrameSink,
     ) {
         let id = SessionId(self.next_session_id.fetch_add(1, Ordering::Relaxed));
+        let SessionPeer { replica, remote, term, slave } = peer;
+        if let Some(slave) = slave {
+            self.slave_ids().on_opened(id, slave, self.now());
+        }
         let mut options = self.options;
         if let FrameSink::AutoSwitch(_) = frames {
             options.batch_bytes = options.batch_bytes.min(auto_switch::BATCH_BYTES_MAX);
@@ -355,7 +379,7 @@ impl LeaderTask {
         let mut session = ActiveSession {
             leader: &self,
             id,
-            peer: (replica, remote, term),
+            peer,
             sender: Sender::new(options, dialect, term, self.now()),
             traffic: Arc::default(),
             is_announced_to_broker: false,
@@ -364,6 +388,7 @@ impl LeaderTask {
             Ok(never) => match never {},
             Err(reason) => reason,
         };
+        self.slave_ids().on_closed(id);
         let was_announced = session.is_announced_to_broker;
         let is_unexpected = match &reason {
             // A change of leader is normal.
@@ -405,12 +430,28 @@ impl LeaderTask {
     }
 }
 
+/// The follower at the other end of a session.
+#[derive(Clone, Copy)]
+struct SessionPeer {
+    replica: FollowerIdentity,
+    /// `None` if the follower runs in this process.
+    remote: Option<SocketAddr>,
+    /// The term of the link.
+    term: Option<Term>,
+    /// Set for a slave that states a configured id.
+    slave: Option<SlaveIdentity>,
+}
+
+/// Returns the identity of a slave on `host` whose id comes from its configuration, in which case it has no term.
+fn configured_slave(hello: Hello, host: IpAddr) -> Option<SlaveIdentity> {
+    hello.term.is_none().then(|| SlaveIdentity { id: hello.broker, address: SocketAddr::new(host, hello.port) })
+}
+
 /// A running replication session with one follower.
 struct ActiveSession<'a> {
     leader: &'a Arc<LeaderTask>,
     id: SessionId,
-    /// The follower's identity, its address (`None` if the follower runs in this process), and the term of the link.
-    peer: (FollowerIdentity, Option<SocketAddr>, Option<Term>),
+    peer: SessionPeer,
     sender: Sender,
     traffic: Arc<Traffic>,
     /// Whether `LinkEvent::FollowerSessionOpened` was sent, which happens on the follower's first report.
@@ -477,13 +518,16 @@ impl ActiveSession<'_> {
 
     async fn on_report(&mut self, report: Report, log: &LogState) -> Result<(), DisconnectReason> {
         let now = self.leader.now();
+        if self.peer.slave.is_some() {
+            self.leader.slave_ids().on_report(self.id, now)?;
+        }
         let end = self.sender.on_report(now, report, log)?;
         self.publish_next_offset();
         let event = if self.is_announced_to_broker {
             LinkEvent::FollowerAcked { session: self.id, end }
         } else {
             self.is_announced_to_broker = true;
-            let (replica, remote, term) = self.peer;
+            let SessionPeer { replica, remote, term, .. } = self.peer;
             tracing::info!(broker = %self.leader.broker_label, ?replica, remote = remote.map(tracing::field::display), from = %self.traffic.next_offset(), "slave started replicating");
             let session = Session { replica, remote, opened_at: now, start_offset: end, acknowledged: end, term };
             LinkEvent::FollowerSessionOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }

@@ -36,6 +36,7 @@ pub mod link;
 pub mod progress;
 pub mod rate;
 pub mod sender;
+mod slave_ids;
 
 use std::sync::Arc;
 

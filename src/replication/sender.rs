@@ -15,6 +15,7 @@
 //! Follows Java's `DefaultHAConnection`, but validates reports. A report closes the link if it exceeds what was sent,
 //! is lower than an earlier one, or lies beyond the end of the log.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::epochs::Epochs;
@@ -150,6 +151,14 @@ pub enum LinkCloseReason {
     LeaderLogShorter {
         /// The requested offset.
         at: PhysicalOffset,
+    },
+    /// Another running slave has the follower's id.
+    #[error("the slave at {first} already has brokerId {id}: give each slave its own brokerId, and restart this one")]
+    DuplicateId {
+        /// The id that both slaves have.
+        id: BrokerId,
+        /// The address of the slave that connected first.
+        first: SocketAddr,
     },
     /// The two logs have no common epoch.
     #[error(
