@@ -18,12 +18,13 @@ use std::collections::BTreeMap;
 use super::error::{Error, OpenError};
 use super::groups::Groups;
 use super::peer::{Payload, PeerMessage};
+use super::peer_process::PeerProcess;
 use super::snapshot::Snapshot;
 use super::status::AppendStats;
 use crate::config;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::protocol::raft::{LogEnd, MemberId, Membership, Message, Term};
+use crate::protocol::raft::{Gossip, LogEnd, MemberId, Membership, Message, Term};
 use crate::quorum::epoch_log::EpochLog;
 use crate::quorum::{Effect, LogExtent, Member, ReplicatedLog};
 use crate::raft::{Event, HardState, Options, Raft, SuspectedLogLoss};
@@ -66,6 +67,9 @@ pub(super) struct Log {
     /// The hard state and the entry position that the state file holds.
     saved: (HardState, LogEnd),
     followers: BTreeMap<MemberId, FollowerProgress>,
+    /// Distinguishes this process from another one with the same member id.
+    process: u64,
+    peer_processes: BTreeMap<MemberId, PeerProcess>,
     /// Index and append time of each uncommitted entry that this Controller appended.
     uncommitted: Vec<(PhysicalOffset, Moment)>,
     /// When this Controller last had contact with a leader or was the leader. Initially the start time, because this
@@ -115,6 +119,8 @@ impl Log {
             hard_state,
             being_saved: None,
             followers: BTreeMap::new(),
+            process: seed,
+            peer_processes: BTreeMap::new(),
             uncommitted: Vec::new(),
             last_leader_contact: now,
             peers_last_leader_contact: now,
@@ -191,7 +197,16 @@ impl Log {
     }
 
     pub(super) fn on_peer_message(&mut self, message: PeerMessage) -> Result<(), Error> {
-        let PeerMessage { from, saved_log_end, millis_since_leader_contact, payload } = message;
+        let PeerMessage { from, saved_log_end, millis_since_leader_contact, process, marks, payload } = message;
+        let is_vote_request = matches!(payload, Payload::Raft(Message::PreVote { .. } | Message::Vote { .. }));
+        let known_process = self.peer_processes.entry(from).or_insert(PeerProcess::new(process, self.now));
+        if !known_process.admit(self.now, process, is_vote_request) {
+            return Err(Error::Invalid(format!(
+                "two running Controllers have the id {from}, and this one is not at the address in \
+                 controllerDLegerPeers: stop it, or correct its controllerDLegerSelfId and empty its directory"
+            )));
+        }
+        self.handle_event(Event::Gossip { from, gossip: Gossip { marks, ..Gossip::default() } });
         self.peers_last_leader_contact =
             self.peers_last_leader_contact.max(self.now.plus(-millis_since_leader_contact));
         match payload {
@@ -293,7 +308,9 @@ impl Log {
     fn report_saved_entry(&mut self) {
         let LogEnd { epoch: term, end } = self.saved.1;
         if self.member().is_following_in(term) {
-            self.handle_event(Event::LeaderLinkEstablished { term, end });
+            // A restored Controller may hold an old entry of this term, so it has caught up only at the commit index.
+            let leader_end = end.max(self.member().raft().leader_committed());
+            self.handle_event(Event::LeaderLinkEstablished { term, end: leader_end });
             self.handle_event(Event::Matched { member: self.member().me(), term, end });
         }
     }
@@ -331,7 +348,7 @@ impl Log {
                     tracing::info!(%term, %leader, "this Controller is now a follower")
                 }
                 Effect::Fail { reason } => tracing::error!(reason, "this Controller cannot participate in its group"),
-                Effect::Follow { .. } | Effect::MembershipChanged { .. } => {}
+                Effect::Follow { .. } | Effect::Probe { .. } | Effect::MembershipChanged { .. } => {}
             }
         }
     }
@@ -343,7 +360,12 @@ impl Log {
 
     fn send(&mut self, to: MemberId, payload: Payload) {
         let (from, millis_since_leader_contact) = (self.member().me(), self.now.since(self.last_leader_contact));
-        self.outbox.push((to, PeerMessage { from, saved_log_end: self.saved.1, millis_since_leader_contact, payload }));
+        let marks = self.member().gossip().marks;
+        let saved_log_end = self.saved.1;
+        self.outbox.push((
+            to,
+            PeerMessage { from, saved_log_end, millis_since_leader_contact, process: self.process, marks, payload },
+        ));
     }
 
     /// Returns the index of the newest entry and the index up to which the log is durable. Raft needs both with every
@@ -352,7 +374,7 @@ impl Log {
         // A saved entry of another term may belong to a divergent history, so its index does not count as durable.
         let durable =
             if self.saved.1.epoch == self.newest_entry.position.epoch { self.saved.1.end } else { PhysicalOffset(0) };
-        LogExtent { end: self.end(), durable, has_disk_space: true }
+        LogExtent { end: self.end(), durable, fsynced: durable, has_disk_space: true }
     }
 }
 

@@ -307,8 +307,9 @@ impl<R> Machine<R> {
         match command.code {
             own::CONTROLLER_PEER => {
                 let message = PeerMessage::decode(command, &self.config)?;
-                self.peers.insert(message.from, ConnectionState::Open(connection));
+                let from = message.from;
                 self.log.on_peer_message(message)?;
+                self.peers.insert(from, ConnectionState::Open(connection));
             }
             request::BROKER_HEARTBEAT => {
                 let timeout = millis(self.config.heartbeat_timeout);

@@ -42,6 +42,7 @@ mod outbound;
 mod outdated_state;
 mod peer;
 mod peer_access;
+mod peer_process;
 mod requests;
 mod service;
 mod snapshot;

@@ -9,7 +9,12 @@ use crate::config;
 use crate::protocol::codes::own;
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::PeerHeader;
-use crate::protocol::raft::{LogEnd, MemberId, Message, Term};
+use crate::protocol::raft::{HighWaterMarks, LogEnd, MemberId, Message, Term};
+use crate::raft::{format_marks, parse_marks};
+
+/// Header fields besides those of `PeerHeader`. Release 0.1.0 neither sends nor reads them.
+const PROCESS_FIELD: &str = "process";
+const MARKS_FIELD: &str = "marks";
 
 #[derive(Debug)]
 pub(super) enum Payload {
@@ -27,6 +32,10 @@ pub(super) struct PeerMessage {
     pub(super) saved_log_end: LogEnd,
     /// Time since the sender last had contact with a leader or was the leader.
     pub(super) millis_since_leader_contact: i64,
+    /// A random number that the sender chose at its start, or 0 if it sent none.
+    pub(super) process: u64,
+    /// How far the sender knows the disk of each Controller to have advanced.
+    pub(super) marks: HighWaterMarks,
     pub(super) payload: Payload,
 }
 
@@ -47,6 +56,8 @@ impl PeerMessage {
             (self.from.0.into(), to.0.into(), self.saved_log_end.epoch.0, self.saved_log_end.end);
         PeerHeader { group, from, to, kind, term, index, leaderless_millis: self.millis_since_leader_contact }
             .encode(&mut command.ext);
+        command.ext.set(PROCESS_FIELD, self.process);
+        command.ext.set(MARKS_FIELD, format_marks(&self.marks));
         command
     }
 
@@ -73,6 +84,9 @@ impl PeerMessage {
             from: MemberId(peer.member),
             saved_log_end,
             millis_since_leader_contact: header.leaderless_millis.max(0),
+            process: command.ext.get(PROCESS_FIELD).and_then(|text| text.parse().ok()).unwrap_or(0),
+            marks: parse_marks(command.ext.get(MARKS_FIELD).unwrap_or_default())
+                .map_err(|_| Error::Invalid(format!("the header field {MARKS_FIELD} is invalid")))?,
             payload,
         })
     }

@@ -11,8 +11,8 @@ pub const COMMIT_LATENCY_BUCKETS_MILLIS: [u64; 13] = [1, 3, 5, 10, 30, 50, 100, 
 pub struct Status {
     /// The Controller's Raft role, term and leader.
     pub raft: RaftStatus,
-    /// Whether the Controller started without a state file and has not yet copied the leader's state. It may have lost
-    /// entries that it had acknowledged, so its vote counts only in a unanimous election until it has caught up.
+    /// Whether the Controller started without a state file or with a restored one, and has not yet copied the leader's
+    /// state. It may have lost entries that it had acknowledged, so its vote counts only in a unanimous election.
     pub is_catching_up: bool,
     /// The last write error, while the state file cannot be written.
     pub disk_error: Option<String>,

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! controllerStorePath/controller-n0/state      the state file (snapshot.rs)
+//!                                   inode      the inode number of this directory, which differs in a copy
 //!                                   imported   marks the Java log as already imported, and thus outdated
 //!                     dledger-n0/data/         a Java Controller's log, which is only read
 //! ```
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use super::error::OpenError;
 use super::java_log;
 use super::log::initial_hard_state;
+use super::snapshot::Snapshot;
 use crate::config;
 use crate::env::{Disk, LockGuard};
 use crate::protocol::raft::Term;
@@ -43,6 +45,7 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
         _ => dir_error(error),
     })?;
     let mut content = read(disk, &file).map_err(dir_error)?;
+    suspect_loss_if_copied(disk, &file, &mut content).map_err(dir_error)?;
     let own_member_id = config.id_of(config.me);
     let java_log_dir = config.store.join(format!("dledger-{own_member_id}/data"));
     let imported_marker = dir.join("imported");
@@ -61,6 +64,30 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
         disk.replace(&imported_marker, &[], None).map_err(dir_error)?;
     }
     Ok(LockedDir { lock: lock.into(), state_file_content: content })
+}
+
+/// Records suspected log loss in the state file if its directory is a copy, whose age is unknown. `content` is the
+/// content of `file`, and is updated along with it.
+fn suspect_loss_if_copied(disk: &dyn Disk, file: &Path, content: &mut Option<Vec<u8>>) -> io::Result<()> {
+    let dir = file.parent().unwrap_or(file);
+    let inode_file = dir.join("inode");
+    let inode = disk.inode(dir)?.to_string().into_bytes();
+    let recorded_inode = read(disk, &inode_file)?;
+    if recorded_inode.as_ref() == Some(&inode) {
+        return Ok(());
+    }
+    // A corrupt state file is reported when the log is opened.
+    if recorded_inode.is_some()
+        && let Some(Ok((mut hard_state, snapshot, _))) = content.as_deref().map(Snapshot::from_file)
+    {
+        tracing::warn!(dir = %dir.display(), "this directory was copied or restored, and may lack acknowledged changes; until the Controller has caught up, \
+             its vote counts only in a unanimous election");
+        hard_state.suspect_loss_of_any_data();
+        disk.replace(file, content.insert(snapshot.to_file(&hard_state)), None)?;
+    }
+    // A Controller starts even on a full disk, and the next start repeats this write.
+    let _write_result = disk.replace(&inode_file, &inode, None);
+    Ok(())
 }
 
 /// Reads a file. Returns `None` if it does not exist.

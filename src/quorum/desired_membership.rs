@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::config::Dledger;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Membership};
-use crate::raft::{Event, MemberChange, Progress, Raft};
+use crate::raft::{MemberChange, Progress, Raft};
 
 /// Returns the single change that turns the current voters into those of `dLegerPeers`, or `None` if they match.
 ///
@@ -41,13 +41,14 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
     added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
 }
 
-/// Returns a leadership transfer for a leader whose disk is full, or whose log has lost messages to corruption. Of the
-/// members that pass `is_ready_successor`, the one with the longest log is chosen. If there is none, the leader keeps
-/// its role, so that it can serve consumers.
-pub(super) fn transfer_from_unfit_leader(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
-    let candidates =
-        raft.progress().filter(|(member, progress)| is_ready_successor(raft, now, min_matched, (*member, *progress)));
-    candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::TransferLeadership { to })
+/// Returns the possible successors of a leader whose disk is full, or whose log has lost messages to corruption: the
+/// members that pass `is_ready_successor`, the longest log first. If there are none, the leader keeps its role, so that
+/// it can serve consumers.
+pub(super) fn successors_of_unfit_leader(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Vec<MemberId> {
+    let mut ready =
+        Vec::from_iter(raft.progress().filter(|candidate| is_ready_successor(raft, now, min_matched, *candidate)));
+    ready.sort_by_key(|(_, progress)| progress.matched);
+    ready.into_iter().rev().map(|(member, _)| member).collect()
 }
 
 /// Returns whether a member is responsive, has replicated the log at least up to `min_matched`, and has free disk
@@ -61,22 +62,22 @@ fn is_ready_successor(
     progress.matched >= min_matched && progress.has_disk_space && raft.check_transfer(now, member).is_ok()
 }
 
-/// Returns a leadership transfer to the first member that `preferredLeaderId` ranks above this leader and that passes
-/// `is_ready_successor`.
-pub(super) fn transfer_to_preferred(
+/// Returns the members that `preferredLeaderId` ranks above this leader and that pass `is_ready_successor`, the most
+/// preferred first.
+pub(super) fn preferred_successors(
     raft: &Raft,
     now: Moment,
     me: MemberId,
     config: &Dledger,
     min_matched: PhysicalOffset,
-) -> Option<Event> {
+) -> Vec<MemberId> {
     let more_preferred = config.preferred.iter().copied().map(MemberId).take_while(|member| *member != me);
     let is_ready = |candidate: &MemberId| {
         raft.progress().any(|(member, progress)| {
             member == *candidate && is_ready_successor(raft, now, min_matched, (member, progress))
         })
     };
-    more_preferred.into_iter().find(is_ready).map(|to| Event::TransferLeadership { to })
+    more_preferred.filter(is_ready).collect()
 }
 
 #[cfg(test)]
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
     use crate::config::Peer;
     use crate::protocol::raft::{LogEnd, Message, Term};
-    use crate::raft::{Action, HardState, Options, Role};
+    use crate::raft::{Action, Event, Gossip, HardState, Options, Role};
 
     fn config(members: &[u32], learners: &[u32]) -> Dledger {
         let peer = |member: &u32| Peer { member: *member, address: format!("127.0.0.1:{}", 10_000 + member) };
@@ -182,19 +183,38 @@ mod tests {
     #[test]
     fn a_full_disk_transfers_leadership_to_a_member_with_space() {
         let check = |followers: [(bool, bool); 2], expected: Option<u32>| {
-            let expected = expected.map(|to| Event::TransferLeadership { to: MemberId(to) });
+            let expected = Vec::from_iter(expected.map(MemberId));
             let raft = elected_leader(followers);
-            assert_eq!(transfer_from_unfit_leader(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
+            assert_eq!(successors_of_unfit_leader(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
             let config = Dledger { preferred: vec![1], ..config(&[0, 1, 2], &[]) };
-            let transfer_to_preferred =
-                transfer_to_preferred(&raft, Moment(10), MemberId(0), &config, PhysicalOffset(50));
+            let preferred = preferred_successors(&raft, Moment(10), MemberId(0), &config, PhysicalOffset(50));
             // Member 1 is the preferred leader, so it takes over exactly if it is caught up and has disk space.
-            assert_eq!(transfer_to_preferred.is_some(), followers[0] == (true, true), "{followers:?}");
+            assert_eq!(preferred == [MemberId(1)], followers[0] == (true, true), "{followers:?}");
         };
         // The arguments are (is caught up, has disk space) for members 1 and 2, and the expected successor.
         check([(true, false), (true, true)], Some(2));
         check([(true, true), (false, true)], Some(1));
         check([(true, false), (false, true)], None);
         check([(true, false), (true, false)], None);
+    }
+
+    #[test]
+    fn a_successor_is_reachable_only_while_every_reporting_voter_can_connect_to_it() {
+        let mut raft = elected_leader([(true, true); 2]);
+        let successor = MemberId(1);
+        let mut is_reachable_after = |now, event| {
+            raft.handle(Moment(now), event, LogEnd::default(), &mut Vec::new());
+            raft.is_reachable_by_voters(Moment(now), successor)
+        };
+        let report = |reached: &[MemberId]| Event::Gossip {
+            from: MemberId(2),
+            gossip: Gossip { reached: reached.iter().copied().collect(), ..Gossip::default() },
+        };
+        assert!(!is_reachable_after(10, Event::ProbeSuccessors { members: [successor].into() }));
+        // Member 2 has sent no gossip, like a member of release 0.1.0.
+        assert!(is_reachable_after(20, Event::Reached { member: successor }));
+        assert!(!is_reachable_after(30, report(&[])));
+        assert!(is_reachable_after(40, report(&[successor])));
+        assert!(!is_reachable_after(2_020, report(&[successor])), "the leader's own result is too old");
     }
 }

@@ -17,6 +17,8 @@ pub struct LogExtent {
     pub end: PhysicalOffset,
     /// End offset of the durable bytes. On a broker, durable means written (`ASYNC_FLUSH`) or fsynced (`SYNC_FLUSH`).
     pub durable: PhysicalOffset,
+    /// End offset of the bytes that survive a power failure.
+    pub fsynced: PhysicalOffset,
     /// Whether the disk has space for more messages.
     pub has_disk_space: bool,
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::config::Dledger;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::protocol::raft::{LogEnd, MemberId, Membership, Message, Term};
+use crate::protocol::raft::{Gossip, LogEnd, MemberId, Membership, Message, Term};
 use crate::raft::{self, Event, HardState, MemberChange, Raft, Role, SuspectedLogLoss};
 
 use super::desired_membership;
@@ -37,6 +37,11 @@ pub enum Effect {
         to: MemberId,
         /// The message.
         message: Message,
+    },
+    /// Try to connect to a member as a follower would, and report success as [`Event::Reached`].
+    Probe {
+        /// The member.
+        member: MemberId,
     },
     /// The log is committed below `end`.
     Commit {
@@ -105,7 +110,13 @@ pub struct RaftStatus {
     /// Whether the group can elect no leader until all voters are back, because some of the available voters may lack
     /// committed messages.
     pub needs_all_voters: bool,
+    /// Whether the group refuses this member because another running process has its id.
+    pub is_duplicate: bool,
 }
+
+/// What an operator must do about two processes with one member id.
+pub const DUPLICATE_REMEDY: &str = "stop one of the two processes; to add a member, start it with a new id and an empty \
+                                    directory";
 
 /// A member's progress in taking on the role that Raft last assigned to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,6 +169,10 @@ pub struct Member {
     /// Whether no leader can be elected until all voters are back (see [`RaftStatus`]). While it is set,
     /// `warn_if_all_voters_needed` does not repeat its warning.
     needs_all_voters: bool,
+    /// Whether another member has refused this one as a duplicate since it last had a leader.
+    is_duplicate: bool,
+    /// Whether a leadership transfer is waiting until the voters can connect to a successor.
+    is_probing: bool,
 }
 
 impl Member {
@@ -178,6 +193,8 @@ impl Member {
             reconcile_at: now,
             is_discarding_log: false,
             needs_all_voters: false,
+            is_duplicate: false,
+            is_probing: false,
         }
     }
 
@@ -224,8 +241,23 @@ impl Member {
         if let Event::DiskFailed { reason } = &event {
             tracing::info!(group = %self.group, member = %self.me, reason, "the member no longer participates in its group");
         }
+        if let Event::Refused { by } = &event
+            && self.raft.leader().is_none()
+            && !std::mem::replace(&mut self.is_duplicate, true)
+        {
+            tracing::error!(group = %self.group, member = %self.me, %by, "the group refuses this member, because another running process has its id; {DUPLICATE_REMEDY}");
+        }
+        let may_reveal_restore = matches!(event, Event::Gossip { .. }) && !self.raft.suspects_loss_of_any_data();
         let mut actions = Vec::new();
         self.raft.handle(self.now, event, log_end, &mut actions);
+        if may_reveal_restore && self.raft.suspects_loss_of_any_data() {
+            tracing::warn!(
+                group = %self.group, member = %self.me,
+                "this member's files are older than the group remembers, as after a restore; until it has caught up, \
+                 its vote counts only in a unanimous election"
+            );
+        }
+        self.is_duplicate &= self.raft.leader().is_none();
         self.warn_if_all_voters_needed();
         self.apply_actions(actions, effects);
     }
@@ -234,6 +266,7 @@ impl Member {
     /// `epochs_saved` is whether the list of epochs is on disk, including the epoch that `on_promoted` returned.
     pub(super) fn tick(&mut self, log_end: LogEnd, extent: LogExtent, epochs_saved: bool, effects: &mut Vec<Effect>) {
         let mut actions = Vec::new();
+        self.raft.update_marks(self.now, extent.fsynced);
         self.raft.tick(self.now, log_end, &mut actions);
         self.warn_if_all_voters_needed();
         let starts_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::DiscardPending)
@@ -260,6 +293,7 @@ impl Member {
             let effect = match action {
                 raft::Action::Save { hard_state } => Effect::Save { hard_state },
                 raft::Action::Send { to, message } => Effect::Send { to, message },
+                raft::Action::Probe { member } => Effect::Probe { member },
                 raft::Action::Commit { end } => Effect::Commit { end },
                 raft::Action::MembershipChanged { membership } => Effect::MembershipChanged { membership },
                 raft::Action::Lead { term } => {
@@ -323,9 +357,9 @@ impl Member {
         }
     }
 
-    /// Reports a change of the durable offset to Raft, if this member is the leader or suspects that it lost log data.
+    /// Reports a change of the durable offset to Raft, if this member is the leader or has yet to catch up.
     fn report_durable(&mut self, log_end: LogEnd, durable: PhysicalOffset, effects: &mut Vec<Effect>) {
-        if (self.is_leader() || self.raft.suspected_log_loss().is_some()) && self.reported_durable != durable {
+        if (self.is_leader() || !self.raft.has_caught_up()) && self.reported_durable != durable {
             self.reported_durable = durable;
             self.handle_event(log_end, Event::Durable { end: durable }, effects);
         }
@@ -353,17 +387,30 @@ impl Member {
         let learner_change = desired_membership::next_learner_change(self.raft.membership(), config)
             .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::ChangeMembership { change });
-        // Leadership is transferred only to a member that has replicated the log at least up to this offset.
-        let min_matched = PhysicalOffset(log_end.end.0 - TRANSFER_LAG_BYTES_MAX);
-        let learner_change_or_transfer = learner_change.or_else(|| match self.is_fit_to_lead {
-            true => desired_membership::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),
-            false => desired_membership::transfer_from_unfit_leader(&self.raft, self.now, min_matched),
-        });
-        if let Some(event) = learner_change_or_transfer {
+        if let Some(event) = learner_change.or_else(|| self.next_transfer(log_end, config, effects)) {
             let has_disk_space = self.is_fit_to_lead;
             tracing::info!(group = %self.group, member = %self.me, ?event, has_disk_space, "changing the leader or the learners because of the configuration or a full disk");
             self.handle_event(log_end, event, effects);
         }
+    }
+
+    /// Returns a transfer to the best successor that the voters can connect to. If there is none yet, has them probe.
+    fn next_transfer(&mut self, log_end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) -> Option<Event> {
+        // Leadership is transferred only to a member that has replicated the log at least up to this offset.
+        let min_matched = PhysicalOffset(log_end.end.0 - TRANSFER_LAG_BYTES_MAX);
+        let successors = match self.is_fit_to_lead {
+            true => desired_membership::preferred_successors(&self.raft, self.now, self.me, config, min_matched),
+            false => desired_membership::successors_of_unfit_leader(&self.raft, self.now, min_matched),
+        };
+        let reachable = successors.iter().copied().find(|member| self.raft.is_reachable_by_voters(self.now, *member));
+        let was_probing = std::mem::replace(&mut self.is_probing, reachable.is_none() && !successors.is_empty());
+        if self.is_probing {
+            if !was_probing {
+                tracing::info!(group = %self.group, member = %self.me, ?successors, "leadership will be transferred once all running voters can connect to a successor");
+            }
+            self.handle_event(log_end, Event::ProbeSuccessors { members: successors.into_iter().collect() }, effects);
+        }
+        reachable.map(|to| Event::TransferLeadership { to })
     }
 
     /// Returns the next membership change that brings the group's voters closer to the configured ones. Returns `None`
@@ -399,6 +446,12 @@ impl Member {
     #[must_use]
     pub fn group(&self) -> &Arc<str> {
         &self.group
+    }
+
+    /// Returns what must accompany each message that this member sends now.
+    #[must_use]
+    pub fn gossip(&self) -> Gossip {
+        self.raft.gossip(self.now)
     }
 
     /// Returns the Raft state.
@@ -460,6 +513,7 @@ impl Member {
             committed: self.raft.committed(),
             elections: self.elections_won,
             needs_all_voters: self.needs_all_voters,
+            is_duplicate: self.is_duplicate,
         }
     }
 }

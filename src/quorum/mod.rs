@@ -38,4 +38,4 @@ pub mod save_tracker;
 pub(crate) mod testing;
 
 pub use log::{LogExtent, ReplicatedLog};
-pub use member::{Effect, Member, RaftStatus};
+pub use member::{DUPLICATE_REMEDY, Effect, Member, RaftStatus};

@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 use super::election::VoteTally;
 use super::leader::{LeaderState, Progress};
 use super::log_loss::LogLossRecovery;
+use super::marks::KnownMarks;
+use super::reachability::Reachability;
 use super::rng::SplitMix64;
 use super::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Role, SuspectedLogLoss, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -79,6 +81,8 @@ pub struct Raft {
     pub(super) leader_committed: PhysicalOffset,
     /// Progress in recovering from a suspected loss of acknowledged log data (`log_loss.rs`).
     pub(super) recovery: LogLossRecovery,
+    pub(super) known_marks: KnownMarks,
+    pub(super) reachability: Reachability,
     pub(super) has_disk_failed: bool,
     /// Whether the disk has space for more log data. The member reports this to the leader, which uses it to choose the
     /// target of a leadership transfer.
@@ -87,7 +91,7 @@ pub struct Raft {
     reported_role: ReportedRole,
     reported_committed: PhysicalOffset,
     /// Messages that are sent once the hard state on which they depend is on disk.
-    awaiting_save: Vec<(MemberId, Message)>,
+    pub(super) awaiting_save: Vec<(MemberId, Message)>,
     /// Messages that are ready to send. `emit_actions` turns them into actions.
     outbox: Vec<(MemberId, Message)>,
     has_unreported_membership: bool,
@@ -124,6 +128,8 @@ impl Raft {
         Raft {
             options,
             me,
+            known_marks: KnownMarks::new(hard_state.marks.clone(), now),
+            reachability: Reachability::default(),
             saved_hard_state: hard_state.clone(),
             hard_state,
             saving: None,
@@ -155,6 +161,13 @@ impl Raft {
         self.adopt_log_term(now, log);
         match event {
             Event::Message { from, message } => self.on_message(now, from, message, log),
+            Event::Gossip { from, gossip } => {
+                self.on_marks(now, &gossip.marks, log);
+                self.on_probe_gossip(now, from, gossip);
+            }
+            Event::Refused { by: _ } => self.on_refused(now),
+            Event::ProbeSuccessors { members } => self.probe_successors(now, &members),
+            Event::Reached { member } => self.reachability.on_reached(now, member),
             Event::ProcessEnded { member } => self.on_process_ended(now, member),
             Event::Saved { hard_state } => self.on_saved(now, hard_state),
             Event::SaveFailed { reason: _ } => self.on_save_failed(now),
@@ -373,7 +386,7 @@ impl Raft {
     /// Sends a message that makes a promise, as soon as the current hard state is on disk. The message replaces a
     /// waiting one of the same kind to the same member.
     pub(super) fn send_after_save(&mut self, to: MemberId, message: Message) {
-        if self.hard_state == self.saved_hard_state {
+        if self.are_promises_saved() {
             return self.send(to, message);
         }
         let kind = std::mem::discriminant(&message);
@@ -383,13 +396,18 @@ impl Raft {
         }
     }
 
+    /// Returns whether the hard state is on disk, as far as a message may depend on it.
+    pub(super) fn are_promises_saved(&self) -> bool {
+        self.hard_state.has_same_promises(&self.saved_hard_state)
+    }
+
     fn on_saved(&mut self, now: Moment, hard_state: HardState) {
         if self.saving.as_ref() != Some(&hard_state) {
             return;
         }
         self.saving = None;
         let before = std::mem::replace(&mut self.saved_hard_state, hard_state);
-        if self.saved_hard_state == self.hard_state {
+        if self.are_promises_saved() {
             self.outbox.append(&mut self.awaiting_save);
         }
         if self.saved_hard_state.membership != before.membership {
@@ -426,6 +444,7 @@ impl Raft {
             actions.push(Action::Save { hard_state: self.hard_state.clone() });
         }
         actions.extend(self.outbox.drain(..).map(|(to, message)| Action::Send { to, message }));
+        self.reachability.emit_probes(actions);
         if self.committed > self.reported_committed {
             self.reported_committed = self.committed;
             actions.push(Action::Commit { end: self.committed });

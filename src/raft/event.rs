@@ -4,8 +4,11 @@
 //! one term. The lease is the period in which a leader knows that no other member can be elected. A replication link is
 //! the connection that carries log bytes from the leader to a follower.
 
-use super::{HardState, MemberId, Membership, Message, Term};
+use std::collections::BTreeSet;
+
+use super::{Gossip, HardState, MemberId, Membership, Message, Term};
 use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::raft::Content;
 
 /// Timing options of a group. All members should use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +58,30 @@ pub enum Event {
         from: MemberId,
         /// The message.
         message: Message,
+    },
+    /// What the sender of the next [`Event::Message`] attached to it ([`super::Raft::gossip`]). If this event is
+    /// dropped, that message must be dropped too.
+    Gossip {
+        /// The sender.
+        from: MemberId,
+        /// What the sender knows.
+        gossip: Gossip,
+    },
+    /// Another member drops this member's messages, because another running process has this member's id.
+    Refused {
+        /// The member that drops the messages.
+        by: MemberId,
+    },
+    /// On a leader: asks the voters to find out whether they can connect to these members. Repeat it until
+    /// [`super::Raft::is_reachable_by_voters`] holds for one of them.
+    ProbeSuccessors {
+        /// The possible successors.
+        members: BTreeSet<MemberId>,
+    },
+    /// The connection attempt of an [`Action::Probe`] has succeeded.
+    Reached {
+        /// The member that accepted the connection.
+        member: MemberId,
     },
     /// A member's process has certainly ended: its connection closed and a new one was refused, or the member ran in
     /// this container and has stopped. The event must be delivered in order with that member's messages, before any
@@ -161,6 +188,17 @@ pub enum Event {
     },
 }
 
+impl Event {
+    /// Returns the events for what `from` has sent, in the order in which they must be handled.
+    pub fn received(from: MemberId, content: Content) -> impl Iterator<Item = Event> {
+        let (gossip, event) = match content {
+            Content::Message { message, gossip } => (gossip, Event::Message { from, message }),
+            Content::Refusal => (None, Event::Refused { by: from }),
+        };
+        gossip.map(|gossip| Event::Gossip { from, gossip }).into_iter().chain([event])
+    }
+}
+
 /// A single-member change of the membership. Any majority before the change shares a voter with any majority after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberChange {
@@ -209,6 +247,11 @@ pub enum Action {
         to: MemberId,
         /// The message.
         message: Message,
+    },
+    /// Try to connect to a member as a follower would, and report success as [`Event::Reached`].
+    Probe {
+        /// The member, which is never this one.
+        member: MemberId,
     },
     /// Everything below `end` is committed and will be in the log of every later leader. The offset never decreases.
     Commit {

@@ -49,7 +49,7 @@ impl Raft {
     fn respond_to_heartbeat(&mut self, to: MemberId, sent: Moment) {
         let (term, membership, has_disk_space) =
             (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
-        if self.saved_hard_state.term == term && self.saved_hard_state != self.hard_state {
+        if self.saved_hard_state.term == term && !self.are_promises_saved() {
             // The term is on disk, but another change is still being saved. Respond at once with the saved membership,
             // or the leader could step down while it waits for this member's slow disk.
             //
@@ -91,7 +91,7 @@ impl Raft {
     /// Handles [`Message::TakeOver`], with which the leader asks this member to start an election at once. The leader
     /// has stopped writing for the rest of its term and has waited for this member to catch up.
     pub(super) fn on_take_over(&mut self, now: Moment, from: MemberId, term: Term, log: LogEnd) {
-        let is_saved = self.hard_state == self.saved_hard_state;
+        let is_saved = self.are_promises_saved();
         let is_from_leader =
             term == self.hard_state.term && self.leader == Some(from) && matches!(self.state, State::Follower);
         if is_from_leader && is_saved && self.is_voter() && self.hard_state.suspected_log_loss.is_none() {

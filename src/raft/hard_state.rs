@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{MEMBERS_MAX, MemberId, Membership, MembershipId, SuspectedLogLoss, Term};
+use super::{HighWaterMark, HighWaterMarks, MEMBERS_MAX, MemberId, Membership, MembershipId, SuspectedLogLoss, Term};
+use crate::protocol::ids::PhysicalOffset;
 
 /// Raft's persistent state, apart from the log. It must be on disk before any message that depends on it is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +17,9 @@ pub struct HardState {
     pub membership: Membership,
     /// Set while the member may have lost log data that it had acknowledged.
     pub suspected_log_loss: Option<SuspectedLogLoss>,
+    /// How far the disk of each member is known to have advanced (`marks.rs`). No message waits for a save of this
+    /// field.
+    pub marks: HighWaterMarks,
 }
 
 /// The file `raftState` cannot be read.
@@ -33,11 +37,12 @@ impl HardState {
     /// voters=n0;n1;n2
     /// learners=
     /// doubt=tail                   suspected log loss; omitted if there is none
+    /// marks=n0-3-4096;n1-2-4096    each member's count of starts and held offset; omitted if there are none
     /// crc=1234567890
     /// ```
     ///
     /// The value of `doubt` is `tail` if the end of the log may be lost, `anything` if the extent of the loss is
-    /// unknown, and `log` if the whole log will be discarded. Older releases ignore this line.
+    /// unknown, and `log` if the whole log will be discarded. Older releases ignore this line and `marks`.
     #[must_use]
     pub fn to_file(&self) -> String {
         let list = |members: &BTreeSet<MemberId>| members.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");
@@ -60,6 +65,9 @@ impl HardState {
             Some(SuspectedLogLoss::AnyData) => "doubt=anything\n",
             Some(SuspectedLogLoss::DiscardPending) => "doubt=log\n",
         });
+        if !self.marks.is_empty() {
+            let _write_result = writeln!(lines, "marks={}", format_marks(&self.marks));
+        }
         let crc = crc32fast::hash(lines.as_bytes());
         format!("{lines}crc={crc}\n")
     }
@@ -76,6 +84,7 @@ impl HardState {
         if stored_crc != crc32fast::hash(lines.as_bytes()) {
             return Err(error("the CRC does not match"));
         }
+        let marks = parse_marks(lines.lines().find_map(|line| line.strip_prefix("marks=")).unwrap_or_default())?;
         let mut lines = lines.lines();
         let mut next_value = |key: &'static str| {
             lines.next().and_then(|line| line.strip_prefix(key)?.strip_prefix('=')).ok_or(error("a line is missing"))
@@ -99,8 +108,44 @@ impl HardState {
             Ok(_) => Some(SuspectedLogLoss::AnyData),
             Err(_) => None,
         };
-        Ok(HardState { term, voted_for, membership: Membership { id, voters, learners }, suspected_log_loss })
+        Ok(HardState { term, voted_for, membership: Membership { id, voters, learners }, suspected_log_loss, marks })
     }
+
+    /// Returns whether both states agree in everything that a message may depend on.
+    pub(super) fn has_same_promises(&self, other: &HardState) -> bool {
+        let HardState { term, voted_for, membership, suspected_log_loss, marks: _ } = self;
+        (term, voted_for, membership, suspected_log_loss)
+            == (&other.term, &other.voted_for, &other.membership, &other.suspected_log_loss)
+    }
+
+    /// Records that any acknowledged data may be lost. A pending discard of the log already implies that.
+    pub fn suspect_loss_of_any_data(&mut self) {
+        if self.suspected_log_loss != Some(SuspectedLogLoss::DiscardPending) {
+            self.suspected_log_loss = Some(SuspectedLogLoss::AnyData);
+        }
+    }
+}
+
+/// Formats marks as a list of `member-starts-held`, such as `n0-3-4096;n1-2-4096`.
+#[must_use]
+pub fn format_marks(marks: &HighWaterMarks) -> String {
+    Vec::from_iter(marks.iter().map(|(member, mark)| format!("{member}-{}-{}", mark.starts, mark.held.0))).join(";")
+}
+
+/// Parses what [`format_marks`] returns.
+///
+/// # Errors
+/// Returns [`HardStateFileError`] if the text is not such a list.
+pub fn parse_marks(text: &str) -> Result<HighWaterMarks, HardStateFileError> {
+    let parse_mark = |text: &str| {
+        let (member, numbers) = text.split_once('-')?;
+        let (starts, held) = numbers.split_once('-')?;
+        let mark = HighWaterMark { starts: starts.parse().ok()?, held: PhysicalOffset(held.parse().ok()?) };
+        Some((parse_member(member).ok()?, mark))
+    };
+    // A removed member keeps its own mark besides those of the group.
+    let parts = text.split(';').filter(|part| !part.is_empty()).take(MEMBERS_MAX + 1);
+    parts.map(parse_mark).collect::<Option<_>>().ok_or(HardStateFileError("a mark is not member-starts-held"))
 }
 
 fn parse_term(text: &str) -> Result<Term, HardStateFileError> {
@@ -147,13 +192,24 @@ mod tests {
                 &format!("{text}{line}"),
             );
         }
+        hard_state.marks.insert(MemberId(12), HighWaterMark { starts: 3, held: PhysicalOffset(4_096) });
+        assert_round_trip(&hard_state, &format!("{text}marks=n12-3-4096\n"));
+        hard_state.suspect_loss_of_any_data();
+        assert_round_trip(&hard_state, &format!("{text}doubt=anything\nmarks=n12-3-4096\n"));
     }
 
     #[test]
     fn every_truncation_and_bit_flip_is_detected() {
         let membership = Membership::initial([MemberId(1)]);
         let suspected_log_loss = Some(SuspectedLogLoss::Tail);
-        let file = HardState { term: Term(7), voted_for: Some(MemberId(1)), membership, suspected_log_loss }.to_file();
+        let file = HardState {
+            term: Term(7),
+            voted_for: Some(MemberId(1)),
+            membership,
+            suspected_log_loss,
+            ..HardState::default()
+        }
+        .to_file();
         for end in 0..file.len() - 1 {
             assert!(HardState::from_file(&file[..end]).is_err(), "{end}");
         }

@@ -71,6 +71,7 @@ impl Raft {
         // The leader's log is now authoritative for the group, so any suspicion that it has lost data no longer
         // matters.
         self.hard_state.suspected_log_loss = None;
+        self.recovery.has_caught_up = true;
         self.state = State::Leader(LeaderState {
             elected_at: now,
             membership_effective_at: now,

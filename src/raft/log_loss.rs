@@ -1,7 +1,7 @@
 //! Handling of suspected log loss: how a member that may have lost acknowledged data votes until it has recovered.
 //!
 //! ```text
-//! power loss before fsync, corruption or an empty directory
+//! power loss before fsync, corruption, or an empty, copied or restored directory (marks.rs)
 //!   --> log loss suspected: the member's vote counts only if all voters agree
 //!         --> recovered, once it is elected or has all that the leader's log held when the replication link opened
 //! ```
@@ -36,8 +36,8 @@ const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 pub enum SuspectedLogLoss {
     /// The newest bytes may be lost, because power failed before they were fsynced.
     Tail,
-    /// Any data may be lost: the directory is new, emptied or corrupt, or the log was discarded. The member may also
-    /// have forgotten for whom it voted.
+    /// Any data may be lost: the directory is new, emptied, restored or corrupt, or the log was discarded. The member
+    /// may also have forgotten for whom it voted.
     AnyData,
     /// The whole log will be discarded at the next start, because the leader has already deleted the data that this
     /// member would have to replicate next.
@@ -57,6 +57,9 @@ pub(super) struct LogLossRecovery {
     catch_up_target: Option<(Term, PhysicalOffset)>,
     /// Durable offset of the local log.
     durable: PhysicalOffset,
+    /// Whether the member has caught up with a leader or been elected since its start. It is tracked even if no loss
+    /// is suspected, because the group may report one later.
+    pub(super) has_caught_up: bool,
 }
 
 impl LogLossRecovery {
@@ -66,6 +69,7 @@ impl LogLossRecovery {
             ignore_leaders_until,
             catch_up_target: None,
             durable: PhysicalOffset(0),
+            has_caught_up: false,
         }
     }
 }
@@ -75,6 +79,39 @@ impl Raft {
     #[must_use]
     pub fn suspected_log_loss(&self) -> Option<SuspectedLogLoss> {
         self.saved_hard_state.suspected_log_loss
+    }
+
+    /// Returns whether the member has caught up with a leader or been elected since its start. Until then, it needs
+    /// [`super::Event::Durable`].
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        self.recovery.has_caught_up
+    }
+
+    /// Returns whether the member may have lost any of its data, even if that is not saved yet.
+    #[must_use]
+    pub fn suspects_loss_of_any_data(&self) -> bool {
+        !matches!(self.hard_state.suspected_log_loss, None | Some(SuspectedLogLoss::Tail))
+    }
+
+    /// Starts to suspect log loss on a running member. Withdraws its trusted votes that have not been sent, and its
+    /// candidacy, in which it has counted its own vote as trusted.
+    pub(super) fn suspect_loss_of_any_data(&mut self, now: Moment) {
+        if !self.suspects_loss_of_any_data() {
+            self.hard_state.suspect_loss_of_any_data();
+            self.awaiting_save.clear();
+            self.become_follower(now, self.leader);
+        }
+    }
+
+    /// Handles [`super::Event::Refused`]. The other process may acknowledge data and vote in this member's name, so
+    /// this one can no longer vouch for either. That does not apply if the leader has accepted this process.
+    pub(super) fn on_refused(&mut self, now: Moment) {
+        if self.leader().is_none() {
+            self.recovery.has_caught_up = false;
+            self.recovery.catch_up_target = None;
+            self.suspect_loss_of_any_data(now);
+        }
     }
 
     /// Returns whether this member's vote counts towards a majority, rather than only in a unanimous election.
@@ -137,7 +174,7 @@ impl Raft {
     /// Clears the suspected log loss once the member durably holds everything that the leader had when the replication
     /// link opened.
     pub(super) fn clear_log_loss_if_caught_up(&mut self, log: LogEnd) {
-        if matches!(self.hard_state.suspected_log_loss, None | Some(SuspectedLogLoss::DiscardPending))
+        if self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending)
             || matches!(self.state, State::Leader(_))
             || self.leader.is_none()
         {
@@ -151,6 +188,7 @@ impl Raft {
             .is_some_and(|(term, catch_up_target)| term == self.hard_state.term && recovered_end >= catch_up_target)
         {
             self.hard_state.suspected_log_loss = None;
+            self.recovery.has_caught_up = true;
         }
     }
 

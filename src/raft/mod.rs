@@ -36,7 +36,7 @@
 //! | pre-vote; leader steps down without a quorum | `election.rs`; `lease.rs` | thesis 9.6; 6.2 |
 //! | transfer, TimeoutNow | [`Event::TransferLeadership`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |
-//! | stable storage | not assumed; a member may lose acknowledged data: `log_loss.rs` | 5.1 |
+//! | stable storage | not assumed; a member may lose acknowledged data: `log_loss.rs`, `marks.rs` | 5.1 |
 //! | single-server changes | [`Event::ChangeMembership`]: `membership_change.rs`, no log record | thesis 4.1 |
 //!
 //! The log has Java's format, so it cannot hold membership records. The membership is stored beside the log and
@@ -67,7 +67,9 @@ mod hard_state;
 mod leader;
 mod lease;
 mod log_loss;
+mod marks;
 mod membership_change;
+mod reachability;
 mod rng;
 mod transfer;
 
@@ -75,9 +77,12 @@ mod transfer;
 mod tests;
 
 pub use self::core::Raft;
-pub use crate::protocol::raft::{Envelope, LogEnd, MEMBERS_MAX, MemberId, Membership, MembershipId, Message, Term};
+pub use crate::protocol::raft::{
+    Envelope, Gossip, HighWaterMark, HighWaterMarks, LogEnd, MEMBERS_MAX, MemberId, Membership, MembershipId, Message,
+    Term,
+};
 pub use event::{Action, Event, MemberChange, Options, Role};
-pub use hard_state::{HardState, HardStateFileError};
+pub use hard_state::{HardState, HardStateFileError, format_marks, parse_marks};
 pub use leader::Progress;
 pub use log_loss::SuspectedLogLoss;
 pub use membership_change::ChangeRefused;

@@ -191,6 +191,11 @@ pub enum Action {
         /// The complete state to persist.
         hard_state: HardState,
     },
+    /// Tries to connect to another member of the DLedger group, and reports success to Raft.
+    ProbeMember {
+        /// The member.
+        member: MemberId,
+    },
     /// Sends a Raft message to another member of the DLedger group. Delivery is not guaranteed.
     SendRaftMessage {
         /// The recipient.

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use crate::env::mailbox::{Sender, TrySendError, oneshot};
 use crate::env::{Panicked, Tasks};
 use crate::protocol::ids::BrokerIdentity;
-use crate::protocol::raft::MemberId;
+use crate::protocol::raft::{Content, MemberId};
 use crate::raft;
 use crate::remoting::{Connection, Request, Service};
 use crate::replication::link::local::LocalLink;
@@ -143,10 +143,16 @@ impl Handle {
         }
     }
 
-    /// Delivers a Raft message from another DLedger member. If the queue is full, the message is dropped and Raft
-    /// resends it.
+    /// Delivers a Raft message without gossip, as a member of release 0.1.0 sends it.
     pub fn deliver_raft_message(&self, from: MemberId, message: raft::Message) {
-        let _send_result = self.raft_events.try_send(raft::Event::Message { from, message });
+        self.deliver_raft_content(from, Content::Message { message, gossip: None });
+    }
+
+    /// Delivers what another DLedger member has sent. If the queue is full, it is dropped and Raft resends it.
+    pub fn deliver_raft_content(&self, from: MemberId, content: Content) {
+        // A message is never delivered without its gossip.
+        let _send_result =
+            raft::Event::received(from, content).try_for_each(|event| self.raft_events.try_send(event).map_err(drop));
     }
 
     /// Reports that another member's process has definitely ended. The broker handles the report after any Raft

@@ -16,7 +16,7 @@ use crate::config::{Broker, Dledger, Role};
 use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId};
-use crate::protocol::raft::{Envelope, MemberId};
+use crate::protocol::raft::{MemberId, Parcel};
 use crate::protocol::topic_name;
 use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::raft::{self, HardState, Raft, SuspectedLogLoss};
@@ -46,7 +46,9 @@ use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::Replica;
 use crate::broker::ha::dledger::handler::metadata::replay_metadata;
-use crate::broker::ha::dledger::{BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_raft_state};
+use crate::broker::ha::dledger::{
+    BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_raft_state, suspect_loss_if_copied,
+};
 use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::ha::state_error::StateFileError;
 use crate::broker::ha::upstream::MasterAddresses;
@@ -138,7 +140,7 @@ pub struct PeerChannels {
     /// The NameServers to query for topic routes.
     pub name_servers: NameServers,
     /// The queue of outgoing Raft messages.
-    pub outgoing_raft_messages: mailbox::Sender<Envelope>,
+    pub outgoing_raft_messages: mailbox::Sender<Parcel>,
     /// In-process links to those members of the broker's DLedger group that run in this container.
     pub local_links: watch::Receiver<LocalLinks>,
     /// The broker's shared table of users and policies, and the credentials with which the broker replicates that
@@ -372,6 +374,7 @@ pub fn open(
     let boot_marker = BootMarker::inspect(&**disk, config);
     if config.dledger.is_some() {
         discard_log_if_pending(&**disk, &raft_state_file(config), config)?;
+        suspect_loss_if_copied(&**disk, &raft_state_file(config), config)?;
     }
     let options = store::Options {
         commit_offset_source,
@@ -493,10 +496,10 @@ fn new_dledger_member(
 
 /// Returns a master's known slaves, and those it must wait for before accepting writes.
 ///
-/// The master waits for all known slaves after an unclean shutdown, or if one of them may have been acting master,
-/// because the slaves may then have newer data. A master that must resync waits even if it knows no slaves, because it
-/// needs one from which to copy the log. The list comes from a file because the NameServers may have just restarted too
-/// and may not know the slaves yet.
+/// The master waits for all known slaves after an unclean shutdown, after its store was copied or restored, or if one
+/// of them may have been acting master, because the slaves may then have newer data. A master that must resync waits
+/// even if it knows no slaves, because it needs one from which to copy the log. The list comes from a file because the
+/// NameServers may have just restarted too and may not know the slaves yet.
 fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<SlavesFile>), StartError> {
     if initial_role(config).0 == Role::Slave {
         return Ok((SlavesFile::default(), None));
@@ -515,8 +518,9 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
         // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
-    let must_wait = slaves.needs_resync
-        || !slaves.ids.is_empty() && (always_starts_pre_online(config) || disk.exists(&store.abort()));
+    let may_be_behind =
+        always_starts_pre_online(config) || disk.exists(&store.abort()) || store::owner::is_copy(disk, store);
+    let must_wait = slaves.needs_resync || !slaves.ids.is_empty() && may_be_behind;
     let awaited = must_wait.then(|| slaves.clone());
     Ok((slaves, awaited))
 }

@@ -3,9 +3,9 @@
 //!
 //! A member is one broker of a DLedger group. An envelope is a Raft message with its group, sender and recipient. A
 //! stream is the connection between two containers (processes that host brokers). It begins with a greeting, which
-//! identifies the sending container. After that, `Frame::Roster` lists the members that the container hosts, and
-//! `Frame::Letters` carries a batch of envelopes. `TransportPlan` makes the routing and dialing decisions, and the
-//! actor carries them out.
+//! identifies the sending container. After that, a roster lists the members that the container hosts, and batches of
+//! envelopes follow, which the actor handles as `Parcel`s. `TransportPlan` makes the routing and dialing decisions, and
+//! the actor carries them out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +15,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::plan::{Action, ContainerId, DialError, NextHop, StreamId, TransportPlan};
-use super::stream::{self, StreamTask};
+use super::stream::{self, RemoteGreeting, StreamTask};
 use super::{Counters, GroupMemberKey, MemberSink};
 use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::sleep_or_pending;
 use crate::env::{Env, Stream, TaskKind};
-use crate::protocol::raft::{Envelope, Frame, Greeting, Roster};
+use crate::protocol::raft::{Content, Greeting, MemberId, Parcel, Roster};
+use crate::quorum::DUPLICATE_REMEDY;
 use crate::replication::link::security::LinkSecurity;
 
 /// Maximum number of envelopes queued for one stream; further ones are dropped.
@@ -36,10 +37,11 @@ pub(super) enum Event {
     PeersChanged { group_member: GroupMemberKey, peers: Vec<Peer> },
     MemberStopped { group_member: GroupMemberKey },
     // In `Accepted` the other container opened the stream, and in `Dialed` this container did.
-    Accepted { container: ContainerId, stream: Stream },
-    Dialed { address: String, container: ContainerId, stream: Stream },
+    Accepted { remote: RemoteGreeting, stream: Stream },
+    Dialed { address: String, remote: RemoteGreeting, stream: Stream },
     DialFailed { address: String, failure: DialError },
-    Frame { stream: StreamId, frame: Frame },
+    Roster { stream: StreamId, roster: Roster },
+    Parcels { stream: StreamId, parcels: Vec<Parcel> },
     Closed { stream: StreamId },
 }
 
@@ -50,11 +52,11 @@ pub(super) struct TransportActor {
     /// The members in this process, each with the sink that receives its messages.
     members: BTreeMap<GroupMemberKey, Arc<dyn MemberSink>>,
     /// The queue of outgoing envelopes of each open stream.
-    streams: BTreeMap<StreamId, Sender<Envelope>>,
+    streams: BTreeMap<StreamId, Sender<Parcel>>,
     /// Publishes the list of this container's members to the tasks of the streams.
     roster: watch::Sender<Arc<Roster>>,
     /// The envelopes that the members in this process send.
-    envelopes: Receiver<Envelope>,
+    envelopes: Receiver<Parcel>,
     event_receiver: Receiver<Event>,
     events: Sender<Event>,
     counters: Arc<Counters>,
@@ -66,7 +68,7 @@ impl TransportActor {
     pub(super) fn start(
         env: &Env,
         security: &LinkSecurity,
-        (envelopes, event_receiver): (Receiver<Envelope>, Receiver<Event>),
+        (envelopes, event_receiver): (Receiver<Parcel>, Receiver<Event>),
         events: Sender<Event>,
         counters: Arc<Counters>,
     ) {
@@ -135,21 +137,19 @@ impl TransportActor {
                 self.plan.remove_member(&group_member, now, &mut actions);
                 self.publish_roster();
             }
-            Event::Accepted { container, stream } => {
-                let stream_id = self.plan.on_stream_opened(container, None, now, &mut actions);
-                self.start_stream_task(stream_id, stream, Some(Greeting { container: self.container_id.0 }));
+            Event::Accepted { remote, stream } => {
+                let stream_id = self.plan.on_stream_opened(remote.container, None, now, &mut actions);
+                self.start_stream_task(stream_id, stream, remote, Some(Greeting { container: self.container_id.0 }));
             }
-            Event::Dialed { address, container, stream } => {
-                let stream_id = self.plan.on_stream_opened(container, Some(&address), now, &mut actions);
-                self.start_stream_task(stream_id, stream, None);
+            Event::Dialed { address, remote, stream } => {
+                let stream_id = self.plan.on_stream_opened(remote.container, Some(&address), now, &mut actions);
+                self.start_stream_task(stream_id, stream, remote, None);
             }
             Event::DialFailed { address, failure } => self.plan.on_dial_failed(&address, failure, now, &mut actions),
-            Event::Frame { stream, frame: Frame::Roster(roster) } => {
-                self.plan.apply_roster(stream, roster, now, &mut actions)
-            }
-            Event::Frame { stream, frame: Frame::Letters(envelopes) } => {
-                for envelope in envelopes {
-                    self.deliver_incoming(stream, envelope);
+            Event::Roster { stream, roster } => self.plan.apply_roster(stream, roster, now, &mut actions),
+            Event::Parcels { stream, parcels } => {
+                for parcel in parcels {
+                    self.deliver_incoming(stream, parcel, now);
                 }
             }
             Event::Closed { stream } => {
@@ -161,15 +161,15 @@ impl TransportActor {
     }
 
     /// Routes an envelope sent by a member of this process.
-    fn route_outgoing(&self, envelope: Envelope) {
-        let Envelope { group, from, to, message } = &envelope;
+    fn route_outgoing(&self, envelope: Parcel) {
+        let Parcel { group, from, to, content } = &envelope;
         let member_of_group = |member| GroupMemberKey { group: Arc::clone(group), member };
         let (sender, recipient) = (member_of_group(*from), member_of_group(*to));
         let next_hop = if self.members.contains_key(&sender) { self.plan.next_hop(&recipient) } else { NextHop::None };
         let counter = match next_hop {
             NextHop::Local if self.plan.has_peer(&recipient, *from) => {
                 if let Some(member) = self.members.get(&recipient) {
-                    member.deliver(*from, message.clone());
+                    member.deliver(*from, content.clone());
                 }
                 &self.counters.delivered
             }
@@ -183,16 +183,34 @@ impl TransportActor {
     }
 
     /// Delivers an envelope received from another container.
-    fn deliver_incoming(&self, stream: StreamId, Envelope { group, from, to, message }: Envelope) {
+    fn deliver_incoming(&mut self, stream: StreamId, Parcel { group, from, to, content }: Parcel, now: Duration) {
         let (sender, recipient) =
             (GroupMemberKey { group: Arc::clone(&group), member: from }, GroupMemberKey { group, member: to });
         let is_from_known_peer = self.plan.is_stream_of(stream, &sender) && self.plan.has_peer(&recipient, from);
         match self.members.get(&recipient).filter(|_| is_from_known_peer) {
             Some(member) => {
-                member.deliver(from, message);
+                member.deliver(from, content);
                 Counters::add(&self.counters.delivered, 1);
             }
-            None => Counters::add(&self.counters.dropped, 1),
+            None => {
+                Counters::add(&self.counters.dropped, 1);
+                if content != Content::Refusal {
+                    self.refuse_if_duplicate(stream, sender, to, now);
+                }
+            }
+        }
+    }
+
+    /// Tells `sender`, whose envelope for `recipient` was dropped, if the reason is that another process has its id.
+    fn refuse_if_duplicate(&mut self, stream: StreamId, sender: GroupMemberKey, recipient: MemberId, now: Duration) {
+        let Some(refusal_count) = self.plan.refuse_duplicate(stream, &sender, now) else { return };
+        if refusal_count == 1 {
+            tracing::error!(group = %sender.group, member = %sender.member, "two running processes have the id of this member, and the later one is refused; {DUPLICATE_REMEDY}");
+        }
+        if let Some(queue) = self.streams.get(&stream) {
+            let refusal = Parcel { group: sender.group, from: recipient, to: sender.member, content: Content::Refusal };
+            // The sender's next envelope is refused again.
+            let _send_result = queue.try_send(refusal);
         }
     }
 
@@ -221,7 +239,7 @@ impl TransportActor {
                 dialed = stream::dial(&address, container_id, &security) => dialed,
             };
             let event = match dialed {
-                Ok((container, stream)) => Event::Dialed { address, container, stream },
+                Ok((remote, stream)) => Event::Dialed { address, remote, stream },
                 Err(failure) => Event::DialFailed { address, failure },
             };
             // An error means that the process is ending.
@@ -232,12 +250,25 @@ impl TransportActor {
 
     /// Starts the task of a connection that `TransportPlan` accepted. If `id` is `None`, `TransportPlan` refused the
     /// connection, and it is closed. `greeting` is sent first on a connection that the other side dialed.
-    fn start_stream_task(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
+    fn start_stream_task(
+        &mut self,
+        id: Option<StreamId>,
+        stream: Stream,
+        remote: RemoteGreeting,
+        greeting: Option<Greeting>,
+    ) {
         let Some(id) = id else { return };
         let (queue, envelopes) = mailbox::bounded(QUEUED_ENVELOPES_MAX);
         self.streams.insert(id, queue);
         let roster = self.roster.subscribe();
-        let stream_task = StreamTask { id, greeting, envelopes, roster, events: self.events.clone() };
+        let stream_task = StreamTask {
+            id,
+            greeting,
+            envelopes,
+            accepts_parcels: remote.accepts_parcels,
+            roster,
+            events: self.events.clone(),
+        };
         let tasks = self.env.tasks.clone();
         let task = async move {
             tokio::select! {

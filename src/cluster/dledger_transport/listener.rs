@@ -13,10 +13,10 @@ use tokio::net::TcpListener;
 
 use super::HandoffSender;
 use super::actor::Event;
-use super::plan::ContainerId;
+use super::stream::RemoteGreeting;
 use crate::env::mailbox::Sender;
 use crate::env::{AcceptedConnection, HandshakeLimiter, Stream, TaskKind, Tasks};
-use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting};
+use crate::protocol::raft::{GREETING, GREETING_BYTES};
 use crate::replication::link::security::{LinkKind, LinkSecurity};
 
 /// Time limit for a new connection to send its first bytes. It must exceed 5 s, because a Java slave waits that long
@@ -77,12 +77,12 @@ impl MemberListener {
         }
     }
 
-    /// Passes a container stream (`container` is `Some`) to the transport, and a replication connection to the broker.
-    async fn forward(&self, (stream, container): (Stream, Option<ContainerId>)) {
-        match container {
-            Some(container) => {
+    /// Passes a container stream (`remote` is `Some`) to the transport, and a replication connection to the broker.
+    async fn forward(&self, (stream, remote): (Stream, Option<RemoteGreeting>)) {
+        match remote {
+            Some(remote) => {
                 // An error means that the process is ending.
-                let _send_result = self.events.send(Event::Accepted { container, stream }).await;
+                let _send_result = self.events.send(Event::Accepted { remote, stream }).await;
             }
             None => {
                 if let Err(send_error) = self.handoff.try_send(stream) {
@@ -95,9 +95,9 @@ impl MemberListener {
 }
 
 /// Identifies a connection's kind and checks that the peer may open it. For a container stream, consumes the greeting
-/// and returns the container's id too. For a replication connection, leaves all bytes of the replication protocol
+/// and returns it too. For a replication connection, leaves all bytes of the replication protocol
 /// unread.
-async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream, Option<ContainerId>)> {
+async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream, Option<RemoteGreeting>)> {
     let mut connection = security.accept(stream).await?;
     let mut first_bytes = [0; 4];
     loop {
@@ -114,6 +114,7 @@ async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream
     let mut stream = security.admit(connection, LinkKind::Raft).await?;
     let mut greeting = [0; GREETING_BYTES];
     stream.read_exact(&mut greeting).await?;
-    let greeting = Greeting::decode(&greeting).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok((stream, Some(ContainerId(greeting.container))))
+    let greeting =
+        RemoteGreeting::decode(&greeting).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok((stream, Some(greeting)))
 }

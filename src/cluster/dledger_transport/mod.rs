@@ -1,6 +1,7 @@
 //! Message transport between members (brokers) of DLedger groups. Delivery is direct within a container. Between two
 //! containers, one connection, called a stream, carries all groups. An envelope is a Raft message with its group,
-//! sender and recipient. The actor is the transport's own task, and `plan.rs` holds its decision logic.
+//! sender and recipient. It travels as a `Parcel`, which adds gossip, except to release 0.1.0.
+//! The actor is the transport's own task, and `plan.rs` holds its decision logic.
 //!
 //! ```text
 //!  broker --Envelope--\                                     /--> broker of this process (deliver, on_peer_stopped)
@@ -20,6 +21,8 @@
 //! - A member has certainly stopped when its container's roster no longer lists it, when it appears in another process,
 //!   or when its stream was closed and its port refuses connections. Only then are its peers notified
 //!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.
+//! - If two connected containers list the same member, the one that listed it first keeps it for as long as it is
+//!   connected. The other's envelopes are dropped, and it is told why once the first has proved to be alive.
 //! - Envelopes are dropped when a queue is full or no route is known. This is safe because Raft retransmits.
 //!
 //! Invariants: one task makes all decisions, which preserves order. An envelope is accepted only from a container whose
@@ -44,7 +47,7 @@ use tokio::sync::watch;
 use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Env, Stream, TaskKind, Tasks};
-use crate::protocol::raft::{Envelope, MemberId, Message};
+use crate::protocol::raft::{Content, MemberId, Parcel};
 use crate::replication::link::local::LocalLink;
 use crate::replication::link::security::LinkSecurity;
 
@@ -73,8 +76,8 @@ pub(crate) fn handoff_channel() -> (HandoffSender, Receiver<Stream>) {
 /// The receiving side of a member in this process. Neither method blocks; input is dropped if the member's queue is
 /// full.
 pub(crate) trait MemberSink: Send + Sync {
-    /// Delivers a message from another member.
-    fn deliver(&self, from: MemberId, message: Message);
+    /// Delivers what another member has sent.
+    fn deliver(&self, from: MemberId, content: Content);
 
     /// Reports that another member has certainly stopped. All its messages were delivered before this call.
     fn on_peer_stopped(&self, member: MemberId);
@@ -108,7 +111,7 @@ type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 /// Handle to the transport of one container; clones share the same transport.
 #[derive(Clone)]
 pub(crate) struct DledgerTransport {
-    envelope_sender: Sender<Envelope>,
+    envelope_sender: Sender<Parcel>,
     events: Sender<Event>,
     local_links: Arc<watch::Sender<LocalLinks>>,
     counters: Arc<Counters>,
@@ -141,7 +144,7 @@ impl DledgerTransport {
     }
 
     /// Returns the sender for brokers' outgoing envelopes.
-    pub(crate) fn envelope_sender(&self) -> Sender<Envelope> {
+    pub(crate) fn envelope_sender(&self) -> Sender<Parcel> {
         self.envelope_sender.clone()
     }
 

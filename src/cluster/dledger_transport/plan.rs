@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::GroupMemberKey;
+use super::stream::IDLE_TIMEOUT;
 use crate::config::Peer;
 use crate::protocol::raft::{Incarnation, MemberId, Roster};
 
@@ -21,6 +22,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of streams of one container. This is ample, because a group has only a few members, and streams to
 /// containers that share no group with this one are closed.
 pub(super) const STREAMS_MAX: usize = 256;
+
+/// Two containers that list the same member for this long are both alive, because the stream of a process that has
+/// vanished is closed sooner.
+const DUPLICATE_PROVEN_AFTER: Duration = IDLE_TIMEOUT.saturating_add(Duration::from_secs(1));
 
 /// Identifies a stream; ids increase in the order of opening.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +84,17 @@ struct RemoteContainer {
     has_roster: bool,
     /// The latest roster. It is kept when the stream closes, because the container may still be running.
     roster: Roster,
+    /// The members that are left out of `roster` because another connected container listed them first.
+    claims: BTreeMap<GroupMemberKey, Claim>,
+}
+
+/// A container's claim to a member that another container has.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    incarnation: Incarnation,
+    since: Duration,
+    /// How often the container has been told that the member is a duplicate.
+    refusal_count: u64,
 }
 
 /// Dial state for the address of a peer that has no route.
@@ -170,13 +186,15 @@ impl TransportPlan {
         self.last_stream_id += 1;
         let stream = StreamId(self.last_stream_id);
         let roster = self.containers.remove(&container).map(|known| known.roster).unwrap_or_default();
-        self.containers
-            .insert(container, RemoteContainer { stream: Some(stream), is_outbound, has_roster: false, roster });
+        self.containers.insert(
+            container,
+            RemoteContainer { stream: Some(stream), is_outbound, has_roster: false, roster, claims: BTreeMap::new() },
+        );
         Some(stream)
     }
 
     /// Records a failed dial. If the connection was refused, each member at that address counts as stopped, unless it
-    /// is still reachable over a stream.
+    /// is still reachable over a stream. After any failure, a container that claims such a member gets it.
     pub(super) fn on_dial_failed(
         &mut self,
         address: &str,
@@ -185,9 +203,6 @@ impl TransportPlan {
         actions: &mut Vec<Action>,
     ) {
         self.back_off(address, now);
-        if failure != DialError::Refused {
-            return;
-        }
         let peer_at_address = |(group_member, local_member): (&GroupMemberKey, &LocalMember)| {
             let peer = local_member.peers.iter().find(|peer| peer.address == address)?;
             Some(GroupMemberKey { group: group_member.group.clone(), member: MemberId(peer.member) })
@@ -196,22 +211,75 @@ impl TransportPlan {
         let members: Vec<GroupMemberKey> =
             self.local_members.iter().filter_map(peer_at_address).filter(has_no_stream).collect();
         for group_member in members {
-            self.remove_from_rosters(&group_member, None, actions);
+            if failure == DialError::Refused {
+                self.remove_from_rosters(&group_member, None, actions);
+            }
+            self.grant_claim(&group_member, actions);
         }
+        self.update_dial_targets(now);
+    }
+
+    /// Gives a member that has no route to a container that claims it, if there is one.
+    fn grant_claim(&mut self, group_member: &GroupMemberKey, actions: &mut Vec<Action>) {
+        let mut containers = self.containers.iter_mut();
+        let claimed =
+            containers.find_map(|(id, container)| Some((*id, container.claims.remove(group_member)?, container)));
+        let Some((id, claim, container)) = claimed else { return };
+        container.roster.0.insert((group_member.group.clone(), group_member.member), claim.incarnation);
+        self.remove_from_rosters(group_member, Some(id), actions);
+    }
+
+    /// Removes from `roster`, which has arrived from container `id`, the members that another connected container
+    /// has. Returns the claims to them.
+    fn extract_claims(&self, id: ContainerId, roster: &mut Roster, now: Duration) -> BTreeMap<GroupMemberKey, Claim> {
+        let mut claims = BTreeMap::new();
+        let Some(container) = self.containers.get(&id) else { return claims };
+        roster.0.retain(|(group, member), incarnation| {
+            let group_member = GroupMemberKey { group: group.clone(), member: *member };
+            let is_taken = self.stream_of(&group_member).is_some_and(|stream| Some(stream) != container.stream);
+            if is_taken {
+                let new_claim = Claim { incarnation: *incarnation, since: now, refusal_count: 0 };
+                let earlier_claim =
+                    container.claims.get(&group_member).filter(|claim| claim.incarnation == *incarnation);
+                claims.insert(group_member, earlier_claim.copied().unwrap_or(new_claim));
+            }
+            !is_taken
+        });
+        claims
+    }
+
+    /// Decides whether `sender` in the container behind `stream` is a second running process with that id. If so,
+    /// returns how often it has been refused, including this time.
+    pub(super) fn refuse_duplicate(&mut self, stream: StreamId, sender: &GroupMemberKey, now: Duration) -> Option<u64> {
+        self.stream_of(sender)?;
+        let id = self.container_of(stream)?;
+        let claim = self.containers.get_mut(&id)?.claims.get_mut(sender)?;
+        (now >= claim.since + DUPLICATE_PROVEN_AFTER).then(|| {
+            claim.refusal_count += 1;
+            claim.refusal_count
+        })
     }
 
     /// Applies a roster received on a stream.
-    pub(super) fn apply_roster(&mut self, stream: StreamId, roster: Roster, now: Duration, actions: &mut Vec<Action>) {
+    pub(super) fn apply_roster(
+        &mut self,
+        stream: StreamId,
+        mut roster: Roster,
+        now: Duration,
+        actions: &mut Vec<Action>,
+    ) {
         let Some(id) = self.container_of(stream) else { return };
+        let claims = self.extract_claims(id, &mut roster, now);
         let Some(container) = self.containers.get_mut(&id) else { return };
         container.has_roster = true;
+        container.claims = claims;
         let previous_roster = std::mem::replace(&mut container.roster, roster.clone());
         for ((group, member), incarnation) in &previous_roster.0 {
             if roster.0.get(&(group.clone(), *member)) != Some(incarnation) {
                 self.notify_stopped(&GroupMemberKey { group: group.clone(), member: *member }, actions);
             }
         }
-        // A member listed by two containers has left the one that listed it earlier.
+        // A member has left a disconnected container that listed it earlier.
         for (group, member) in roster.0.keys() {
             self.remove_from_rosters(&GroupMemberKey { group: group.clone(), member: *member }, Some(id), actions);
         }
@@ -224,6 +292,7 @@ impl TransportPlan {
         let Some(id) = self.container_of(stream) else { return };
         if let Some(container) = self.containers.get_mut(&id) {
             container.stream = None;
+            container.claims.clear();
         }
         for target in self.dial_targets.values_mut() {
             target.next_dial_at = now;
@@ -279,7 +348,7 @@ impl TransportPlan {
         self.containers.iter().find(|(_, container)| container.stream == Some(stream)).map(|(id, _)| *id)
     }
 
-    /// Returns the stream to the container that most recently listed the member.
+    /// Returns the stream to the container that has the member.
     fn stream_of(&self, group_member: &GroupMemberKey) -> Option<StreamId> {
         let key = (group_member.group.clone(), group_member.member);
         self.containers
@@ -358,7 +427,9 @@ impl TransportPlan {
             })
         };
         self.containers.retain(|_, container| {
-            let is_needed = shares_group(container) || (container.stream.is_some() && !container.has_roster);
+            let is_needed = shares_group(container)
+                || !container.claims.is_empty()
+                || (container.stream.is_some() && !container.has_roster);
             if let Some(stream) = container.stream.filter(|_| !is_needed) {
                 actions.push(Action::Close { stream });
             }
@@ -493,19 +564,30 @@ mod tests {
     }
 
     #[test]
-    fn member_seen_in_a_new_process_is_reported_as_stopped() {
+    fn a_second_process_gets_a_member_only_when_the_first_is_gone() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
         let old = plan.on_stream_opened(ContainerId(9), None, now, &mut actions).expect("accepted");
         plan.apply_roster(old, roster(&[(1, 4), (2, 1)]), now, &mut actions);
         let new = plan.on_stream_opened(ContainerId(10), None, now, &mut actions).expect("accepted");
         plan.apply_roster(new, roster(&[(1, 4)]), now, &mut actions);
+        let one = group_member("g", 1);
+        assert_eq!(actions, []);
+        assert!(plan.is_stream_of(old, &one) && !plan.is_stream_of(new, &one));
+        assert_eq!(plan.refuse_duplicate(new, &one, IDLE_TIMEOUT), None, "the first process may have vanished");
+        assert_eq!(plan.refuse_duplicate(new, &one, DUPLICATE_PROVEN_AFTER), Some(1));
+        assert_eq!(plan.refuse_duplicate(old, &one, DUPLICATE_PROVEN_AFTER), None);
+
+        // The first process keeps the member if only its connection has broken.
+        plan.on_stream_closed(old, now);
+        let old = plan.on_stream_opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("accepted");
+        plan.apply_roster(old, roster(&[(1, 4), (2, 1)]), now, &mut actions);
+        assert_eq!((plan.next_hop(&one), &actions[..]), (NextHop::Stream(old), &[][..]));
+
+        plan.on_stream_closed(old, now);
+        plan.on_dial_failed("b:1", DialError::Other, now, &mut actions);
         assert_eq!(actions, [stop_notification(1)]);
-        assert_eq!(
-            (plan.next_hop(&group_member("g", 1)), plan.next_hop(&group_member("g", 2))),
-            (NextHop::Stream(new), NextHop::Stream(old))
-        );
-        assert!(plan.is_stream_of(new, &group_member("g", 1)) && !plan.is_stream_of(old, &group_member("g", 1)));
+        assert_eq!(plan.next_hop(&one), NextHop::Stream(new));
     }
 
     #[test]

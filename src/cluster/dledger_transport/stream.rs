@@ -17,7 +17,7 @@ use super::plan::{ContainerId, DialError, StreamId};
 use crate::env::mailbox::{Receiver, Sender};
 use crate::env::{ReadHalf, Stream, WriteHalf};
 use crate::protocol::raft::{
-    ENVELOPES_MAX, Envelope, EnvelopeError, Frame, GREETING_BYTES, Greeting, Roster, encode_frame, frame_length,
+    ENVELOPES_MAX, EnvelopeError, Frame, GREETING_BYTES, Greeting, Parcel, Roster, encode_frame, frame_length,
 };
 use crate::replication::link::security::{LinkKind, LinkSecurity};
 
@@ -50,12 +50,27 @@ enum CloseCause {
     Frame(#[from] EnvelopeError),
 }
 
-/// Connects to a member's port and exchanges greetings. Returns the other container's id and the connection.
+/// What another container has stated in its greeting.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RemoteGreeting {
+    pub(super) container: ContainerId,
+    /// False for release 0.1.0, which decodes only envelopes.
+    pub(super) accepts_parcels: bool,
+}
+
+impl RemoteGreeting {
+    pub(super) fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<RemoteGreeting, EnvelopeError> {
+        let container = ContainerId(Greeting::decode(bytes)?.container);
+        Ok(RemoteGreeting { container, accepts_parcels: Greeting::accepts_parcels(bytes) })
+    }
+}
+
+/// Connects to a member's port and exchanges greetings. Returns the other container's greeting and the connection.
 pub(super) async fn dial(
     address: &str,
     container_id: ContainerId,
     security: &LinkSecurity,
-) -> Result<(ContainerId, Stream), DialError> {
+) -> Result<(RemoteGreeting, Stream), DialError> {
     let connected = tokio::time::timeout(HANDSHAKE_TIMEOUT, Stream::connect(address)).await;
     let to_dial_error = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => DialError::Refused,
@@ -81,11 +96,13 @@ async fn exchange_greetings(
     stream: &mut Stream,
     container_id: ContainerId,
     security: &LinkSecurity,
-) -> io::Result<ContainerId> {
-    security.send_first_message(address, stream, &Greeting { container: container_id.0 }.encode()).await?;
+) -> io::Result<RemoteGreeting> {
+    security
+        .send_first_message(address, stream, &Greeting { container: container_id.0 }.encode_accepting_parcels())
+        .await?;
     let mut response = [0; GREETING_BYTES];
     stream.read_exact(&mut response).await?;
-    Ok(ContainerId(Greeting::decode(&response).map_err(io::Error::other)?.container))
+    RemoteGreeting::decode(&response).map_err(io::Error::other)
 }
 
 /// The state of the task that serves one stream to another container.
@@ -94,7 +111,9 @@ pub(super) struct StreamTask {
     /// The greeting to send first, if the other side dialed.
     pub(super) greeting: Option<Greeting>,
     /// Outgoing envelopes. The stream ends when the sending half of this channel is dropped.
-    pub(super) envelopes: Receiver<Envelope>,
+    pub(super) envelopes: Receiver<Parcel>,
+    /// Whether the other container accepts parcels.
+    pub(super) accepts_parcels: bool,
     /// This container's current roster, which is sent at the start and after each change.
     pub(super) roster: watch::Receiver<Arc<Roster>>,
     pub(super) events: Sender<Event>,
@@ -105,10 +124,10 @@ impl StreamTask {
     pub(super) async fn run(self, stream: Stream) {
         let remote = stream.remote();
         let (reader, writer) = stream.into_split();
-        let StreamTask { id, greeting, envelopes, roster, events } = self;
+        let StreamTask { id, greeting, envelopes, accepts_parcels, roster, events } = self;
         let result = tokio::select! {
             result = read_frames(reader, id, &events) => result,
-            result = write_frames(writer, greeting, envelopes, roster) => result,
+            result = write_frames(writer, greeting, envelopes, accepts_parcels, roster) => result,
         };
         let Err(reason) = result;
         match reason {
@@ -131,17 +150,17 @@ async fn read_frames(
     let mut has_roster = false;
     loop {
         while let Some(length) = frame_length(&buffer)?.filter(|length| buffer.len() >= *length) {
-            let frame = Frame::decode(&buffer[..length])?;
+            let event = decode_event(stream, &buffer[..length])?;
             buffer.advance(length);
-            has_roster |= matches!(frame, Frame::Roster(_));
+            has_roster |= matches!(event, Event::Roster { .. });
             if !has_roster {
                 return Err(CloseCause::NoRoster);
             }
-            // `Letters` is a batch of envelopes. An empty batch is only a keepalive.
-            if matches!(&frame, Frame::Letters(envelopes) if envelopes.is_empty()) {
+            // An empty batch is only a keepalive.
+            if matches!(&event, Event::Parcels { parcels, .. } if parcels.is_empty()) {
                 continue;
             }
-            events.send(Event::Frame { stream, frame }).await.map_err(|_| CloseCause::Unwanted)?;
+            events.send(event).await.map_err(|_| CloseCause::Unwanted)?;
         }
         // Grow the buffer with the data received, never by the untrusted length that a frame announces.
         buffer.reserve(READ_CAPACITY_MIN);
@@ -154,14 +173,39 @@ async fn read_frames(
     }
 }
 
+/// Decodes one complete frame that has arrived on `stream`.
+fn decode_event(stream: StreamId, frame: &[u8]) -> Result<Event, EnvelopeError> {
+    if let Some(parcels) = Parcel::decode_frame(frame)? {
+        return Ok(Event::Parcels { stream, parcels });
+    }
+    Ok(match Frame::decode(frame)? {
+        Frame::Roster(roster) => Event::Roster { stream, roster },
+        Frame::Letters(envelopes) => {
+            Event::Parcels { stream, parcels: envelopes.into_iter().map(Parcel::from).collect() }
+        }
+    })
+}
+
+/// Appends the messages of `parcels` in the frames of release 0.1.0.
+fn encode_as_envelopes(parcels: Vec<Parcel>, out: &mut Vec<u8>) {
+    let mut envelopes = Vec::from_iter(parcels.into_iter().filter_map(Parcel::into_envelope));
+    while !envelopes.is_empty() {
+        let consumed_count = encode_frame(&envelopes, out);
+        // Envelopes are normally far smaller than a frame. If the first envelope alone exceeds a frame,
+        // `consumed_count` is 0, and `max(1)` discards that envelope so that the loop makes progress.
+        envelopes.drain(..consumed_count.max(1));
+    }
+}
+
 async fn write_frames(
     mut writer: WriteHalf,
     greeting: Option<Greeting>,
-    mut envelopes: Receiver<Envelope>,
+    mut envelopes: Receiver<Parcel>,
+    accepts_parcels: bool,
     mut roster: watch::Receiver<Arc<Roster>>,
 ) -> Result<std::convert::Infallible, CloseCause> {
     let mut bytes = Vec::new();
-    bytes.extend(greeting.iter().flat_map(|greeting| greeting.encode()));
+    bytes.extend(greeting.iter().flat_map(|greeting| greeting.encode_accepting_parcels()));
     roster.borrow_and_update().encode(&mut bytes);
     let mut batch = Vec::new();
     loop {
@@ -180,12 +224,11 @@ async fn write_frames(
                 if received == 0 {
                     return Err(CloseCause::Unwanted);
                 }
-                while !batch.is_empty() {
-                    let consumed_count = encode_frame(&batch, &mut bytes);
-                    // Envelopes are normally far smaller than a frame. If the first envelope alone exceeds a frame,
-                    // `consumed_count` is 0, and `max(1)` discards that envelope so that the loop makes progress.
-                    batch.drain(..consumed_count.max(1));
+                match accepts_parcels {
+                    true => Parcel::encode_frames(&batch, &mut bytes),
+                    false => encode_as_envelopes(std::mem::take(&mut batch), &mut bytes),
                 }
+                batch.clear();
             }
             () = tokio::time::sleep(KEEPALIVE_INTERVAL) => drop(encode_frame(&[], &mut bytes)),
         }

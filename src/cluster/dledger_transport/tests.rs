@@ -13,7 +13,9 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy};
-use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting, Incarnation, Roster, Term, encode_frame};
+use crate::protocol::raft::{
+    Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, Message, Roster, Term, encode_frame,
+};
 
 /// Records the events that one member receives, in order: `n1 7` is a message with term 7 from member 1, and `n1 gone`
 /// is the notification that member 1 has stopped.
@@ -21,8 +23,11 @@ use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting, Incarnation, Ros
 struct RecordingSink(Mutex<Vec<String>>);
 
 impl MemberSink for RecordingSink {
-    fn deliver(&self, from: MemberId, message: Message) {
-        self.0.lock().unwrap().push(format!("{from} {}", message.term()));
+    fn deliver(&self, from: MemberId, content: Content) {
+        self.0.lock().unwrap().push(match content {
+            Content::Message { message, .. } => format!("{from} {}", message.term()),
+            Content::Refusal => format!("{from} refuses"),
+        });
     }
 
     fn on_peer_stopped(&self, member: MemberId) {
@@ -94,11 +99,11 @@ impl TestMember {
     /// Sends member `to` a message that is labelled with `term`.
     fn send(&self, to: u32, term: i32) {
         let message = Message::TakeOver { term: Term(term) };
-        let envelope = Envelope {
+        let envelope = Parcel {
             group: Arc::clone(&self.group_member.group),
             from: self.group_member.member,
             to: MemberId(to),
-            message,
+            content: Content::Message { message, gossip: Some(Gossip::default()) },
         };
         self.transport.envelope_sender().try_send(envelope).expect("the envelope queue has capacity");
     }
@@ -355,12 +360,33 @@ async fn envelopes_are_accepted_only_from_known_peers_on_their_own_stream() {
     wait_until(|| !zero.received().is_empty()).await;
     assert_eq!(zero.received(), ["n1 1"]);
     assert_eq!(container.transport.counters().dropped.load(Ordering::Relaxed), 5);
-    // The member moves to another container, and only that container's envelopes are accepted afterwards.
+    // A second container gets the member only when the first has disconnected.
     let mut other = connect_raw(&peers[0].address, 10).await;
-    other.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 2)].concat()).await.unwrap();
+    other.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 65)].concat()).await.unwrap();
+    wait_until(|| container.transport.counters().dropped.load(Ordering::Relaxed) == 6).await;
+    drop(stream);
+    wait_until(|| zero.received().len() == 2).await;
+    other.write_all(&envelope("g", 1, 0, 2)).await.unwrap();
     wait_until(|| zero.received().len() == 3).await;
-    stream.write_all(&envelope("g", 1, 0, 65)).await.unwrap();
-    wait_until(|| container.transport.counters().dropped.load(Ordering::Relaxed) >= 6 || stream_count(&container) == 1)
-        .await;
     assert_eq!(zero.received(), ["n1 1", "n1 gone", "n1 2"]);
+}
+
+#[tokio::test]
+async fn a_container_that_does_not_announce_parcels_gets_envelopes() {
+    let container = Container::new();
+    let (peers, mut listeners) = bind_group(2).await;
+    let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    let mut stream = connect_raw(&peers[0].address, 9).await;
+    stream.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 1)].concat()).await.unwrap();
+    wait_until(|| !zero.received().is_empty()).await;
+    zero.send(1, 7);
+    loop {
+        let length = stream.read_u32().await.unwrap();
+        let mut frame = [&length.to_be_bytes()[..], &vec![0; length as usize]].concat();
+        stream.read_exact(&mut frame[4..]).await.unwrap();
+        Frame::decode(&frame).expect("release 0.1.0 can decode every frame");
+        if frame == envelope("g", 0, 1, 7) {
+            break;
+        }
+    }
 }

@@ -12,7 +12,8 @@ use tokio::sync::watch;
 use crate::broker::{Handle, LocalLinks, RaftStatus, StartedBroker};
 use crate::config::{self, Peer};
 use crate::env::Env;
-use crate::protocol::raft::{MemberId, Message};
+use crate::protocol::raft::{Content, MemberId};
+use crate::quorum::DUPLICATE_REMEDY;
 use crate::replication::link::tcp::Listener;
 
 use super::peers;
@@ -95,8 +96,8 @@ impl DledgerMember {
 }
 
 impl MemberSink for Handle {
-    fn deliver(&self, from: MemberId, message: Message) {
-        Handle::deliver_raft_message(self, from, message);
+    fn deliver(&self, from: MemberId, content: Content) {
+        Handle::deliver_raft_content(self, from, content);
     }
 
     fn on_peer_stopped(&self, member: MemberId) {
@@ -108,6 +109,9 @@ impl MemberSink for Handle {
 /// there is a leader, or if `raft_status` is `None`.
 pub(crate) fn no_leader_reason(raft_status: Option<&RaftStatus>) -> Option<Arc<str>> {
     let raft_status = raft_status.filter(|raft_status| raft_status.leader.is_none())?;
+    if raft_status.is_duplicate {
+        return Some(format!("another running process has its dLegerSelfId: {DUPLICATE_REMEDY}").into());
+    }
     let (role, term) = (crate::container::supervisor::status::raft_role_name(raft_status.role), raft_status.term);
     let advice =
         if raft_status.needs_all_voters { ": the running members may lack messages, start the others too" } else { "" };

@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
         self.take().map(i64::from_be_bytes)
     }
 
-    fn physical_offset(&mut self) -> Result<PhysicalOffset, MessageError> {
+    pub(super) fn physical_offset(&mut self) -> Result<PhysicalOffset, MessageError> {
         match self.i64()? {
             negative if negative < 0 => Err(MessageError::Negative),
             offset => Ok(PhysicalOffset(offset)),
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `count` member ids, which must be in strictly ascending order.
-    fn members(&mut self, count: usize) -> Result<BTreeSet<MemberId>, MessageError> {
+    pub(super) fn members(&mut self, count: usize) -> Result<BTreeSet<MemberId>, MessageError> {
         let mut members = BTreeSet::new();
         for _ in 0..count {
             let member = self.member()?;

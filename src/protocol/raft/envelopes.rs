@@ -16,7 +16,7 @@ pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'M', b'B']);
 /// The protocol version, which covers the handshake, the frames and the messages.
 pub const VERSION: u16 = 1;
 
-/// Size of the handshake in bytes: `magic number i32 | version u16 | flags u16 (unused) | container id u128`.
+/// Size of the handshake in bytes: `magic number i32 | version u16 | flags u16 | container id u128`.
 pub const GREETING_BYTES: usize = 24;
 
 /// Size of a frame header: `length u32 | number of envelopes u16`. The length excludes its own four bytes.

@@ -4,6 +4,7 @@
 //! GREETING i32 | version u16 | flags u16 | container u128   the handshake, once in each direction
 //! length u32 | 0xFFFF u16 | count u16 | count x member      the roster (roster.rs): after the handshake, and on change
 //! length u32 | count u16 | count x envelope                 a batch of messages for the other container
+//! length u32 | 0xFFFE u16 | count u16 | count x parcel      the same with gossip, if both support it (parcels.rs)
 //! envelope = group (u16 + UTF-8) | from u32 | to u32 | message   (codec.rs)
 //! ```
 //!
@@ -20,6 +21,7 @@ mod codec;
 mod envelopes;
 mod membership;
 mod message;
+mod parcels;
 mod roster;
 
 #[cfg(test)]
@@ -39,6 +41,9 @@ pub use envelopes::{
 };
 pub use membership::{MEMBERS_MAX, Membership, MembershipId};
 pub use message::Message;
+// Public only for tests; not part of the supported API.
+#[doc(hidden)]
+pub use parcels::{Content, Gossip, HighWaterMark, HighWaterMarks, Parcel};
 // The former name of `Incarnation`.
 pub use roster::Life;
 pub use roster::{Frame, Incarnation, ROSTER_MAX, Roster};

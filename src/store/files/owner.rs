@@ -194,6 +194,13 @@ pub fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
     }
 }
 
+/// Returns whether the store is a copy that no broker has opened yet, such as a restored backup. A snapshot of a whole
+/// volume keeps its inodes and is not recognized.
+#[must_use]
+pub fn is_copy(disk: &dyn Disk, store: &StoreOptions) -> bool {
+    read_marker(disk, &store.root).is_some_and(|marker| disk.inode(&store.lock()).ok() != Some(marker.lock_inode))
+}
+
 /// Checks that `opener` may open the store, without changing anything.
 ///
 /// # Errors

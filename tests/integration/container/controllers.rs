@@ -17,6 +17,7 @@ use mqcontainer::protocol::ids::BrokerId;
 use mqcontainer::remoting::{Limits, Transport};
 use tempfile::TempDir;
 
+use crate::container::replica_divergence::copy_dir;
 use crate::support::{TestClient, TestContainer, TestResult, free_port, until};
 
 /// Starts a container that runs only Controller `number` of the group at `addresses`.
@@ -54,6 +55,32 @@ async fn apply_broker_id(addresses: &[String], name: &str) {
         false
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_distrusts_a_copy_of_its_directory() -> TestResult<()> {
+    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let mut controllers = Vec::new();
+    for number in 0..3 {
+        controllers.push(start(TempDir::new()?, &addresses, number).await?);
+    }
+    let mut dirs = Vec::new();
+    for running in &controllers {
+        until_endpoint_contains(running, "/readyz", 200, "in term").await;
+    }
+    for running in controllers {
+        dirs.push(running.stop().await);
+    }
+    let copy = TempDir::new()?;
+    copy_dir(dirs[0].path(), copy.path())?;
+    for (dir, is_copy) in [(copy, true), (dirs.remove(0), false)] {
+        let dir = start(dir, &addresses, 0).await?.stop().await;
+        assert_eq!(
+            std::fs::read_to_string(dir.path().join("controller-n0/state"))?.contains("doubt=anything"),
+            is_copy
+        );
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,6 +11,7 @@ mod controller_mode;
 mod controllers;
 mod deleted_topics;
 mod dledger;
+mod dledger_copies;
 mod duplicate_master;
 mod expired_queues;
 mod fault_isolation;

@@ -9,6 +9,7 @@ use std::fs;
 use std::path::Path;
 
 use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
 use crate::container::fleet::{commit_offset, query_offset};
@@ -157,7 +158,7 @@ impl SeparatePair {
     }
 }
 
-fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
+pub fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -241,6 +242,19 @@ async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> Tes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_lost_power_fetches_the_missing_messages_from_its_slave() -> TestResult<()> {
+    // With the older store and an `abort` file, the master looks as if a power failure had lost its last ten messages.
+    // Without the ownership marker, the store is not recognized as a copy.
+    let change = |store: &Path| fs::write(store.join("abort"), "").and(fs::remove_dir_all(store.join("owner")));
+    check_older_master_catches_up(change).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_restored_from_a_backup_fetches_the_missing_messages_from_its_slave() -> TestResult<()> {
+    check_older_master_catches_up(|_| Ok(())).await
+}
+
+/// Restarts the master from an older copy of its store, to which `change` is applied.
+async fn check_older_master_catches_up(change: impl FnOnce(&Path) -> std::io::Result<()>) -> TestResult<()> {
     let pair = ColocatedPair::start().await?;
     pair.send_and_replicate(0..10).await?;
     pair.remove_master().await?;
@@ -251,8 +265,7 @@ async fn a_master_that_lost_power_fetches_the_missing_messages_from_its_slave() 
     pair.remove_master().await?;
     fs::remove_dir_all(&pair.store)?;
     fs::rename(&older_store_copy, &pair.store)?;
-    // With the older store and an `abort` file, the master looks as if a power failure had lost its last ten messages.
-    fs::write(pair.store.join("abort"), "")?;
+    change(&pair.store)?;
     pair.add_master().await?;
     pair.until_has_messages(&pair.master, 20).await;
     pair.send_and_replicate(20..22).await?;
@@ -343,6 +356,40 @@ async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() 
     .await;
     let offset = query_offset(&pair.peer, &master, request::QUERY_CONSUMER_OFFSET, "T", "g").await?;
     assert_eq!(offset, Some(4));
+    pair.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_slave_with_the_same_id_is_refused() -> TestResult<()> {
+    let (master_port, first_port, second_port) = (free_port(), free_port(), free_port());
+    // Without heartbeats, a slave reports only when it has received a message.
+    let no_heartbeats = "haSendHeartbeatInterval = 600000\nhaHousekeepingInterval = 1800000\n";
+    let slave = |port, dir: &Path| {
+        let address = format!("haMasterAddress = \"127.0.0.1:{}\"\n", master_port + 1);
+        slave_table("a", 1, port, dir) + &address + no_heartbeats
+    };
+    let dir = tempfile::tempdir()?;
+    let tables = broker_table("a", master_port) + no_heartbeats + &slave(first_port, dir.path());
+    let pair = TestContainer::start_in(dir, &tables, |env| env).await?;
+    let peer = TestClient::new();
+    let master = format!("127.0.0.1:{master_port}");
+    let links = || async {
+        let response = peer.call(&master, Command { code: request::GET_BROKER_HA_STATUS, ..Command::default() }).await;
+        let status: serde_json::Value = serde_json::from_slice(&response.unwrap().body.to_bytes()).unwrap();
+        Vec::from_iter(status["haConnectionInfo"].as_array().into_iter().flatten().map(|link| link["addr"].clone()))
+    };
+    until("the first slave replicates", || async { links().await.len() == 1 }).await;
+    let first_link = links().await;
+    let dir = tempfile::tempdir()?;
+    let table = slave(second_port, dir.path());
+    let second = TestContainer::start_in(dir, &table, |env| env).await?;
+    until("the second slave has connected", || async { links().await.len() == 2 }).await;
+    until("only the first slave replicates", || async {
+        peer.send(&master, "T", "both slaves report").await.is_ok() && links().await == first_link
+    })
+    .await;
+    second.stop().await;
     pair.stop().await;
     Ok(())
 }

@@ -20,7 +20,7 @@ use mqcontainer::config::{Broker, Config, Role};
 use mqcontainer::container;
 use mqcontainer::dispatch::{Dispatch, OpenPort};
 use mqcontainer::env::{Env, Tasks, mailbox};
-use mqcontainer::protocol::raft::{Envelope, MemberId};
+use mqcontainer::protocol::raft::{MemberId, Parcel};
 use mqcontainer::remoting::{Client, Limits, Service, Transport};
 use mqcontainer::replication::link::security::LinkSecurity;
 use mqcontainer::replication::link::tcp::Listener;
@@ -46,7 +46,7 @@ pub struct Group {
     handles: Handles,
     isolated: Arc<Mutex<BTreeSet<MemberId>>>,
     /// The channel on which the members send their Raft messages.
-    envelopes: mailbox::Sender<Envelope>,
+    envelopes: mailbox::Sender<Parcel>,
     /// The in-process replication endpoints of the members that have one.
     local_links: watch::Sender<LocalLinks>,
     dir: tempfile::TempDir,
@@ -265,7 +265,7 @@ pub async fn start(
     env: &Env,
     transport: &Arc<Transport>,
     config: &Arc<Broker>,
-    envelopes: mailbox::Sender<Envelope>,
+    envelopes: mailbox::Sender<Parcel>,
     local_links: watch::Receiver<LocalLinks>,
 ) -> TestResult<RunningBroker> {
     let broker_label: Arc<str> = config.identity.to_string().into();
@@ -304,18 +304,18 @@ pub async fn start(
 
 /// Delivers Raft messages to the running brokers, except messages to or from an isolated member.
 async fn deliver_envelopes(
-    mut outgoing: mailbox::Receiver<Envelope>,
+    mut outgoing: mailbox::Receiver<Parcel>,
     handles: Handles,
     isolated: Arc<Mutex<BTreeSet<MemberId>>>,
 ) {
-    while let Some(Envelope { from, to, message, .. }) = outgoing.recv().await {
+    while let Some(Parcel { from, to, content, .. }) = outgoing.recv().await {
         let is_lost = {
             let isolated = isolated.lock().unwrap();
             isolated.contains(&from) || isolated.contains(&to)
         };
         let handle = handles.lock().unwrap().get(&to).cloned();
         if let Some(handle) = handle.filter(|_| !is_lost) {
-            handle.deliver_raft_message(from, message);
+            handle.deliver_raft_content(from, content);
         }
     }
 }

@@ -99,7 +99,7 @@ impl Member {
 
     fn extent(&self) -> LogExtent {
         let end = self.store.written();
-        LogExtent { end, durable: end, has_disk_space: true }
+        LogExtent { end, durable: end, fsynced: self.store.flushed(), has_disk_space: true }
     }
 
     /// Advances the time, applies all pending effects and returns the messages to send.
@@ -147,7 +147,7 @@ impl Member {
                 let extent = self.extent();
                 self.log.on_marker_appended(extent, term, Ok(end), &mut self.effects);
             }
-            Effect::BecameLeader { .. } | Effect::MembershipChanged { .. } => {}
+            Effect::BecameLeader { .. } | Effect::Probe { .. } | Effect::MembershipChanged { .. } => {}
             Effect::Fail { reason } => panic!("{reason}"),
         }
     }

@@ -194,7 +194,7 @@ impl NativeCluster {
                         events.push_back(Some(Event::MarkerAppended { term, start, end }));
                         events.push_back(Some(Event::Durable { end }));
                     }
-                    Action::Commit { .. } | Action::MembershipChanged { .. } => {}
+                    Action::Commit { .. } | Action::Probe { .. } | Action::MembershipChanged { .. } => {}
                 }
             }
         }

@@ -39,7 +39,10 @@ impl TestNode {
                 }
                 Action::Send { to, message } => sent.push((to, message)),
                 Action::Commit { end } => self.committed = end.0,
-                Action::Lead { .. } | Action::Follow { .. } | Action::MembershipChanged { .. } => {}
+                Action::Lead { .. }
+                | Action::Follow { .. }
+                | Action::Probe { .. }
+                | Action::MembershipChanged { .. } => {}
             }
         }
         sent

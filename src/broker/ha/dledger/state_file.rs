@@ -1,6 +1,7 @@
 //! Loading of a DLedger member's persistent state at startup, from the `raftState` file. A store converted from
-//! master-slave mode has no such file yet. The module also performs two other startup steps: it detects a possible
-//! power failure (`BootMarker`, which Controller mode uses too), and discards the log of a member that cannot catch up.
+//! master-slave mode has no such file yet. The module also performs other startup steps: it detects a copied store and
+//! a possible power failure (`BootMarker`, which Controller mode uses too), and discards the log of a member that
+//! cannot catch up.
 
 use std::path::{Path, PathBuf};
 
@@ -10,6 +11,7 @@ use crate::env::Disk;
 use crate::protocol::raft::{MemberId, Membership, Term};
 use crate::raft::{HardState, SuspectedLogLoss};
 use crate::replication::epochs::Epochs;
+use crate::store::owner;
 
 /// How far the first Raft term lies above the newest epoch when a store is converted from master-slave mode. A master
 /// starts an epoch at every startup, and its slaves may not know the latest ones. Terms serve as epoch numbers, so
@@ -71,9 +73,29 @@ impl BootMarker {
 /// Returns whether the Raft state in `path` records that the log must be discarded.
 #[must_use]
 pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
-    let hard_state =
-        disk.read(path).ok().and_then(|content| HardState::from_file(&String::from_utf8_lossy(&content)).ok());
-    hard_state.is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending))
+    read_if_valid(disk, path)
+        .is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending))
+}
+
+/// Reads the Raft state. An error is left for `open_raft_state` to report.
+fn read_if_valid(disk: &dyn Disk, path: &Path) -> Option<HardState> {
+    HardState::from_file(&String::from_utf8_lossy(&disk.read(path).ok()?)).ok()
+}
+
+/// Records suspected log loss in the Raft state in `path` if the store is a copy, whose age is unknown. Must be called
+/// before the store is opened, which removes the evidence.
+///
+/// # Errors
+/// Returns [`StateFileError::Io`] if the file cannot be written.
+pub fn suspect_loss_if_copied(disk: &dyn Disk, path: &Path, config: &Broker) -> Result<(), StateFileError> {
+    let Some(mut hard_state) = read_if_valid(disk, path).filter(|_| owner::is_copy(disk, &config.store)) else {
+        return Ok(());
+    };
+    tracing::warn!(path = %config.store.root.display(), "this store was copied or restored, and may lack acknowledged messages; until the member has caught up, its vote \
+         counts only in a unanimous election");
+    hard_state.suspect_loss_of_any_data();
+    let written = disk.replace(path, hard_state.to_file().as_bytes(), None);
+    written.map_err(|error| StateFileError::Io { path: path.to_owned(), reason: error.to_string() })
 }
 
 /// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next.
@@ -202,7 +224,7 @@ mod tests {
     /// Returns a Raft state as if it had been read from the file.
     fn saved(term: i32, voted_for: Option<u32>) -> HardState {
         let membership = Membership::initial([MemberId(7)]);
-        HardState { term: Term(term), voted_for: voted_for.map(MemberId), membership, suspected_log_loss: None }
+        HardState { term: Term(term), voted_for: voted_for.map(MemberId), membership, ..HardState::default() }
     }
 
     /// Checks the initial state, given the state found in the file and the number of the log's newest epoch.
@@ -219,6 +241,7 @@ mod tests {
             voted_for: None,
             membership: membership.clone(),
             suspected_log_loss: log_loss,
+            ..HardState::default()
         };
         assert_initial_state(None, None, new_state(0));
         assert_initial_state(None, Some(7), new_state(1_007));

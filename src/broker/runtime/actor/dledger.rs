@@ -1,26 +1,31 @@
 //! The actor's I/O for a DLedger member: sending Raft messages, saving Raft state, and switching the leader to
 //! replicate from.
 //!
-//! An `Envelope` is a Raft message with its group, sender and recipient. The upstream is the broker that this one
+//! A `Parcel` is a Raft message with its group, sender and recipient. The upstream is the broker that this one
 //! replicates from, here the leader.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::ActorHost;
+use super::{ActorHost, TaskResult};
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::dledger::RaftStatus;
 use crate::broker::ha::upstream::MasterAddresses;
+use crate::env::{Stream, TaskKind};
 use crate::protocol::ids::PhysicalOffset;
-use crate::protocol::raft::{Envelope, MemberId, Message, Term};
+use crate::protocol::raft::{Content, MemberId, Message, Parcel, Term};
 use crate::raft::{self, HardState};
 use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
 /// The maximum number of Raft events that the actor handles in one batch.
 pub(super) const RAFT_EVENTS_MAX: usize = 64;
+
+/// Timeout for finding out whether another member accepts connections.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// In-process replication links to the members of the same group that run in this container.
 pub type LocalLinks = BTreeMap<MemberId, LocalLink>;
@@ -37,11 +42,28 @@ pub(super) struct FollowedLeader {
 impl ActorHost {
     pub(super) fn send_raft_message(&self, core: &Core, to: MemberId, message: Message) {
         let Some(member) = core.ha.dledger_member() else { return };
-        let envelope = Envelope { group: Arc::clone(member.group()), from: member.me(), to, message };
+        let content = Content::Message { message, gossip: Some(member.gossip()) };
+        let parcel = Parcel { group: Arc::clone(member.group()), from: member.me(), to, content };
         // Raft tolerates lost messages, so a full queue drops the message instead of blocking the broker.
-        if let Err(error) = self.resources.outgoing_raft_messages.try_send(envelope) {
+        if let Err(error) = self.resources.outgoing_raft_messages.try_send(parcel) {
             tracing::debug!(broker = %self.resources.broker_label, %to, refused = %error, "dropped a Raft message that could not be queued");
         }
+    }
+
+    /// Tries the way in which this member would replicate from `member`, and tells Raft if it works.
+    pub(super) fn probe_member(&self, core: &Core, member: MemberId) {
+        let Some(peer) = core.context.config.dledger.as_ref().and_then(|config| config.peer(member.0)) else { return };
+        let address = peer.address.clone();
+        let is_local = self.resources.local_links.borrow().contains_key(&member);
+        let task_result_sender = self.resources.task_result_sender.clone();
+        let task = async move {
+            if is_local || matches!(tokio::time::timeout(PROBE_TIMEOUT, Stream::connect(&address)).await, Ok(Ok(_))) {
+                // The send fails only if the actor has ended and no longer needs the result.
+                let _send_result =
+                    task_result_sender.send(TaskResult::Event(Event::Raft(raft::Event::Reached { member }))).await;
+            }
+        };
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
 
     /// Writes the file `raftState`, which holds the member's term and vote. No backup is kept, so that an outdated

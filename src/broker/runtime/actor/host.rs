@@ -108,6 +108,7 @@ impl Host for ActorHost {
             Action::FollowMaster { term, master } => self.follow_master(term, master),
             Action::SaveReplicaFile { file, path, content } => self.save_replica_file(file, path, content),
             Action::SaveRaftState { hard_state } => self.save_raft_state(hard_state),
+            Action::ProbeMember { member } => self.probe_member(core, member),
             Action::SendRaftMessage { to, message } => self.send_raft_message(core, to, message),
             Action::CallPeer { address, command, timeout_millis, then } => {
                 self.call_member_or_controller(Some(address), command, timeout_millis, then);

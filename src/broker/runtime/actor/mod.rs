@@ -40,7 +40,7 @@ use crate::env::{Device, Env, Job, JobLength, PoolShare, let_others_run};
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Moment, Now};
-use crate::protocol::raft::Envelope;
+use crate::protocol::raft::Parcel;
 use crate::remoting::{Client, Connection, ConnectionId, OutboundCharge, ReadPermit, ReplySlot};
 use crate::replication::LinkEvent;
 use crate::replication::follower_task::LeaderEndpoint;
@@ -158,7 +158,7 @@ pub(crate) struct ActorResources {
     /// Incoming Raft events from other members of the DLedger group.
     pub(super) raft_events: Receiver<crate::raft::Event>,
     /// Outgoing Raft messages.
-    pub(crate) outgoing_raft_messages: Sender<Envelope>,
+    pub(crate) outgoing_raft_messages: Sender<Parcel>,
     /// Links to the DLedger members that run in this process.
     pub(super) local_links: watch::Receiver<LocalLinks>,
     /// Publishes the elected leader to replicate from.

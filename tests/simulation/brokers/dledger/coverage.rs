@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 /// Names of all counters. Each situation must occur within a few hundred seeds.
-pub const NAMES: [&str; 61] = [
+pub const NAMES: [&str; 65] = [
     "messages acknowledged",
     "messages refused",
     "sends with unknown outcome",
@@ -73,6 +73,10 @@ pub const NAMES: [&str; 61] = [
     // Disks that an operator replaced one after another.
     "disks replaced in turn",
     "store directories of other members refused",
+    "members restored from a copy",
+    "copies of members refused",
+    "addresses made unreachable",
+    "probes of successors failed",
 ];
 
 impl Coverage {

@@ -57,7 +57,10 @@ impl World {
         }
         let lacks_data = |member: usize| {
             let node = &self.nodes[member];
-            member == candidate || node.saved_state.suspected_log_loss.is_some() || node.running.is_none()
+            member == candidate
+                || node.saved_state.suspected_log_loss.is_some()
+                || node.running.is_none()
+                || node.lacks_data_after_restore(member)
         };
         self.nodes.iter().all(|node| {
             let voters = &node.saved_state.membership.voters;

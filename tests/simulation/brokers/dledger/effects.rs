@@ -75,9 +75,10 @@ impl World {
         if let Some(failure) = failed.as_ref().filter(|failure| failure.lost_committed_data) {
             return Err(format!("n{member} failed: {}", failure.reason));
         }
-        for (to, message) in effects.raft_messages {
-            self.send_raft_message(member, to.0 as usize, message)?;
+        for (to, message, gossip) in effects.raft_messages {
+            self.send_raft_message(member, to.0 as usize, message, gossip)?;
         }
+        effects.probes.into_iter().for_each(|target| self.probe(member, incarnation, target));
         for check in &effects.transaction_checks {
             self.on_transaction_check(member, check)?;
         }

@@ -94,6 +94,9 @@ impl World {
             Fault::DeleteDerivedFiles => self.delete_derived_files(member),
             Fault::RunRetention => self.run_retention(member),
             Fault::SwapStoreDir => return self.swap_store_dir(member, other),
+            Fault::RestoreFromCopy => return self.back_up(member),
+            Fault::StartCopy => return self.start_copy(member, other),
+            Fault::HideAddress => self.hide_address(other, member),
             Fault::StepWallClock => self.step_wall_clock(member),
             // A member cannot be partitioned from itself.
             Fault::PartitionOneWay => {}
@@ -181,6 +184,7 @@ impl World {
     fn heal_partitions(&mut self) {
         self.partitioned.clear();
         self.raft_blocked.clear();
+        self.undialable.clear();
         self.extra_latency.clear();
         // Deliver the replication messages that the partitions held back.
         let held: Vec<_> = self.links.iter_mut().flat_map(|(id, link)| link.release(*id)).collect();

@@ -353,11 +353,10 @@ impl World {
         let (target, incarnation) = (running.target, running.incarnation);
         running.follower.set_term(target.0);
         let leader_incarnation = self.nodes[leader].running.as_ref().map(|other| other.incarnation);
-        let is_partitioned =
-            self.partitioned.contains(&(member, leader)) || self.partitioned.contains(&(leader, member));
+        let can_connect = self.can_connect(member, leader);
         let Some(running) = &mut self.nodes[member].running else { return false };
         running.link_target = target;
-        let (Some(leader_incarnation), false) = (leader_incarnation, is_partitioned) else {
+        let (Some(leader_incarnation), true) = (leader_incarnation, can_connect) else {
             running.follower.on_disconnected(now);
             return true;
         };

@@ -83,7 +83,7 @@ pub struct RunningBroker {
     /// Whether the member was leader when its latest turn began. After a disk failure, the coverage counts use it to
     /// tell whether a leader has exited.
     pub was_leader_before_turn: bool,
-    /// Whether an invariant check has seen the member transfer its leadership.
+    /// Whether the member was transferring its leadership at the previous invariant check.
     pub is_transferring_leadership: bool,
     /// The membership that the member had when it was last seen as leader.
     pub membership_id: MembershipId,

@@ -10,6 +10,8 @@
 //!   faults.rs                           crashes with or without page cache loss, suspensions, partitions,
 //!                                       failing and full disks, wrong clocks
 //!   data_loss.rs, corruption.rs         power failures, flipped bits, deleted files
+//!   copies.rs                           a member is restored from a copy, or started twice
+//!   reachability.rs                     a member's address accepts no connections
 //!   retention.rs                        commit log files expire
 //!   operators.rs, disk_replacement.rs   membership changes, leader transfers, disk replacement, a wrong store path
 //!   clients.rs, delayed.rs, metadata.rs producers, consumers, topic and group changes
@@ -33,6 +35,7 @@
 mod bug_injection;
 mod bugs;
 mod clients;
+mod copies;
 mod corruption;
 mod coverage;
 mod data_loss;
@@ -50,6 +53,7 @@ mod oracle;
 mod pop_admin;
 mod pops;
 mod raft_messages;
+mod reachability;
 mod retention;
 mod scenario;
 mod seeds;
@@ -61,7 +65,6 @@ mod turn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::broker::pull::long_poll::Pull;
@@ -69,8 +72,8 @@ use mqcontainer::config::Broker;
 use mqcontainer::env::Disk as _;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueOffset};
-use mqcontainer::protocol::raft::{MemberId, Message};
-use mqcontainer::raft::{self, HardState};
+use mqcontainer::protocol::raft::Content;
+use mqcontainer::raft::HardState;
 use mqcontainer::store::{Job, QueueRange};
 
 use crate::brokers::invariants::durable_hard_state;
@@ -138,7 +141,7 @@ enum SimEvent {
     RaftMessage {
         from: usize,
         to: usize,
-        message: Message,
+        content: Content,
     },
     /// `member` learns that the process of the member `exited` has ended.
     ProcessExited {
@@ -206,6 +209,8 @@ enum SimEvent {
     /// An operator changes the membership or transfers leadership.
     Reconfigure,
     ReplaceDisk,
+    /// An operator tries to put a copy in the place of a member's store.
+    Restore(Box<copies::StoreCopy>),
     Fault,
     /// All faults end.
     Heal,
@@ -244,6 +249,8 @@ struct Node {
     /// Offset that the member had acknowledged before it lost data. Its leader may rely on this offset until the new
     /// incarnation contacts it.
     acknowledged_before_loss: PhysicalOffset,
+    /// The member's count of starts, as the group knew it when the member was last restored from a copy.
+    starts_before_restore: Option<u64>,
 }
 
 struct World {
@@ -260,6 +267,10 @@ struct World {
     /// One-way partitions as `(from, to)`. `raft_blocked` holds the directions in which only Raft messages are dropped.
     partitioned: BTreeSet<(usize, usize)>,
     raft_blocked: BTreeSet<(usize, usize)>,
+    /// The directions `(from, to)` in which no new connection can be opened.
+    undialable: BTreeSet<(usize, usize)>,
+    /// When a probe last succeeded, by `(from, to)`.
+    last_probe_success: BTreeMap<(usize, usize), i64>,
     /// Additional latency of replication links, by `(from, to)`.
     extra_latency: BTreeMap<(usize, usize), i64>,
     rng: SimRng,
@@ -301,6 +312,8 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
         links: BTreeMap::new(),
         partitioned: BTreeSet::new(),
         raft_blocked: BTreeSet::new(),
+        undialable: BTreeSet::new(),
+        last_probe_success: BTreeMap::new(),
         extra_latency: BTreeMap::new(),
         rng,
         loss_rng: SimRng::new(seed ^ 0x10_55E5),
@@ -380,6 +393,7 @@ impl Node {
             is_saving: false,
             errors_before: 0,
             acknowledged_before_loss: PhysicalOffset(0),
+            starts_before_restore: None,
         }
     }
 
@@ -555,10 +569,7 @@ impl World {
             SimEvent::Input { member, incarnation, input } if self.is_current_incarnation(member, incarnation) => {
                 self.push_input(member, input)
             }
-            SimEvent::RaftMessage { from, to, message } => {
-                let from = MemberId(u32::try_from(from).unwrap());
-                self.push_input(to, Input::Event(Event::Raft(raft::Event::Message { from, message })));
-            }
+            SimEvent::RaftMessage { from, to, content } => self.deliver_raft_message(from, to, content),
             SimEvent::Pull { member, incarnation, pull } if self.is_current_incarnation(member, incarnation) => {
                 return self.execute_pull(member, pull);
             }
@@ -600,6 +611,7 @@ impl World {
             SimEvent::SyncMetadata => self.sync_random_metadata(),
             SimEvent::Reconfigure => self.reconfigure_group(),
             SimEvent::ReplaceDisk => self.replace_disk(),
+            SimEvent::Restore(copy) => self.restore(copy),
             SimEvent::Fault => return self.inject_fault(),
             SimEvent::Heal => self.heal(),
             _ => {}

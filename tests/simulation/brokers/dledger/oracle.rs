@@ -47,9 +47,14 @@ impl World {
             running.membership_id = group.raft().membership().id;
             self.coverage.record("memberships");
         }
-        if group.raft().transfer_target().is_some() && !std::mem::replace(&mut running.is_transferring_leadership, true)
-        {
+        let successor = group.raft().transfer_target();
+        let was_transferring = std::mem::replace(&mut running.is_transferring_leadership, successor.is_some());
+        if let Some(successor) = successor.filter(|_| !was_transferring) {
             self.coverage.record("leadership transfers");
+            // A leader that was removed cannot wait for a reachable successor.
+            if group.raft().is_voter() {
+                self.check_successor_was_reached(member, successor)?;
+            }
         }
         Ok(())
     }
@@ -111,7 +116,8 @@ impl World {
         // A member that is down or has lost data counts with what it had acknowledged, because its leader cannot know
         // about the loss yet.
         let Some(running) = &node.running else { return node.durable_end.0.max(node.acknowledged_before_loss.0) };
-        if node.saved_state.suspected_log_loss.is_some() && node.acknowledged_before_loss >= end {
+        let has_lost_data = node.saved_state.suspected_log_loss.is_some() || node.lacks_data_after_restore(member);
+        if has_lost_data && node.acknowledged_before_loss >= end {
             return node.acknowledged_before_loss.0;
         }
         if node.durable_end < end {

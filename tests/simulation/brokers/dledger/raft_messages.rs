@@ -1,15 +1,24 @@
 //! Simulated transport for Raft messages. It checks each message against the sender's saved hard state (its term and
 //! vote on disk), and may then drop, duplicate or delay it.
 
-use mqcontainer::protocol::raft::{MemberId, Message};
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::protocol::raft::{Content, Gossip, Message};
+use mqcontainer::raft;
 
+use super::copies::member_id;
 use super::{SimEvent, World};
 use crate::brokers::invariants::durable_hard_state;
 
 impl World {
-    pub(super) fn send_raft_message(&mut self, from: usize, to: usize, message: Message) -> Result<(), String> {
-        let id = |member: usize| MemberId(u32::try_from(member).unwrap());
-        durable_hard_state::check(id(from), id(to), &message, &self.nodes[from].saved_state)?;
+    pub(super) fn send_raft_message(
+        &mut self,
+        from: usize,
+        to: usize,
+        message: Message,
+        gossip: Option<Gossip>,
+    ) -> Result<(), String> {
+        durable_hard_state::check(member_id(from), member_id(to), &message, &self.nodes[from].saved_state)?;
         // The term and candidate that the sender votes for, if any. A candidate that requests votes has voted for
         // itself.
         let vote = match &message {
@@ -48,8 +57,15 @@ impl World {
                 self.coverage.record("Raft messages delayed");
             }
             let latency = 1 + self.random_below(if is_late { 700 } else { 15 });
-            self.schedule(latency, SimEvent::RaftMessage { from, to, message: message.clone() });
+            let content = Content::Message { message: message.clone(), gossip: gossip.clone() };
+            self.schedule(latency, SimEvent::RaftMessage { from, to, content });
         }
         Ok(())
+    }
+
+    pub(super) fn deliver_raft_message(&mut self, from: usize, to: usize, content: Content) {
+        for event in raft::Event::received(member_id(from), content) {
+            self.push_input(to, Input::Event(Event::Raft(event)));
+        }
     }
 }

@@ -40,10 +40,16 @@ pub enum Fault {
     SwapStoreDir,
     /// A member's wall clock jumps.
     StepWallClock,
+    /// A member's store is copied now, and restored from that copy later.
+    RestoreFromCopy,
+    /// A second process is started from a copy of a member's store.
+    StartCopy,
+    /// A member can connect to the others, but they cannot connect to it.
+    HideAddress,
 }
 
 /// The faults from which a run chooses. A fault that is listed twice occurs twice as often.
-const FAULTS: [Fault; 20] = [
+const FAULTS: [Fault; 23] = [
     Fault::KillProcess,
     Fault::KillProcess,
     Fault::PowerLoss,
@@ -64,6 +70,9 @@ const FAULTS: [Fault; 20] = [
     Fault::RunRetention,
     Fault::SwapStoreDir,
     Fault::StepWallClock,
+    Fault::RestoreFromCopy,
+    Fault::StartCopy,
+    Fault::HideAddress,
 ];
 
 /// Parameters of one run.

@@ -12,12 +12,13 @@ use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, LogWrite, PrePersistHook};
 use mqcontainer::broker::engine::scan::Scan;
+use mqcontainer::broker::ha::dledger::Member;
 use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
 use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Now, PhysicalOffset, QueueOffset};
-use mqcontainer::protocol::raft::{MemberId, Message};
+use mqcontainer::protocol::raft::{Gossip, MemberId, Message};
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 use mqcontainer::protocol::topic_name;
 use mqcontainer::raft::{self, HardState};
@@ -83,7 +84,9 @@ pub struct TurnEffects {
     /// Blocking jobs of the store, such as fsyncs.
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
-    pub raft_messages: Vec<(MemberId, Message)>,
+    pub raft_messages: Vec<(MemberId, Message, Option<Gossip>)>,
+    /// The members to try to connect to.
+    pub probes: Vec<MemberId>,
     /// Transaction check-backs to send to producers.
     pub transaction_checks: Vec<Command>,
     pub pulls: Vec<Pull>,
@@ -116,7 +119,7 @@ impl Host for TurnEffects {
         (result, Duration::ZERO)
     }
 
-    fn execute(&mut self, _: &Core, action: Action) {
+    fn execute(&mut self, core: &Core, action: Action) {
         self.action_count += 1;
         assert!(
             self.action_count < ACTIONS_MAX,
@@ -131,7 +134,10 @@ impl Host for TurnEffects {
                 self.files.push(FileWrite { write, hard_state: None, then });
             }
             Action::SaveRaftState { hard_state } => self.files.push(self.hard_state_write(hard_state)),
-            Action::SendRaftMessage { to, message } => self.raft_messages.push((to, message)),
+            Action::SendRaftMessage { to, message } => {
+                self.raft_messages.push((to, message, core.ha.dledger_member().map(Member::gossip)))
+            }
+            Action::ProbeMember { member } => self.probes.push(member),
             Action::FollowMember { term, leader, request_address } => {
                 self.target = (Some(term), leader.map(|leader| leader.0 as usize));
                 let source = request_address.map(member_at);
@@ -177,6 +183,7 @@ impl TurnEffects {
             jobs: Vec::new(),
             files: Vec::new(),
             raft_messages: Vec::new(),
+            probes: Vec::new(),
             transaction_checks: Vec::new(),
             pulls: Vec::new(),
             delayed_reads: Vec::new(),

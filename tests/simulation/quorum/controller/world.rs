@@ -12,7 +12,7 @@ use mqcontainer::controller::{GroupStatus, Input, Machine, Output};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::Moment;
-use mqcontainer::raft::Role;
+use mqcontainer::raft::{HardState, Role};
 
 use crate::support::rng::SeededRng;
 
@@ -23,12 +23,16 @@ pub const TIMEOUT_MILLIS: i64 = 2_000;
 
 /// The first connection id of Controller peers. A replica's connection id is its broker id.
 const PEER_CONNECTIONS: u64 = 100;
+/// The connection id of all second processes.
+const COPY_CONNECTION: u64 = 200;
 
 /// The sender of a request, to which the response is delivered.
 #[derive(Clone, Copy, Debug)]
 pub enum Caller {
     /// Another Controller, which expects no response.
     Oneway,
+    /// A second process with the id of a Controller.
+    Copy,
     /// The test, with the index of the response in `World::responses`.
     Test(usize),
     Replica {
@@ -73,6 +77,10 @@ pub struct World {
     pub replicas: BTreeMap<i64, Replica>,
     /// The `(from, to)` pairs of nodes between which messages are dropped.
     pub blocked_links: Vec<(usize, usize)>,
+    /// Second processes, each started from a copy of a node's file. They can send, but nothing is addressed to them.
+    copies: Vec<Node>,
+    /// How many messages were refused because they came from a second process.
+    pub refused_copies: usize,
     /// The share of messages between nodes that are lost, per thousand.
     pub loss_permille: i64,
     /// The maximum random delay of a message between nodes. A disk write takes such a delay on top of `write_millis`.
@@ -106,15 +114,7 @@ impl World {
             let text =
                 format!("[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{index}\"");
             let config = Config::load(Path::new("c.toml"), text.as_bytes(), &host_env()).unwrap().0.controller.unwrap();
-            Node {
-                config,
-                machine: None,
-                file: None,
-                disk_fails: false,
-                write_millis: 0,
-                pending_write: None,
-                inbox: Vec::new(),
-            }
+            Node::new(config)
         };
         let mut world = World {
             now: 0,
@@ -122,6 +122,8 @@ impl World {
             nodes: (0..size).map(node).collect(),
             replicas: BTreeMap::new(),
             blocked_links: Vec::new(),
+            copies: Vec::new(),
+            refused_copies: 0,
             loss_permille: 0,
             delay_max: 0,
             responses: Vec::new(),
@@ -195,6 +197,23 @@ impl World {
             *file = Some(content);
         }
         self.close_connection(PEER_CONNECTIONS + node as u64);
+    }
+
+    /// Starts a second process from a copy of a node's file, on a machine with another address.
+    pub fn start_copy(&mut self, node: usize) {
+        let Node { config, file, .. } = &self.nodes[node];
+        let machine = Machine::open(config.clone(), file.as_deref(), Moment(self.now), self.rng.next()).unwrap();
+        self.copies.push(Node { machine: Some(machine), ..Node::new(config.clone()) });
+    }
+
+    pub fn stop_copies(&mut self) {
+        self.copies.clear();
+    }
+
+    /// Kills a Controller and puts an earlier content of its state file in place.
+    pub fn restore(&mut self, node: usize, file: Option<Vec<u8>>) {
+        self.kill(node);
+        self.nodes[node].file = file;
     }
 
     pub fn isolate(&mut self, node: usize) {
@@ -272,9 +291,20 @@ impl World {
                 self.handle_output(node, output);
             }
         }
+        self.step_copies();
         let lease_holders =
             self.replicas.values().filter(|replica| !replica.is_killed && replica.leased_until > self.now);
         assert!(lease_holders.count() <= 1, "two replicas hold a lease at {}", self.now);
+    }
+
+    fn step_copies(&mut self) {
+        for output in self.copies.iter_mut().flat_map(|copy| copy.turn(self.now)) {
+            if let Output::SendToPeer { address, command } = output
+                && let Some(to) = self.nodes.iter_mut().find(|node| node.config.address_of(node.config.me) == address)
+            {
+                to.inbox.push((self.now, Input::Request { connection: COPY_CONNECTION, command, reply: Caller::Copy }));
+            }
+        }
     }
 
     fn send_heartbeats(&mut self) {
@@ -300,6 +330,10 @@ impl World {
         let deliver_at = self.now + self.rng.between(0, self.delay_max);
         match output {
             Output::Respond { reply: Caller::Oneway, command } => assert_eq!(command.remark, None),
+            Output::Respond { reply: Caller::Copy, command } => {
+                self.refused_copies +=
+                    usize::from(command.remark.is_some_and(|remark| remark.contains("two running Controllers")));
+            }
             Output::Respond { reply: Caller::Test(call), command } => {
                 assert!(self.responses[call].replace(command).is_none())
             }
@@ -345,6 +379,25 @@ impl World {
 }
 
 impl Node {
+    fn new(config: config::Controller) -> Node {
+        Node {
+            config,
+            machine: None,
+            file: None,
+            disk_fails: false,
+            write_millis: 0,
+            pending_write: None,
+            inbox: Vec::new(),
+        }
+    }
+
+    /// Returns Raft's persistent state from the content of a state file.
+    pub fn hard_state_in(file: Option<&[u8]>) -> HardState {
+        let parse =
+            |file| HardState::from_file(std::str::from_utf8(file).unwrap().split_once("\n\n").unwrap().0).unwrap();
+        file.map(parse).unwrap_or_default()
+    }
+
     /// Passes all inputs that have arrived to the state machine (one turn), but only if an input has arrived or its
     /// deadline has passed.
     fn turn(&mut self, now: i64) -> Vec<Output<Caller>> {

@@ -27,6 +27,7 @@ impl World {
             Action::Save { hard_state } => self.save(member, hard_state),
             Action::Send { to, message } => self.send(member, to, message),
             Action::Commit { end } => self.commit(member, end.0),
+            Action::Probe { .. } => Err(format!("n{member} probes a member although no leader asked for that")),
         }
     }
 

@@ -91,6 +91,7 @@ impl Core {
             match effect {
                 Effect::Save { hard_state } => actions.push(Action::SaveRaftState { hard_state }),
                 Effect::Send { to, message } => actions.push(Action::SendRaftMessage { to, message }),
+                Effect::Probe { member } => actions.push(Action::ProbeMember { member }),
                 Effect::Commit { end } => self.on_committed(end, actions),
                 Effect::StepDown { term, has_led } => {
                     let is_handover = false;
@@ -341,7 +342,12 @@ pub(in crate::broker) fn append_marker_action(context: &BrokerContext, term: Ter
 /// Returns what Raft needs to know about the local log: its end, its durable offset, and whether there is disk space.
 fn log_extent(context: &BrokerContext) -> LogExtent {
     let end = context.view.log_range().1;
-    LogExtent { end, durable: context.durable_offset(), has_disk_space: context.view.has_disk_space() }
+    LogExtent {
+        end,
+        durable: context.durable_offset(),
+        fsynced: context.view.flushed(),
+        has_disk_space: context.view.has_disk_space(),
+    }
 }
 
 /// In DLedger and Controller mode, rejects a request that needs the leader, unless this broker is certain to be the

@@ -1,0 +1,251 @@
+//! Parcels, which extend envelopes with what release 0.1.0 cannot decode: gossip that accompanies a Raft message, and
+//! the refusal of a duplicate member. A container announces in its handshake that it accepts parcels. Any other
+//! container gets only their messages, in envelopes.
+//!
+//! ```text
+//! frame  = length u32 | 0xFFFE u16 | count u16 | count x parcel
+//! parcel = group (u16 + UTF-8) | from u32 | to u32 | kind u8 | content
+//! kind 0, a refusal:               no content
+//! kind 1, a message:               length u16 | message
+//! kind 2, a message with gossip:   length u16 | message | marks | probe requests | reached
+//! marks  = count u8 | count x (member u32 | starts u64 | held i64)      the other lists: count u8 | count x member u32
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::codec::Reader;
+use super::envelopes::{put_group, read_group};
+use super::{Envelope, EnvelopeError, GREETING_BYTES, Greeting, MEMBERS_MAX, MemberId, Message, MessageError};
+use crate::protocol::ids::PhysicalOffset;
+
+/// Marks a frame of parcels. A frame of envelopes has its count in this position, which is far lower.
+const PARCELS_MARKER: [u8; 2] = [0xFF, 0xFE];
+
+/// Maximum number of parcels in a frame. A parcel has less than 2 KiB, so they always fit.
+const PARCELS_MAX: usize = 512;
+
+/// Position of the handshake's flag that announces support for parcels. Release 0.1.0 ignores the flags.
+const FLAGS_AT: usize = 7;
+const ACCEPTS_PARCELS: u8 = 1;
+
+/// How far a member's disk has advanced. A disk whose state is below a mark that it once reached has been set back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HighWaterMark {
+    /// The number of the member's starts after which it caught up with a leader or was elected.
+    pub starts: u64,
+    /// The offset up to which the member has fsynced the committed log since the last of those starts.
+    pub held: PhysicalOffset,
+}
+
+/// The highest known mark of each member.
+pub type HighWaterMarks = BTreeMap<MemberId, HighWaterMark>;
+
+/// What a member tells another along with each Raft message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Gossip {
+    /// The marks that the sender knows.
+    pub marks: HighWaterMarks,
+    /// From a leader: its possible successors, to which the recipient should try to connect.
+    pub probe_requests: BTreeSet<MemberId>,
+    /// The members to which the sender has recently been able to connect.
+    pub reached: BTreeSet<MemberId>,
+}
+
+/// The content of a parcel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// A Raft message.
+    Message {
+        /// The message.
+        message: Message,
+        /// `None` if the sender runs release 0.1.0.
+        gossip: Option<Gossip>,
+    },
+    /// The sender drops the recipient's messages, because another running process has the recipient's id.
+    Refusal,
+}
+
+/// Content for a member, with its group, sender and recipient.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Parcel {
+    /// The name of the Raft group (`dLegerGroup`).
+    pub group: Arc<str>,
+    /// The sender.
+    pub from: MemberId,
+    /// The recipient.
+    pub to: MemberId,
+    /// The content.
+    pub content: Content,
+}
+
+impl From<Envelope> for Parcel {
+    fn from(Envelope { group, from, to, message }: Envelope) -> Parcel {
+        Parcel { group, from, to, content: Content::Message { message, gossip: None } }
+    }
+}
+
+impl Greeting {
+    /// Encodes the handshake of a container that accepts parcels.
+    pub(crate) fn encode_accepting_parcels(self) -> [u8; GREETING_BYTES] {
+        let mut bytes = self.encode();
+        bytes[FLAGS_AT] |= ACCEPTS_PARCELS;
+        bytes
+    }
+
+    /// Returns whether the sender of this handshake accepts parcels.
+    pub(crate) fn accepts_parcels(bytes: &[u8; GREETING_BYTES]) -> bool {
+        bytes[FLAGS_AT] & ACCEPTS_PARCELS != 0
+    }
+}
+
+impl Parcel {
+    /// Returns the part of the parcel that release 0.1.0 understands, if any.
+    pub(crate) fn into_envelope(self) -> Option<Envelope> {
+        let Parcel { group, from, to, content: Content::Message { message, .. } } = self else { return None };
+        Some(Envelope { group, from, to, message })
+    }
+
+    /// Appends as many frames as `parcels` need. A parcel with an invalid group name is dropped.
+    pub fn encode_frames(parcels: &[Parcel], out: &mut Vec<u8>) {
+        for chunk in parcels.chunks(PARCELS_MAX) {
+            let mut body = Vec::new();
+            let count: u16 = chunk.iter().map(|parcel| u16::from(parcel.encode(&mut body))).sum();
+            out.extend_from_slice(&u32::try_from(body.len() + 4).unwrap_or(u32::MAX).to_be_bytes());
+            out.extend_from_slice(&PARCELS_MARKER);
+            out.extend_from_slice(&count.to_be_bytes());
+            out.append(&mut body);
+        }
+    }
+
+    /// Decodes one complete frame, whose length [`super::frame_length`] returned. Returns `None` if it is another kind
+    /// of frame.
+    ///
+    /// # Errors
+    /// [`EnvelopeError`]; the caller must then close the stream.
+    pub fn decode_frame(frame: &[u8]) -> Result<Option<Vec<Parcel>>, EnvelopeError> {
+        let Some(body) = frame.get(4..).and_then(|rest| rest.strip_prefix(&PARCELS_MARKER)) else { return Ok(None) };
+        let mut reader = Reader(body);
+        let count = reader.u16()?;
+        if usize::from(count) > PARCELS_MAX {
+            return Err(EnvelopeError::Count(count));
+        }
+        let parcels = (0..count).map(|_| Parcel::decode(&mut reader)).collect::<Result<_, _>>()?;
+        match reader.0.len() {
+            0 => Ok(Some(parcels)),
+            trailing_bytes => Err(MessageError::Long(trailing_bytes).into()),
+        }
+    }
+
+    /// Appends nothing and returns `false` if the group name is invalid.
+    fn encode(&self, out: &mut Vec<u8>) -> bool {
+        if !put_group(&self.group, out) {
+            return false;
+        }
+        out.extend_from_slice(&self.from.0.to_be_bytes());
+        out.extend_from_slice(&self.to.0.to_be_bytes());
+        let Content::Message { message, gossip } = &self.content else {
+            out.push(0);
+            return true;
+        };
+        out.push(if gossip.is_some() { 2 } else { 1 });
+        let mut encoded = Vec::new();
+        message.encode(&mut encoded);
+        out.extend_from_slice(&u16::try_from(encoded.len()).unwrap_or(u16::MAX).to_be_bytes());
+        out.append(&mut encoded);
+        if let Some(gossip) = gossip {
+            gossip.encode(out);
+        }
+        true
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Parcel, EnvelopeError> {
+        let group = read_group(reader)?.into();
+        let from = reader.member()?;
+        let to = reader.member()?;
+        let content = match reader.u8()? {
+            0 => Content::Refusal,
+            kind @ (1 | 2) => {
+                let length = usize::from(reader.u16()?);
+                let message = Message::decode(reader.slice(length)?)?;
+                Content::Message { message, gossip: (kind == 2).then(|| Gossip::decode(reader)).transpose()? }
+            }
+            other => return Err(MessageError::Kind(other).into()),
+        };
+        Ok(Parcel { group, from, to, content })
+    }
+}
+
+impl Gossip {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let count = |len: usize| u8::try_from(len.min(MEMBERS_MAX)).unwrap_or(u8::MAX);
+        out.push(count(self.marks.len()));
+        for (member, mark) in self.marks.iter().take(MEMBERS_MAX) {
+            out.extend_from_slice(&member.0.to_be_bytes());
+            out.extend_from_slice(&mark.starts.to_be_bytes());
+            out.extend_from_slice(&mark.held.0.to_be_bytes());
+        }
+        for members in [&self.probe_requests, &self.reached] {
+            out.push(count(members.len()));
+            out.extend(members.iter().take(MEMBERS_MAX).flat_map(|member| member.0.to_be_bytes()));
+        }
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Gossip, MessageError> {
+        let mut gossip = Gossip::default();
+        for _ in 0..read_count(reader)? {
+            let member = reader.member()?;
+            let starts = reader.take().map(u64::from_be_bytes)?;
+            gossip.marks.insert(member, HighWaterMark { starts, held: reader.physical_offset()? });
+        }
+        for members in [&mut gossip.probe_requests, &mut gossip.reached] {
+            let count = read_count(reader)?;
+            *members = reader.members(count)?;
+        }
+        Ok(gossip)
+    }
+}
+
+fn read_count(reader: &mut Reader<'_>) -> Result<usize, MessageError> {
+    Some(usize::from(reader.u8()?)).filter(|count| *count <= MEMBERS_MAX).ok_or(MessageError::Members)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::raft::{FRAME_BYTES_MAX, GROUP_BYTES_MAX, LogEnd, Membership, Term, frame_length};
+
+    /// Returns the largest parcel, a parcel without gossip and a refusal.
+    fn parcels() -> [Parcel; 3] {
+        let members: BTreeSet<MemberId> = (0..).map(MemberId).take(MEMBERS_MAX).collect();
+        let mark = HighWaterMark { starts: 7, held: PhysicalOffset(9) };
+        let marks = members.iter().map(|member| (*member, mark)).collect();
+        let membership = Membership::initial(members.clone());
+        let message = Message::Vote { term: Term(3), log: LogEnd::default(), membership, takes_over: false };
+        let gossip = Gossip { marks, probe_requests: members.clone(), reached: members };
+        let parcel =
+            |content| Parcel { group: "g".repeat(GROUP_BYTES_MAX).into(), from: MemberId(1), to: MemberId(2), content };
+        let with_gossip = Content::Message { message: message.clone(), gossip: Some(gossip) };
+        [with_gossip, Content::Message { message, gossip: None }, Content::Refusal].map(parcel)
+    }
+
+    #[test]
+    fn a_frame_round_trips_and_every_truncation_is_refused() {
+        let mut frame = Vec::new();
+        Parcel::encode_frames(&parcels(), &mut frame);
+        assert_eq!(frame_length(&frame), Ok(Some(frame.len())));
+        assert_eq!(Parcel::decode_frame(&frame), Ok(Some(parcels().to_vec())));
+        for end in 6..frame.len() {
+            assert!(Parcel::decode_frame(&frame[..end]).is_err(), "{end}");
+        }
+    }
+
+    #[test]
+    fn the_largest_parcels_fit_into_their_frames() {
+        let mut frames = Vec::new();
+        Parcel::encode_frames(&vec![parcels()[0].clone(); PARCELS_MAX + 1], &mut frames);
+        let length = frame_length(&frames).unwrap().unwrap();
+        assert!(length <= FRAME_BYTES_MAX);
+        assert_eq!(Parcel::decode_frame(&frames[length..]).unwrap().map(|parcels| parcels.len()), Some(1));
+    }
+}
