@@ -307,11 +307,13 @@ impl Core {
             }
             TopicsRequest::Delete { topic, cluster } => {
                 self.table.delete_topic(&topic, cluster.as_deref());
-                // Also delete the topic's queue layout: the list of queues over which Proxies distribute its message
-                // groups. The layout would otherwise use space forever and apply to a new topic of this name.
-                if !self.table.has_topic(&topic) && self.kv.get(header::QUEUE_LAYOUT_NAMESPACE, &topic).is_some() {
-                    self.kv.delete(header::QUEUE_LAYOUT_NAMESPACE, &topic);
-                    effects.persist = Some(File::KeyValues);
+                // Also delete the topic's order configuration and its queue layout, the list of queues over which
+                // Proxies distribute its message groups. They would otherwise apply to a new topic of this name.
+                for namespace in [ORDER_TOPICS, header::QUEUE_LAYOUT_NAMESPACE] {
+                    if !self.table.has_topic(&topic) && self.kv.get(namespace, &topic).is_some() {
+                        self.kv.delete(namespace, &topic);
+                        effects.persist = Some(File::KeyValues);
+                    }
                 }
                 Response::default()
             }

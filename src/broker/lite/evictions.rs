@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use super::subscriptions::LiteConsumer;
 use crate::protocol::ids::QueueId;
+use crate::protocol::lite;
 
 /// The journal queue that holds eviction records.
 pub(super) const LITE_EVICTIONS_QUEUE: QueueId = QueueId(1);
@@ -60,6 +61,13 @@ impl Evictions {
     pub(super) fn clear_group(&mut self, group: &str) {
         let ended: Vec<EvictionKey> =
             self.sequence_by_key.keys().filter(|key| *key.0.group == *group).cloned().collect();
+        ended.into_iter().for_each(|key| self.set_and_journal(key, false));
+    }
+
+    /// Ends the evictions from the lite topics of a parent topic.
+    pub(super) fn clear_parent(&mut self, parent: &str) {
+        let ended: Vec<EvictionKey> =
+            self.sequence_by_key.keys().filter(|key| lite::parent_or_self(&key.1) == parent).cloned().collect();
         ended.into_iter().for_each(|key| self.set_and_journal(key, false));
     }
 

@@ -124,6 +124,14 @@ async fn tools_list_and_change_topics() {
 }
 
 #[tokio::test]
+async fn a_new_topic_does_not_inherit_the_order_configuration_of_a_deleted_one() {
+    let put = request(code::PUT_KV_CONFIG, &[("namespace", "ORDER_TOPIC_CONFIG"), ("key", "T"), ("value", "a:4")]);
+    let delete = request(code::DELETE_TOPIC_IN_NAMESRV, &[("topic", "T")]);
+    let list = request(code::GET_KVLIST_BY_NAMESPACE, &[("namespace", "ORDER_TOPIC_CONFIG")]);
+    check(Settings::default(), &[(register(), "0"), (put, "0"), (delete, "0"), (list, "0 | {\"table\":{}}")]).await;
+}
+
+#[tokio::test]
 async fn settings_are_read_and_changed() {
     let update = |text: &'static str| Command {
         body: text.as_bytes().to_vec().into(),

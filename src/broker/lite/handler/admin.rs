@@ -75,6 +75,11 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
 /// journal record therefore marks the point in the commit log at which the topic's lite topics were deleted.
 pub(in crate::broker) fn delete_lite_topics_of(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
     let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent_topic(config));
+    if is_parent {
+        let (lite, context) = &mut lite_and_context(core, actions);
+        lite.evictions.clear_parent(topic);
+        journal::write(context, LITE_EVICTIONS_QUEUE, lite.evictions.take_pending_lines());
+    }
     if is_parent && core.ha.dledger_member().is_none() {
         let (_, context) = &mut lite_and_context(core, actions);
         journal::write(context, LITE_DELETIONS_QUEUE, [LiteDeletion::Parent(topic).to_string()]);

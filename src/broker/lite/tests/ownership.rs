@@ -160,6 +160,19 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_with_partial_add() {
 }
 
 #[test]
+fn an_eviction_ends_with_its_parent_topic() {
+    let broker = &mut lite_fixture("", EXCLUSIVE);
+    subscribe(broker, "one", "PARTIAL_ADD", "a", "");
+    subscribe(broker, "two", "PARTIAL_ADD", "a", "");
+    assert_eq!(broker.call(crate::protocol::codes::request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "").code, 0);
+    create_parent(broker);
+    restart_cleanly(broker);
+    assert_eq!(subscribe(broker, "one", "COMPLETE_ADD", "a", ""), 0);
+    send(broker, "a");
+    assert_ne!(consume(broker, "one"), POLLING_TIMEOUT);
+}
+
+#[test]
 fn complete_add_takes_over_a_lite_topic_only_when_the_client_newly_lists_it() {
     let broker = &mut lite_fixture("", EXCLUSIVE);
     for client in ["one", "two", "one"] {
