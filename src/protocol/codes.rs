@@ -42,6 +42,9 @@ pub mod own {
     pub const STEP_DOWN: i32 = 990_103;
     /// Long poll in which a slave and its master exchange their users and policies (headers/access.rs).
     pub const SYNC_USERS: i32 = 990_104;
+    /// A replica returns to its master the topics and groups that the master has lost
+    /// (broker/ha/slave_sync/handler/restore.rs).
+    pub const RESTORE_ENTRIES: i32 = 990_110;
 
     /// Former name of [`STEP_DOWN`].
     #[deprecated(note = "renamed to `STEP_DOWN`")]

@@ -324,6 +324,7 @@ table! {
         GET_ALL_DELAY_OFFSET                     | ClusterGet    | Control | Source;
         own::WATCH_TABLES                        | ClusterGet    | Control | Source;
         own::QUEUE_ENDS                          | ClusterGet    | Control | Source;
+        own::RESTORE_ENTRIES                     | ClusterUpdate | Control | Tables;
         own::STEP_DOWN                           | ClusterUpdate | Control | Nothing;
         GET_ALL_MESSAGE_REQUEST_MODE             | List          | Control | Nothing;
         GET_TIMER_CHECK_POINT                    | ClusterGet    | Control | Nothing;

@@ -10,10 +10,11 @@ use mqcontainer::broker::engine::action::{Action, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
+use mqcontainer::broker::metadata::topics::TopicsFile;
 use mqcontainer::broker::offsets::ConsumerOffsets;
 use mqcontainer::env::{Computation, Disk, SystemDisk};
 use mqcontainer::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
-use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigList, TopicConfigTable};
+use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigList};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, Now, QueueId, QueueOffset};
@@ -177,8 +178,9 @@ fn measure_slave(root: &Path, size: usize) -> Vec<(&'static str, u64)> {
     let mut costs = Vec::new();
     for size in [size, size + 1] {
         let topics = (0..size).map(topic).map(|topic| (topic.topic_name.clone(), topic));
-        let topics = TopicConfigTable { topic_config_table: topics.collect(), ..TopicConfigTable::default() };
-        let differences = broker.machine.core.registration_info().topics.snapshot.compare(&topics.topic_config_table);
+        let topics = TopicsFile { topic_config_table: topics.collect(), ..TopicsFile::default() };
+        let differences =
+            broker.machine.core.registration_info().topics.snapshot.compare(&topics.topic_config_table, None);
         let mut offsets = ConsumerOffsets::default();
         for topic in topics.topic_config_table.keys() {
             offsets.commit(Millis(0), topic, "g", QueueId(0), QueueOffset(1));

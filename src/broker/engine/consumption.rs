@@ -1,4 +1,4 @@
-//! Consumer state: consumer offsets, suspended pulls, filters and request modes (pull or POP).
+//! Consumer state: consumer offsets, suspended pulls and filters.
 //!
 //! The types in `ConsumerState` must not refer to other parts of the broker's state, such as connected clients, topics,
 //! delay levels or the broker's role. The only waiting requests that they may hold are suspended pulls.
@@ -6,10 +6,9 @@
 use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::offsets::reset_order::RecentOffsetChanges;
-use crate::broker::pop::request_modes::RequestModes;
 use crate::broker::pull::long_poll::PendingPulls;
 
-/// Consumer offsets, suspended pulls, filters and request modes.
+/// Consumer offsets, suspended pulls and filters.
 #[derive(Debug, Default)]
 pub struct ConsumerState {
     /// The consumer offsets, saved in `consumerOffset.json`.
@@ -21,6 +20,4 @@ pub struct ConsumerState {
     pub pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.
     pub filters: FilterCache,
-    /// Whether each group consumes a topic by pull or by POP, saved in `messageRequestMode.json`.
-    pub request_modes: RequestModes,
 }

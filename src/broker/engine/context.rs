@@ -95,6 +95,12 @@ impl BrokerContext {
         self.role == Role::Slave
     }
 
+    /// Returns whether the broker runs in Controller mode and acknowledges a message before any slave has it.
+    #[must_use]
+    pub fn may_acknowledge_alone_under_controller(&self) -> bool {
+        self.config.controller_mode.as_ref().is_some_and(|mode| !mode.all_ack) && self.config.replication.in_sync <= 1
+    }
+
     /// Returns the store host recorded in messages: the broker's own address, not the container's.
     #[must_use]
     pub fn store_host(&self) -> SocketAddr {

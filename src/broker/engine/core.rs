@@ -57,13 +57,13 @@ use crate::broker::metadata::destination::PendingTombstones;
 use crate::broker::metadata::groups::Groups;
 use crate::broker::metadata::handler::{record_creation_latency, tombstone};
 use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
+use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::metadata::uncommitted::UncommittedChanges;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pop;
 use crate::broker::pop::PopState;
-use crate::broker::pop::request_modes::RequestModes;
 use crate::broker::pull::handler::{on_empty_pull, read_again};
 use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::responses::slave_sync_waiters::SlaveSyncWaiters;
@@ -161,7 +161,9 @@ impl Core {
         let error_in_file = |file: MetadataFile| move |error| (file, error);
         let topics =
             Topics::load(loaded.topics.as_deref(), &config, now).map_err(error_in_file(MetadataFile::Topics))?;
-        let groups = Groups::load(loaded.groups.as_deref(), now).map_err(error_in_file(MetadataFile::Groups))?;
+        let modes = loaded.request_modes.as_deref().map(RequestModes::from_java_table).transpose();
+        let modes = modes.map_err(error_in_file(MetadataFile::RequestModes))?.unwrap_or_default();
+        let groups = Groups::load(loaded.groups.as_deref(), modes, now).map_err(error_in_file(MetadataFile::Groups))?;
         let offsets = loaded.consumer_offsets.as_deref().map(ConsumerOffsets::from_json).transpose();
         let mut offsets = offsets.map_err(error_in_file(MetadataFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
@@ -170,8 +172,6 @@ impl Core {
             // are current. The file may still hold such a position if the store once belonged to a DLedger member.
             offsets.set_log_position(None);
         }
-        let modes =
-            RequestModes::load(loaded.request_modes.as_deref()).map_err(error_in_file(MetadataFile::RequestModes))?;
         let level_delays_millis: Vec<i64> =
             config.delay_levels.0.iter().map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)).collect();
         let mut delays = Delays::new(time, &level_delays_millis);
@@ -211,10 +211,11 @@ impl Core {
                 uncommitted: UncommittedChanges::default(),
                 creation_latency: CreationLatency::default(),
                 pending_tombstones: PendingTombstones::default(),
+                next_offer_at: None,
             },
             clients: Clients::default(),
             pop: PopState::new(loaded.order_info.clone()),
-            consumer_state: ConsumerState { offsets, request_modes: modes, ..ConsumerState::default() },
+            consumer_state: ConsumerState { offsets, ..ConsumerState::default() },
             schedule: ScheduledMessages::new(delays),
             ha,
             responses,
@@ -422,6 +423,7 @@ impl Core {
         notify_changed_groups(&self.metadata, &mut self.clients, &self.context, actions);
         self.persist_due_files(actions);
         self.notify_table_watchers(actions);
+        self.offer_lost_entries(actions);
         if let Some(content) = self.ha.log.epoch_log.begin_write(steady) {
             actions.push(Action::SaveEpochs { content });
         }
@@ -443,6 +445,7 @@ impl Core {
             self.clients.notifier.next_deadline(),
             self.pop.next_deadline(),
             self.next_response_deadline(),
+            self.metadata.next_offer_at,
             self.ha.log.epoch_log.next_deadline(),
             self.ha.group.slaves.next_deadline(),
             self.responses.metadata_writes.next_deadline(

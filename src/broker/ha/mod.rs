@@ -19,7 +19,7 @@ pub mod controller_mode;
 pub mod dledger;
 pub mod member_group;
 pub mod replication;
-pub(crate) mod slave_sync;
+pub mod slave_sync;
 pub mod state_error;
 pub(crate) mod upstream;
 

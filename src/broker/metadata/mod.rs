@@ -2,6 +2,9 @@
 //!
 //! - `topics.rs` and `groups.rs` hold the two tables. `table.rs` has what they share, and `attributes.rs` their
 //!   attributes.
+//! - `request_modes.rs` holds the groups' request modes (pull or POP).
+//! - `change_records.rs` records when each entry was changed or deleted. `adoption.rs` uses the records to decide
+//!   between the entries of a master and those of its replica.
 //! - `snapshot.rs` lets other threads read a whole table, and `topic_index.rs` stores the entries of the topic table.
 //! - `lookup.rs` looks up entries for requests, and returns the error to send to the client if one is missing.
 //! - `destination.rs` picks the queue for a delayed, timer or half message if its topic's configuration has changed
@@ -19,14 +22,17 @@
 //! nothing about clients, offsets or delay levels, and does not track the broker's role. Lookups read the role from
 //! `BrokerContext`.
 
+pub mod adoption;
 pub mod attributes;
 pub mod broker_config_file;
+pub mod change_records;
 pub mod creation_latency;
 pub mod destination;
 pub mod groups;
 pub mod handler;
 pub mod lookup;
 pub mod persistence;
+pub mod request_modes;
 pub mod snapshot;
 pub mod table;
 #[cfg(test)]
@@ -47,6 +53,7 @@ use uncommitted::UncommittedChanges;
 use crate::broker::engine::request::RequestId;
 use crate::config::Change;
 use crate::protocol::command::Command;
+use crate::protocol::ids::Moment;
 
 /// The broker's topic and group tables, and the bookkeeping for changes to them.
 #[derive(Debug)]
@@ -62,6 +69,8 @@ pub struct Metadata {
     pub creation_latency: CreationLatency,
     /// Topic deletions whose tombstones (the commit log records that mark them) may not have been dispatched yet.
     pub pending_tombstones: PendingTombstones,
+    /// When this replica next offers its master the entries that the master has lost.
+    pub next_offer_at: Option<Moment>,
 }
 
 /// An action for the broker to perform. `persistence.rs` and `broker_config_file.rs` return these, because they do no

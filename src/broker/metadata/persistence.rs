@@ -35,6 +35,10 @@ struct WriteState {
     in_progress: bool,
     /// The last write failed, so the file must be written again.
     needs_retry: bool,
+    /// Whether `request_write` has asked for a write that has not started.
+    is_requested: bool,
+    /// Whether the current write is one that `request_write` asked for.
+    is_writing_on_request: bool,
     /// Responses that wait for the current write.
     waiting_for_current_write: Vec<(RequestId, Command)>,
     /// Responses that wait for the next write.
@@ -51,6 +55,19 @@ impl MetadataWrites {
     /// Makes changed consumer offsets due for writing now, without waiting for their flush interval.
     pub fn make_offsets_due(&mut self, now: Moment, config: &Broker) {
         self.offsets_write_started_at = now.plus(-millis(config.consumer_offset_flush_interval));
+    }
+
+    /// Makes the file's next write start as soon as possible.
+    pub fn request_write(&mut self, file: MetadataFile) {
+        self.files.entry(file).or_default().is_requested = true;
+    }
+
+    /// Returns whether a write that `request_write` asked for has yet to finish.
+    #[must_use]
+    pub fn has_requested_write(&self, file: MetadataFile) -> bool {
+        self.files
+            .get(&file)
+            .is_some_and(|state| state.is_requested || state.in_progress && state.is_writing_on_request)
     }
 
     /// Holds a response until the file's next write is on disk.
@@ -108,6 +125,7 @@ impl MetadataWrites {
         if let Err(reason) = result {
             tracing::error!(file = file.file_name(), reason, "configuration file not written, will be tried again");
             state.needs_retry = true;
+            state.is_requested |= state.is_writing_on_request;
             self.retry_at = Some(now.plus(RETRY_MILLIS));
             let error = Error::Failed { reason: format!("{} not written: {reason}", file.file_name()) };
             effects
@@ -143,11 +161,13 @@ impl MetadataWrites {
     /// `dirty` says whether the file's content has changes that no write includes yet.
     pub fn try_start_write(&mut self, file: MetadataFile, dirty: bool) -> bool {
         let state = self.files.entry(file).or_default();
-        if state.in_progress || !(dirty || state.needs_retry || !state.waiting_for_next_write.is_empty()) {
+        let is_needed = dirty || state.needs_retry || state.is_requested || !state.waiting_for_next_write.is_empty();
+        if state.in_progress || !is_needed {
             return false;
         }
         state.in_progress = true;
         state.needs_retry = false;
+        state.is_writing_on_request = std::mem::take(&mut state.is_requested);
         state.waiting_for_current_write = std::mem::take(&mut state.waiting_for_next_write);
         true
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
+use super::change_records::ChangeRecords;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use crate::protocol::sys_flag::perm;
@@ -25,6 +26,7 @@ pub(super) type TableRevision = (u64, DataVersion);
 pub struct TableSnapshot<C> {
     pub(super) entries: Entries<C>,
     pub(super) change_count: u64,
+    pub(super) records: ChangeRecords,
     /// The table's version.
     pub version: DataVersion,
 }
@@ -78,12 +80,24 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
         entries.map(|(name, config)| (name.to_string(), (**config).clone())).collect()
     }
 
-    /// Compares every entry with the master's table.
+    /// Returns whether `page` is the table's last one. `None` stands for the whole table.
+    pub(super) fn is_last_page(&self, page: Option<&Page>) -> bool {
+        page.is_none_or(|page| page.positions.end >= self.entry_count())
+    }
+
+    /// Returns whether this table's record of a name is newer than the master's.
+    pub(super) fn has_later_change(&self, name: &str, master_records: Option<&ChangeRecords>) -> bool {
+        master_records.is_some_and(|records| self.records.stamp(name) > records.stamp(name))
+    }
+
+    /// Compares every entry with the master's table and its change records.
     #[must_use]
-    pub fn compare(&self, master: &BTreeMap<String, C>) -> Differences {
+    pub fn compare(&self, master: &BTreeMap<String, C>, records: Option<&ChangeRecords>) -> Differences {
         let removed = self.entries.keys().filter(|name| !master.contains_key(&***name)).cloned();
         let changed = master.iter().filter_map(|(name, config)| match self.entries.get_key_value(name.as_str()) {
-            Some((name, local)) => (**local != *config).then(|| Arc::clone(name)),
+            Some((name, local)) => {
+                (**local != *config || self.has_later_change(name, records)).then(|| Arc::clone(name))
+            }
             None => Some(name.as_str().into()),
         });
         Differences { local_revision: (self.change_count, self.version), names: removed.chain(changed).collect() }
@@ -94,11 +108,12 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
     pub(super) fn differing_names(
         &self,
         master: &BTreeMap<String, C>,
+        records: Option<&ChangeRecords>,
         precomputed: Option<Differences>,
     ) -> Vec<Arc<str>> {
         let still_valid =
             precomputed.filter(|precomputed| precomputed.local_revision == (self.change_count, self.version));
-        still_valid.unwrap_or_else(|| self.compare(master)).names
+        still_valid.unwrap_or_else(|| self.compare(master, records)).names
     }
 }
 

@@ -3,9 +3,10 @@
 //! In DLedger mode, each change is also a commit log record (`broker/ha/dledger/handler/metadata.rs`). The leader
 //! applies a change at once, and keeps it in an undo log until its record is committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::change_records::{ChangeRecords, Stamp};
 use super::snapshot::{Entries, TableSnapshot};
 use super::undo_log::{EntryChange, UndoLog};
 use crate::broker::engine::change_counter::ChangeCounter;
@@ -23,6 +24,12 @@ pub struct VersionState<V> {
     pub changes: ChangeCounter,
     /// Changes that the DLedger group has not committed yet.
     pub undo_log: UndoLog<V>,
+    /// When each entry was last changed or deleted. In a DLedger group, only committed changes are recorded.
+    pub(super) records: ChangeRecords,
+    /// The names whose records this broker has written since it last became master.
+    pub(super) own_changes: BTreeSet<String>,
+    /// The master epoch in Controller mode, and otherwise 0.
+    epoch: i64,
 }
 
 impl<V> Default for VersionState<V> {
@@ -31,29 +38,78 @@ impl<V> Default for VersionState<V> {
             version: DataVersion::default(),
             changes: ChangeCounter::default(),
             undo_log: UndoLog::default(),
+            records: ChangeRecords::default(),
+            own_changes: BTreeSet::new(),
+            epoch: 0,
         }
     }
 }
 
 impl<V: Clone> VersionState<V> {
-    /// Creates the state with the version that was read from the file.
+    /// Creates the state with the version and the records that were read from the file.
     #[must_use]
-    pub fn with_version(version: DataVersion) -> VersionState<V> {
-        VersionState { version, ..VersionState::default() }
+    pub fn from_file(version: DataVersion, records: Option<ChangeRecords>) -> VersionState<V> {
+        let records = records.unwrap_or_else(|| ChangeRecords::starting_at(version, false));
+        VersionState { version, records, ..VersionState::default() }
+    }
+
+    /// Notes that this broker has become master in Controller mode.
+    pub fn begin_epoch(&mut self, epoch: i64) {
+        self.epoch = epoch;
+        self.own_changes.clear();
+        self.mark_ahead(&[]);
+    }
+
+    /// Returns whether a request that changes nothing must be recorded anyway. A replica may hold a change of that name
+    /// that this master has never seen, and the request must win against it.
+    pub(super) fn must_record_repetition(&self, name: &str) -> bool {
+        !self.undo_log.is_enabled() && !self.own_changes.contains(name)
+    }
+
+    /// Records an operator's change, after the version has advanced. `exists` is false for a deletion. A DLedger member
+    /// records the change when it is committed.
+    pub(super) fn record_own_change(&mut self, now: Millis, name: &str, exists: bool) {
+        if self.undo_log.is_enabled() {
+            return;
+        }
+        self.records.is_from_log = false;
+        self.own_changes.insert(name.to_owned());
+        self.record(name, Stamp::at(self.epoch, now).max(self.records.stamp(name).successor()), exists);
+    }
+
+    pub(super) fn record(&mut self, name: &str, stamp: Stamp, exists: bool) {
+        if exists {
+            return self.records.record_change(name, stamp);
+        }
+        let since = self.records.since;
+        self.records.record_deletion(name, stamp, self.version);
+        // `own_changes` is bounded by holding only names that have a record.
+        let has_record = |name: &str| self.records.stamp(name) != Stamp::default();
+        if self.records.since != since {
+            self.own_changes.retain(|name| has_record(name));
+        } else if !has_record(name) {
+            self.own_changes.remove(name);
+        }
     }
 
     /// Returns a snapshot of `entries`, with the current version and change count.
     pub(super) fn snapshot<C>(&self, entries: &Entries<C>) -> TableSnapshot<C> {
-        TableSnapshot { entries: entries.clone(), change_count: self.changes.count(), version: self.version }
+        TableSnapshot {
+            entries: entries.clone(),
+            change_count: self.changes.count(),
+            records: self.records.clone(),
+            version: self.version,
+        }
     }
 
     /// Merges a slave's table into that of a master that returns after an outage. Returns how many entries differed, or
     /// `None` if the slave's version is not newer. `name_field` returns the field in which an entry stores its own
     /// name; that field is set to the entry's key. `insert` puts an entry into the master's table and returns the
-    /// previous entry of that name.
+    /// previous entry of that name. The changes that this master has made since it started are kept.
     pub fn restore_from_slave<C: PartialEq>(
         &mut self,
         (version, entries): (DataVersion, BTreeMap<String, C>),
+        records: Option<ChangeRecords>,
         name_field: fn(&mut C) -> &mut String,
         mut insert: impl FnMut(Arc<str>, Arc<C>) -> Option<Arc<C>>,
     ) -> Option<usize> {
@@ -61,7 +117,14 @@ impl<V: Clone> VersionState<V> {
             return None;
         }
         let mut changed_count = 0;
-        for (name, mut entry) in entries {
+        for (name, mut entry) in entries.into_iter().filter(|(name, _)| !self.own_changes.contains(name)) {
+            if let Some(records) = &records {
+                // A slave's higher version does not prove that it knows every change of this master.
+                if records.stamp(&name) < self.records.stamp(&name) {
+                    continue;
+                }
+                self.records.copy_record(&name, records);
+            }
             name_field(&mut entry).clone_from(&name);
             let entry = Arc::new(entry);
             changed_count += usize::from(insert(name.into(), Arc::clone(&entry)) != Some(entry));
@@ -117,9 +180,13 @@ pub trait Table {
     /// Switches to DLedger mode, in which changes must be committed. Caps `committed_position` at `end`, the end of the
     /// commit log, because the table cannot contain changes from beyond that offset.
     fn enable_undo_log(&mut self, end: PhysicalOffset) {
-        let VersionState { undo_log, version, .. } = self.version_state_mut();
+        let VersionState { undo_log, version, records, .. } = self.version_state_mut();
         undo_log.enable();
+        let has_records_of_this_log = records.is_from_log && version.state_version <= end.0;
         version.state_version = version.state_version.min(end.0);
+        if !has_records_of_this_log {
+            *records = ChangeRecords::starting_at(*version, true);
+        }
     }
 
     /// Returns the commit log offset at which the table's newest committed change ends, or 0 if no change was ever
@@ -149,6 +216,7 @@ pub trait Table {
         entry: Option<Self::Entry>,
         is_in_undo_log: bool,
     ) {
+        let exists = entry.is_some();
         match is_in_undo_log {
             true => self.version_state_mut().undo_log.commit_oldest(),
             false => {
@@ -156,9 +224,10 @@ pub trait Table {
                 self.mark_changed(now);
             }
         }
-        let VersionState { version, changes, .. } = self.version_state_mut();
-        version.state_version = end.0;
-        changes.record_change();
+        let state = self.version_state_mut();
+        state.version.state_version = end.0;
+        state.record(name, Stamp::of_log_record(end), exists);
+        state.changes.record_change();
     }
 
     /// Applies a change whose record is in the commit log but is not known to be committed.

@@ -12,14 +12,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::snapshot::{Differences, RegisteredTopics, TableSnapshot};
+use super::adoption::{Adoption, MasterTable, OfferOutcome};
+use super::change_records::{ChangeRecords, Stamp};
+use super::snapshot::{Differences, Page, RegisteredTopics, TableSnapshot};
 use super::table::{Table, VersionState};
 use super::topic_index::TopicIndex;
 use super::undo_log::EntryChange;
 use crate::config::{Broker, Role};
 use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
-use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
+use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
@@ -49,12 +51,35 @@ pub struct Topics {
     saved_revision: u64,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+/// The content of `topics.json`, which is also what replicas fetch from each other.
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct TopicsFile {
+pub struct TopicsFile {
+    /// The table's version.
     #[serde(default)]
-    data_version: DataVersion,
-    topic_config_table: BTreeMap<String, TopicConfig>,
+    pub data_version: DataVersion,
+    /// The topics by name.
+    pub topic_config_table: BTreeMap<String, TopicConfig>,
+    /// An mqcontainer extension, which Java and mqcontainer 0.1.0 lack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub change_records: Option<ChangeRecords>,
+}
+
+impl TopicsFile {
+    /// Copies a page of a table, or the whole table, for a replica.
+    #[must_use]
+    pub fn page_of(topics: &TableSnapshot<TopicConfig>, page: Option<&Page>) -> TopicsFile {
+        let topic_config_table = topics.to_map(page);
+        let records = topics.records.for_page(topic_config_table.keys(), topics.is_last_page(page));
+        TopicsFile { data_version: topics.version, topic_config_table, change_records: Some(records) }
+    }
+
+    /// Adds the next page of the same table.
+    pub fn add_page(&mut self, page: TopicsFile) {
+        self.data_version = page.data_version;
+        self.topic_config_table.extend(page.topic_config_table);
+        ChangeRecords::add_page(&mut self.change_records, page.change_records);
+    }
 }
 
 impl Topics {
@@ -74,7 +99,7 @@ impl Topics {
         let file: TopicsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let uses_master_version = config.role == Role::Slave || config.dledger.is_some();
         let mut topics = Topics {
-            versioning: VersionState::with_version(file.data_version),
+            versioning: VersionState::from_file(file.data_version, file.change_records),
             uses_master_version,
             ..Topics::default()
         };
@@ -89,7 +114,7 @@ impl Topics {
             // topic stays as it was stored.
             let follows_config = &*name == topic_name::AUTO_CREATE;
             if follows_config || !topics.table.contains_key(&name) {
-                topics.put_interned(name, topic, now);
+                topics.put_unrecorded(now, topic);
             }
         }
         topics.table_wide_revision = topics.change_count();
@@ -230,7 +255,7 @@ impl Topics {
             topic_filter_type: template.topic_filter_type,
             ..TopicConfig::default()
         };
-        Some(self.put(now, topic))
+        Some(self.put_unrecorded(now, topic))
     }
 
     /// Returns a topic, typically a retry or dead letter topic, creating it if it is missing
@@ -260,7 +285,7 @@ impl Topics {
                 order,
                 ..TopicConfig::default()
             };
-            self.put(now, topic);
+            self.put_unrecorded(now, topic);
         }
         self.get(name).map(|(name, topic)| (Arc::clone(name), Arc::clone(topic)))
     }
@@ -270,58 +295,105 @@ impl Topics {
         self.get_or_create(now, &topic_name::dlq_topic(group), DEAD_LETTER_QUEUES, false, 0)
     }
 
-    /// Creates or replaces a topic; returns its interned name.
-    pub fn put(&mut self, now: Millis, topic: TopicConfig) -> Arc<str> {
-        let name = self.table.intern(&topic.topic_name);
-        self.put_interned(Arc::clone(&name), topic, now);
-        name
+    /// Creates or replaces a topic at an operator's request.
+    pub fn put(&mut self, now: Millis, topic: TopicConfig) {
+        let change_count = self.change_count();
+        let name = self.put_unrecorded(now, topic);
+        if self.change_count() == change_count {
+            if !self.versioning.must_record_repetition(&name) {
+                return;
+            }
+            self.mark_changed(now);
+        }
+        self.versioning.record_own_change(now, &name, true);
     }
 
-    /// Deletes a topic. Returns `false` if it did not exist.
+    /// Deletes a topic. Returns `false` if it did not exist. The deletion is recorded even then, because a replica may
+    /// have the topic.
     pub fn remove(&mut self, now: Millis, name: &str) -> bool {
         let before = self.table.remove(name);
         let removed = before.is_some();
         self.versioning.undo_log.record(EntryChange { name: name.into(), before, after: None });
-        if removed {
+        if removed || self.versioning.must_record_repetition(name) {
             self.mark_changed(now);
+            self.versioning.record_own_change(now, name, false);
         }
         removed
     }
 
-    /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because every
-    /// broker has at least the system topics. If the master's table is older than this one, no topic is deleted,
-    /// because the master must have lost changes. `differences` may hold the result of an earlier comparison of the two
-    /// tables, which saves visiting every topic.
-    pub fn adopt_from_master(&mut self, master: &TopicConfigTable, differences: Option<Differences>) -> Vec<Arc<str>> {
-        let TopicConfigTable { data_version, topic_config_table } = master;
-        if topic_config_table.is_empty() {
-            return Vec::new();
+    fn plan_adoption(&self, master: &TopicsFile, differences: Option<Differences>) -> Adoption {
+        let master = MasterTable {
+            version: master.data_version,
+            entries: &master.topic_config_table,
+            records: master.change_records.as_ref(),
+            // In a DLedger group, each member has its own version counter and timestamp.
+            is_version_reliable: !self.versioning.undo_log.is_enabled(),
+        };
+        let is_built_in =
+            |name: &str| topic_name::is_system(name) || self.system_topic_names.iter().any(|system| **system == *name);
+        self.snapshot().plan_adoption(&master, differences, is_built_in)
+    }
+
+    /// Adopts the master's table, except where the master has lost changes (`adoption.rs`). An empty table is ignored,
+    /// because every broker has at least the system topics. `differences` may hold the result of an earlier comparison
+    /// of the two tables, which saves visiting every topic. Afterwards, `master` is only good for dropping.
+    pub fn adopt_from_master(&mut self, master: &mut TopicsFile, differences: Option<Differences>) -> Adoption {
+        if master.topic_config_table.is_empty() {
+            return Adoption::default();
         }
-        // Skip the version check in a DLedger group, where each member has its own version counter and timestamp. The
-        // caller has instead compared the commit log offsets up to which the two tables are committed.
-        let is_older = !self.versioning.undo_log.is_enabled() && *data_version < self.versioning.version;
-        let mut removed = Vec::new();
-        for name in self.snapshot().differing_names(topic_config_table, differences) {
-            if let Some(topic) = topic_config_table.get(&*name) {
-                let topic = TopicConfig { topic_name: name.to_string(), ..topic.clone() };
-                self.table.insert(name, Arc::new(topic), 0);
-            } else if !is_older && !self.system_topic_names.contains(&name) {
-                self.table.remove(&name);
-                removed.push(name);
+        let adoption = self.plan_adoption(master, differences);
+        for name in &adoption.copied {
+            if let Some(topic) = master.topic_config_table.remove(&**name) {
+                let topic = TopicConfig { topic_name: name.to_string(), ..topic };
+                self.table.insert(Arc::clone(name), Arc::new(topic), 0);
             }
         }
-        self.versioning.version = *data_version;
-        self.versioning.changes.record_change();
+        adoption.deleted.iter().for_each(|name| _ = self.table.remove(name));
+        self.versioning.adopt(master.data_version, &mut master.change_records, &adoption.kept);
         self.table_wide_revision = self.change_count();
         self.is_registered = false;
-        removed
+        adoption
+    }
+
+    /// Notes the topics that a DLedger leader's table lacks, without adopting that table.
+    pub fn find_entries_ahead_of(&mut self, leader: &TopicsFile, differences: Option<Differences>) {
+        let adoption = self.plan_adoption(leader, differences);
+        self.versioning.mark_ahead(&adoption.kept);
+    }
+
+    /// Takes a topic that a replica offers, if its `stamp` shows that this master has lost it or its last change.
+    /// Returns whether the topic has changed.
+    pub fn restore(&mut self, now: Millis, stamp: Stamp, mut topic: TopicConfig) -> bool {
+        let current = self.table.get(&topic.topic_name).map(|(_, current)| Arc::clone(current));
+        if current.is_none() && self.table.len() >= TOPICS_MAX {
+            return false;
+        }
+        let outcome = self.versioning.judge_offer(&topic.topic_name, stamp, current.is_some());
+        if outcome != OfferOutcome::Outdated {
+            self.mark_changed(now);
+        }
+        if outcome != OfferOutcome::Accepted {
+            return false;
+        }
+        // The queues to which this master has accepted messages in the meantime must stay readable.
+        if let Some(current) = current.as_deref().filter(|current| **current != topic) {
+            topic.read_queue_nums = topic.read_queue_nums.max(current.write_queue_nums);
+        }
+        let is_changed = current.as_deref() != Some(&topic);
+        self.put_unrecorded(now, topic);
+        is_changed
     }
 
     /// Merges a slave's table if its version is newer, which means that this master has lost changes. Deletes nothing.
     /// Returns the number of topics that differed.
-    pub fn restore_from_slave(&mut self, version: DataVersion, topics: BTreeMap<String, TopicConfig>) -> usize {
+    pub fn restore_from_slave(&mut self, slave: TopicsFile) -> usize {
         let insert = |name, topic| self.table.insert(name, topic, 0);
-        let restored = self.versioning.restore_from_slave((version, topics), |topic| &mut topic.topic_name, insert);
+        let restored = self.versioning.restore_from_slave(
+            (slave.data_version, slave.topic_config_table),
+            slave.change_records,
+            |topic| &mut topic.topic_name,
+            insert,
+        );
         self.is_registered &= restored.is_none();
         self.table_wide_revision = self.change_count();
         restored.unwrap_or(0)
@@ -331,6 +403,7 @@ impl Topics {
     /// prefer this broker's registration to that of an earlier master.
     pub fn become_master(&mut self, now: Millis, epoch: i64) {
         (self.uses_master_version, self.versioning.version.state_version) = (false, epoch);
+        self.versioning.begin_epoch(epoch);
         self.bump_version(now);
     }
 
@@ -346,17 +419,21 @@ impl Topics {
         self.table_wide_revision = self.change_count();
     }
 
-    fn put_interned(&mut self, name: Arc<str>, topic: TopicConfig, now: Millis) {
+    /// Creates or replaces a topic without a change record, so that a replica's recorded settings win against these.
+    /// Returns the topic's interned name.
+    pub fn put_unrecorded(&mut self, now: Millis, topic: TopicConfig) -> Arc<str> {
+        let name = self.table.intern(&topic.topic_name);
         let is_unchanged = self.table.get(&name).is_some_and(|(_, old)| **old == topic);
         if is_unchanged && !self.versioning.undo_log.is_enabled() {
-            return;
+            return name;
         }
         let topic = Arc::new(topic);
         if !is_unchanged {
             self.mark_changed(now);
         }
         let before = self.table.insert(Arc::clone(&name), Arc::clone(&topic), self.change_count());
-        self.versioning.undo_log.record(EntryChange { name, before, after: Some(topic) });
+        self.versioning.undo_log.record(EntryChange { name: Arc::clone(&name), before, after: Some(topic) });
+        name
     }
 }
 
@@ -384,7 +461,12 @@ impl Table for Topics {
     fn file_content(&self) -> Computation<Vec<u8>> {
         let topics = self.committed_snapshot();
         Computation::new(topics.entry_count(), move || {
-            json::to_java(&TopicsFile { data_version: topics.version, topic_config_table: topics.to_map(None) })
+            let topic_config_table = topics.to_map(None);
+            json::to_java(&TopicsFile {
+                data_version: topics.version,
+                topic_config_table,
+                change_records: Some(topics.records),
+            })
         })
     }
 

@@ -19,6 +19,9 @@ impl ConsumerOffsets {
     /// Pairs that only this slave has, because consumers committed here while the master was down, are kept, except
     /// those of lite topics. A master's table with neither offsets nor rewind records is ignored.
     ///
+    /// A restarted or new master may have an older file, so its first table removes only the pairs whose deletion it
+    /// has recorded.
+    ///
     /// A member of a DLedger group instead mirrors its leader's table exactly.
     ///
     /// The returned computation frees the old table outside the actor, because that is slow for a large table. Unless
@@ -34,6 +37,12 @@ impl ConsumerOffsets {
     }
 
     fn adopt_master_table(&mut self, master: &ConsumerOffsets) {
+        let life = |offsets: &ConsumerOffsets| offsets.origin.as_ref().map(|origin| origin.life);
+        if master.origin.is_some() && life(master) != life(self) {
+            self.master_offsets_at_last_sync = OffsetsByTopicGroup::default();
+            self.committed.stop_tracking_additions();
+        }
+        self.origin.clone_from(&master.origin);
         if master.committed.is_empty() && master.rewinds.is_empty() {
             return;
         }
@@ -65,11 +74,13 @@ impl ConsumerOffsets {
         (self.committed, self.version) = (committed, master.version);
     }
 
-    /// Returns whether the master has rewound or deleted offsets since the last sync. Always false for a DLedger
-    /// member, which gets such changes from the commit log.
+    /// Returns whether the master has reset, rewound or deleted offsets since the last sync. Always false for a
+    /// DLedger member, which gets such changes from the commit log.
     #[must_use]
     pub fn is_missing_rewinds_from(&self, master: &ConsumerOffsets) -> bool {
-        self.log_position.is_none() && master.rewinds.missing_from(&self.rewinds).next().is_some()
+        let has_new_resets =
+            master.origin.as_ref().is_some_and(|origin| origin.offset_resets > 0) && master.origin != self.origin;
+        self.log_position.is_none() && (has_new_resets || master.rewinds.missing_from(&self.rewinds).next().is_some())
     }
 
     /// Replaces the table with the DLedger leader's, unless the leader's is older. If the leader lacks one of this

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use crate::broker::engine::change_counter::ChangeCounter;
 use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::headers::slave::OffsetsOrigin;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP, is_lmq};
@@ -106,6 +107,9 @@ pub struct ConsumerOffsets {
     pending_resets: OffsetsByTopicGroup,
     /// On a slave, the master's table at the last sync.
     master_offsets_at_last_sync: OffsetsByTopicGroup,
+    /// For a table that was fetched from a master, or has adopted one, the state of that master. `None` if it runs Java
+    /// or mqcontainer 0.1.0.
+    pub origin: Option<OffsetsOrigin>,
     /// Recent rewinds and deletions. Unused in a DLedger group, where the commit log orders all changes.
     rewinds: Rewinds,
     /// Whether the table was written by Java or an older release, neither of which records rewinds.
@@ -159,6 +163,7 @@ impl ConsumerOffsets {
             pending_resets: self.pending_resets.clone(),
             master_offsets_at_last_sync: OffsetsByTopicGroup::default(),
             rewinds: self.rewinds.clone(),
+            origin: None,
             unlogged: None,
             fully_logged_count: 0,
             ..*self

@@ -117,6 +117,11 @@ impl OffsetsByTopicGroup {
         self.added = Some(RedBlackTreeSetSync::default());
     }
 
+    /// Makes every pair count as added.
+    pub(super) fn stop_tracking_additions(&mut self) {
+        self.added = None;
+    }
+
     /// Returns the pairs that were added since `track_additions`, or all pairs if that was never called.
     pub(super) fn added_pairs(&self) -> Vec<TopicGroup> {
         match &self.added {

@@ -17,7 +17,10 @@ const RECENT_CHANGES_MAX: usize = 1_000;
 
 /// The latest changes of consumer offsets by administrators, oldest first.
 #[derive(Debug, Default)]
-pub struct RecentOffsetChanges(VecDeque<OffsetChange>);
+pub struct RecentOffsetChanges {
+    changes: VecDeque<OffsetChange>,
+    count: u64,
+}
 
 /// The offsets that one request has changed. `None` stands for all groups, topics or queues.
 #[derive(Debug)]
@@ -43,10 +46,17 @@ impl RecentOffsetChanges {
     }
 
     fn push(&mut self, change: OffsetChange) {
-        if self.0.len() == RECENT_CHANGES_MAX {
-            self.0.pop_front();
+        if self.changes.len() == RECENT_CHANGES_MAX {
+            self.changes.pop_front();
         }
-        self.0.push_back(change);
+        self.changes.push_back(change);
+        self.count += 1;
+    }
+
+    /// Returns the number of changes since the broker started.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.count
     }
 
     /// Checks that `reset` may still take effect.
@@ -60,7 +70,7 @@ impl RecentOffsetChanges {
                 && change.topic.as_ref().is_none_or(|topic| *topic == reset.topic)
                 && change.queues.as_ref().is_none_or(|queues| queues.iter().any(|queue| reset.queues.contains(queue)))
         };
-        if self.0.iter().any(supersedes) {
+        if self.changes.iter().any(supersedes) {
             let reason = "a later offset reset, clone or deletion has replaced this reset".to_owned();
             return Err(Error::Failed { reason });
         }

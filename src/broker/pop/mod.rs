@@ -34,7 +34,6 @@ mod metrics;
 mod ordered_ack;
 mod read_plan;
 mod reader;
-pub mod request_modes;
 mod requests;
 mod revive;
 mod revive_log_reader;

@@ -16,7 +16,7 @@ use crate::protocol::ids::Millis;
 
 use super::Outcome;
 use crate::broker::admin::handler::{broker_config, consume_queue, runtime_info, stats};
-use crate::broker::engine::request::{Client, RequestId, ok};
+use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::handler::{groups, topics};
 use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
@@ -59,8 +59,7 @@ impl Core {
                 consume_directly(&self.metadata, &self.clients, &self.context, to, command, actions)
             }
             request::QUERY_ASSIGNMENT => {
-                let assignment =
-                    assignment::query_assignment(&self.clients, &self.consumer_state, &self.context, command)?;
+                let assignment = assignment::query_assignment(&self.clients, &self.metadata, &self.context, command)?;
                 if let Some(response) = assignment.lmq_response(&self.context) {
                     return Ok(response.into());
                 }
@@ -128,15 +127,11 @@ impl Core {
             request::QUERY_CONSUME_QUEUE => consume_queue::build_query(metadata, clients, context, command)?.into(),
             request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, context).into(),
             request::GET_ALL_CONSUMER_OFFSET => {
-                Outcome::whole_table(command, broker_config::all_consumer_offsets(consumer_state))
+                Outcome::whole_table(command, broker_config::all_consumer_offsets(consumer_state, context, command))
             }
             request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule).into(),
-            request::GET_ALL_MESSAGE_REQUEST_MODE => Outcome::Compute(
-                consumer_state.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }),
-            ),
-            request::SET_MESSAGE_REQUEST_MODE => {
-                assignment::set_request_mode(metadata, consumer_state, context, command)?.into()
-            }
+            request::GET_ALL_MESSAGE_REQUEST_MODE => Outcome::Compute(groups::all_request_modes(metadata, command)),
+            request::SET_MESSAGE_REQUEST_MODE => assignment::set_request_mode(metadata, context, command)?.into(),
             request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(context).into(),
             request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(metadata, context)),
             code => return Err(crate::broker::requests::unsupported::unsupported_code_error(code)),

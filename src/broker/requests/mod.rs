@@ -186,6 +186,7 @@ impl Core {
             }
             // A returning master asks this slave to stop acting as master.
             own::STEP_DOWN => self.handle_step_down_request(actions),
+            own::RESTORE_ENTRIES => self.restore_entries(command),
             request::HEART_BEAT | request::UNREGISTER_CLIENT => {
                 return heartbeat::handle(self, to, client, command, actions);
             }

@@ -1,8 +1,8 @@
 //! Holds each response until the condition for sending it, its `ResponseGate`, is met.
 //!
 //! - `Immediate`: the response is sent at once.
-//! - `MetadataChanged`: it waits until enough slaves have the changed topics or groups, and then until the metadata
-//!   file is saved.
+//! - `MetadataChanged`: it waits until enough slaves have the changed topics, groups or offsets, and then until the
+//!   metadata file is saved. It fails if the slaves that a message needs do not confirm the change in time.
 //! - `Stored`: it waits until the commit log is flushed, replicated or committed, and then until the topic table is on
 //!   the slaves and on disk.
 //! - `BestEffort`: it waits for the commit log only, and a flush or replication timeout does not make it fail.
@@ -16,13 +16,16 @@
 //!
 //! In this file, `to` identifies the request to respond to.
 
+use std::collections::BTreeSet;
+
 use crate::config::Role;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::remoting::LazyResponse;
+use crate::replication::progress::FollowerIdentity;
 
-use super::slave_sync_waiters::Revisions;
+use super::slave_sync_waiters::{AdminQuorum, Revisions};
 use super::waiters::{Deadlines, Durability, DurabilityTimeout};
 use super::{AwaitingDurability, ChangeKind, GatedResponse, ResponseGate};
 use crate::broker::engine::action::Action;
@@ -172,14 +175,12 @@ impl Core {
     }
 
     /// Called when the broker stops or steps down. Responds to the slaves' metadata watches (long polls for table
-    /// changes) and to suspended pulls. Responses that were waiting for slaves to confirm metadata now wait only until
-    /// the local metadata file is saved.
+    /// changes) and to suspended pulls. Responses that were waiting for slaves to confirm metadata are treated as timed
+    /// out.
     pub(crate) fn release_watches_and_pulls(&mut self, actions: &mut Vec<Action>) {
-        let (watches, unconfirmed) = self.responses.slave_sync.drain();
+        let watches = self.responses.slave_sync.take_all_watches();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
-        for (to, change, response) in unconfirmed {
-            self.respond_when_persisted(change, to, response, actions);
-        }
+        self.end_slave_waits(true, actions);
         for pull in self.consumer_state.pending_pulls.release_all(None) {
             actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.context, &pull) });
         }
@@ -207,9 +208,14 @@ impl Core {
         let slaves = required_slaves(&self.context, change);
         let revisions = match change {
             ChangeKind::TopicOfSend(Some(revision)) => Revisions { topics: revision, ..Revisions::default() },
-            _ => self.revisions(),
+            ChangeKind::TopicOfSend(None) => Revisions { offset_resets: 0, ..self.revisions() },
+            ChangeKind::Metadata(_) => self.revisions(),
         };
-        if self.responses.slave_sync.is_synced(self.context.time.steady, slaves, revisions) {
+        let needs_quorum = matches!(change, ChangeKind::Metadata(_));
+        let waiters = &self.responses.slave_sync;
+        if waiters.is_synced(self.context.time.steady, slaves, revisions)
+            && (!needs_quorum || waiters.has_quorum(&self.admin_quorum(), revisions))
+        {
             return self.respond_when_persisted(change, to, response, actions);
         }
         let timeout = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
@@ -220,19 +226,70 @@ impl Core {
         };
         self.responses.slave_sync.add_waiter(
             slaves,
+            needs_quorum,
             revisions,
             self.context.time.steady.plus(timeout),
             (to, change, response),
         );
     }
 
+    /// Returns the slaves that must confirm an admin change now. Java slaves cannot confirm one, so a connected Java
+    /// slave counts as if it had.
+    fn admin_quorum(&self) -> AdminQuorum {
+        let links = || self.ha.log.progress.sessions().map(|(_, session)| session);
+        let unreachable = AdminQuorum::Count(usize::MAX);
+        if self.ha.controller_replica().is_some() {
+            if self.context.may_acknowledge_alone_under_controller() {
+                return AdminQuorum::Count(0);
+            }
+            // The Controller may elect any of these slaves, whichever of them has acknowledged the last message.
+            let Some(slaves) = self.ha.electable_slaves() else { return unreachable };
+            let now = self.context.time.steady;
+            let is_java = |slave| {
+                links().any(|link| {
+                    link.replica == FollowerIdentity::Broker(slave)
+                        && self.responses.slave_sync.never_watches(now, slave, link.opened_at)
+                })
+            };
+            return AdminQuorum::Each(slaves.filter(|slave| !is_java(*slave)).collect());
+        }
+        if self.is_new_master_without_slaves() {
+            return AdminQuorum::Count(0);
+        }
+        let wait_store_ok = true;
+        let Ok(durability) = self.ha.required_durability(&self.context, wait_store_ok) else { return unreachable };
+        let java_slaves: BTreeSet<_> =
+            links().map(|link| link.replica).filter(|replica| matches!(replica, FollowerIdentity::Host(_))).collect();
+        AdminQuorum::Count(durability.replicas.saturating_sub(java_slaves.len()))
+    }
+
+    /// Returns whether this is a configured master that started with an empty log and has never had a slave. No broker
+    /// can take over from it, so it may be set up before its slaves start.
+    pub(crate) fn is_new_master_without_slaves(&self) -> bool {
+        !self.context.config.uses_elections()
+            && self.ha.log_end_at_startup == PhysicalOffset(0)
+            && self.ha.group.slaves.ids().next().is_none()
+            && self.ha.links.disconnected.is_empty()
+            && self.ha.log.progress.sessions().next().is_none()
+    }
+
     /// Releases the responses whose metadata has reached enough slaves, or whose wait has timed out.
     pub(crate) fn release_synced_responses(&mut self, actions: &mut Vec<Action>) {
-        for (is_synced, (to, change, response)) in self.responses.slave_sync.take_completed(self.context.time.steady) {
+        self.end_slave_waits(false, actions);
+    }
+
+    fn end_slave_waits(&mut self, ends_all: bool, actions: &mut Vec<Action>) {
+        if !self.responses.slave_sync.has_waiters() {
+            return;
+        }
+        let quorum = self.admin_quorum();
+        let completed = self.responses.slave_sync.take_completed(self.context.time.steady, &quorum, ends_all);
+        for (confirmation, (to, change, response)) in completed {
             let response = match change {
-                ChangeKind::TopicOfSend(_) if !is_synced => topic_sync_timeout_response(response),
-                // Report success: the change is applied, and admin tools treat any other code as a failure.
-                ChangeKind::Metadata(file) if !is_synced => {
+                ChangeKind::TopicOfSend(_) if !confirmation.is_synced => topic_sync_timeout_response(response),
+                ChangeKind::Metadata(_) if !confirmation.has_quorum => unconfirmed_change_error().to_response(),
+                // This master may acknowledge messages without the missing slaves, so the change succeeds too.
+                ChangeKind::Metadata(file) if !confirmation.is_synced => {
                     if self.responses.slave_sync.allow_timeout_warning(self.context.time.steady) {
                         let (broker, file) = (&self.context.identity, file.file_name());
                         tracing::warn!(%broker, file, "metadata changed on this broker, but too few slaves confirmed \
@@ -283,20 +340,21 @@ impl Core {
             MetadataFile::Groups => self.metadata.groups.is_dirty(),
             MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => self.consumer_state.offsets.is_dirty(),
             MetadataFile::DelayOffsets => self.schedule.delays.is_dirty(),
-            MetadataFile::RequestModes => self.consumer_state.request_modes.is_dirty(),
+            MetadataFile::RequestModes => self.metadata.groups.is_modes_file_due(),
             MetadataFile::OrderInfo => false,
         }
     }
 
     /// Returns the revision of each metadata table: the number of times that it has changed.
     pub(crate) fn revisions(&self) -> Revisions {
-        // Members of a DLedger group get topics and groups from the commit log, so those two counts stay 0.
+        // Members of a DLedger group get all admin changes from the commit log, so those counts stay 0.
         let uses_slave_sync = self.ha.log.raft_member.is_none();
         Revisions {
             topics: if uses_slave_sync { self.metadata.topics.change_count() } else { 0 },
             groups: if uses_slave_sync { self.metadata.groups.change_count() } else { 0 },
             consumer_offsets: self.consumer_state.offsets.change_count(),
             delay_offsets: self.schedule.delays.change_count(),
+            offset_resets: if uses_slave_sync { self.consumer_state.recent_changes.count() } else { 0 },
         }
     }
 
@@ -338,6 +396,13 @@ fn required_slaves(context: &BrokerContext, change: ChangeKind) -> usize {
     };
     // Controller mode may have its own requirement, which takes precedence.
     controller_mode_required_slaves(context, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
+}
+
+/// Returns the error for an admin change that the slaves have not confirmed.
+fn unconfirmed_change_error() -> Error {
+    let reason = "the change is in effect on this broker, but too few slaves have confirmed it, so a failover may lose \
+                  it; repeat it when they are back";
+    Error::Failed { reason: reason.to_owned() }
 }
 
 /// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.

@@ -34,13 +34,37 @@ pub struct Revisions {
     pub consumer_offsets: u64,
     /// `delayOffset.json`.
     pub delay_offsets: u64,
+    /// The number of resets, clones and deletions of consumer offsets by operators.
+    pub offset_resets: u64,
 }
 
 impl Revisions {
-    /// Returns whether the topic and group revisions are at least those of `other`.
-    fn has_topics_and_groups_of(self, other: Revisions) -> bool {
-        self.topics >= other.topics && self.groups >= other.groups
+    /// Returns whether these revisions include the topics, groups and offset resets of `other`.
+    fn has_admin_changes_of(self, other: Revisions) -> bool {
+        self.topics >= other.topics && self.groups >= other.groups && self.offset_resets >= other.offset_resets
     }
+
+    fn differs_in_admin_changes(self, other: Revisions) -> bool {
+        !self.has_admin_changes_of(other) || !other.has_admin_changes_of(self)
+    }
+}
+
+/// The slaves that must confirm an admin change, so that it survives every failover that a message survives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AdminQuorum {
+    /// This number of slaves.
+    Count(usize),
+    /// Each of these slaves.
+    Each(Vec<BrokerId>),
+}
+
+/// How far the slaves have confirmed the change that a response has waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Confirmation {
+    /// See [`SlaveSyncWaiters::is_synced`].
+    pub is_synced: bool,
+    /// Whether the [`AdminQuorum`] has confirmed it.
+    pub has_quorum: bool,
 }
 
 #[derive(Debug)]
@@ -64,6 +88,8 @@ struct SlaveProgress {
 struct SyncWaiter<T> {
     revisions: Revisions,
     required_slaves: usize,
+    /// Whether the response also waits for the [`AdminQuorum`].
+    needs_quorum: bool,
     deadline: Moment,
     response: T,
 }
@@ -132,14 +158,13 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         let slaves = &mut self.slaves;
         self.watches.retain(|watch| {
             let Some(slave) = slaves.get_mut(&watch.slave) else { return false };
-            let has_topic_or_group_change =
-                (watch.slave_revisions.topics, watch.slave_revisions.groups) != (current.topics, current.groups);
+            let has_admin_change = watch.slave_revisions.differs_in_admin_changes(current);
             let is_change_notification_due =
                 watch.slave_revisions != current && now >= slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS);
-            if has_topic_or_group_change || is_change_notification_due {
+            if has_admin_change || is_change_notification_due {
                 slave.last_notified = now;
             }
-            let is_due = has_topic_or_group_change || is_change_notification_due || now >= watch.deadline;
+            let is_due = has_admin_change || is_change_notification_due || now >= watch.deadline;
             if is_due {
                 due.push(watch.key);
             }
@@ -159,9 +184,34 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         let (mut active, mut synced) = (0, 0);
         for slave in self.active_slaves(now) {
             active += 1;
-            synced += usize::from(slave.revisions.has_topics_and_groups_of(revisions));
+            synced += usize::from(slave.revisions.has_admin_changes_of(revisions));
         }
         synced >= required_slaves.min(active)
+    }
+
+    /// Returns whether the quorum has confirmed the admin changes in `revisions`. A silent slave confirms nothing.
+    #[must_use]
+    pub fn has_quorum(&self, quorum: &AdminQuorum, revisions: Revisions) -> bool {
+        let has_confirmed = |slave: &SlaveProgress| slave.revisions.has_admin_changes_of(revisions);
+        match quorum {
+            AdminQuorum::Count(count) => self.slaves.values().filter(|slave| has_confirmed(slave)).count() >= *count,
+            AdminQuorum::Each(ids) => ids.iter().all(|id| self.slaves.get(id).is_some_and(has_confirmed)),
+        }
+    }
+
+    /// Returns whether a slave whose replication link opened at `linked_at` sends no watches, as a Java slave does.
+    #[must_use]
+    pub fn never_watches(&self, now: Moment, slave: BrokerId, linked_at: Moment) -> bool {
+        // The id may have belonged to an mqcontainer broker before.
+        let is_from_earlier_link =
+            |slave: &SlaveProgress| slave.last_contact < linked_at && now.since(linked_at) >= SLAVE_EXPIRY_MILLIS;
+        self.slaves.get(&slave).is_none_or(is_from_earlier_link)
+    }
+
+    /// Returns whether any response waits for slaves.
+    #[must_use]
+    pub fn has_waiters(&self) -> bool {
+        !self.waiters.is_empty()
     }
 
     /// Returns the eligible slaves that have been in contact within `SLAVE_EXPIRY_MILLIS`.
@@ -198,7 +248,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     #[must_use]
     pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
         self.slaves.get(&slave).is_some_and(|slave| {
-            now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.has_topics_and_groups_of(revisions)
+            now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.has_admin_changes_of(revisions)
         })
     }
 
@@ -209,18 +259,27 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         std::mem::take(&mut self.waiters).into_iter().map(|waiter| waiter.response).collect()
     }
 
-    /// Holds a response until `required_slaves` slaves have these topic and group revisions.
-    pub fn add_waiter(&mut self, required_slaves: usize, revisions: Revisions, deadline: Moment, response: T) {
-        self.waiters.push(SyncWaiter { revisions, required_slaves, deadline, response });
+    /// Holds a response until `required_slaves` slaves have these revisions and, with `needs_quorum`, until the
+    /// [`AdminQuorum`] has them too.
+    pub fn add_waiter(
+        &mut self,
+        required_slaves: usize,
+        needs_quorum: bool,
+        revisions: Revisions,
+        deadline: Moment,
+        response: T,
+    ) {
+        self.waiters.push(SyncWaiter { revisions, required_slaves, needs_quorum, deadline, response });
     }
 
-    /// Removes and returns the finished waits, each with `true` if the slaves synced or `false` if it timed out.
-    pub fn take_completed(&mut self, now: Moment) -> Vec<(bool, T)> {
+    /// Removes and returns the responses whose waits have succeeded or timed out. With `ends_all`, every wait ends.
+    pub fn take_completed(&mut self, now: Moment, quorum: &AdminQuorum, ends_all: bool) -> Vec<(Confirmation, T)> {
         let (mut completed, mut remaining) = (Vec::new(), Vec::new());
         for waiter in std::mem::take(&mut self.waiters) {
             let is_synced = self.is_synced(now, waiter.required_slaves, waiter.revisions);
-            if is_synced || now >= waiter.deadline {
-                completed.push((is_synced, waiter.response));
+            let has_quorum = self.has_quorum(quorum, waiter.revisions);
+            if is_synced && (has_quorum || !waiter.needs_quorum) || now >= waiter.deadline || ends_all {
+                completed.push((Confirmation { is_synced, has_quorum }, waiter.response));
             } else {
                 remaining.push(waiter);
             }
@@ -238,10 +297,9 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         is_due
     }
 
-    /// Removes and returns all watches and waiting responses, for shutdown.
-    pub fn drain(&mut self) -> (Vec<K>, Vec<T>) {
-        let watches = std::mem::take(&mut self.watches).into_iter().map(|watch| watch.key).collect();
-        (watches, std::mem::take(&mut self.waiters).into_iter().map(|waiter| waiter.response).collect())
+    /// Removes and returns all watches, for shutdown.
+    pub fn take_all_watches(&mut self) -> Vec<K> {
+        std::mem::take(&mut self.watches).into_iter().map(|watch| watch.key).collect()
     }
 
     /// Returns the next time at which a watch or a waiting response is due.
@@ -311,20 +369,25 @@ mod tests {
         assert_eq!(allowed, [true, false, false, true, false]);
     }
 
+    fn completed_at(waiters: &mut SlaveSyncWaiters<u32, char>, now: i64) -> Vec<(bool, char)> {
+        let completed = waiters.take_completed(Moment(now), &AdminQuorum::Count(0), false);
+        completed.into_iter().map(|(confirmation, response)| (confirmation.is_synced, response)).collect()
+    }
+
     #[test]
-    fn topic_creation_waits_only_for_active_slaves() {
+    fn a_send_waits_only_for_active_slaves() {
         let mut waiters: SlaveSyncWaiters<u32, char> = SlaveSyncWaiters::default();
         assert!(waiters.is_synced(Moment(0), 1, revisions_at(5, 0)), "there is no slave to wait for");
         waiters.add_watch(Moment(0), 1, BrokerId(1), revisions_at(4, 0), Moment(10_000));
         waiters.add_watch(Moment(0), 2, BrokerId(2), revisions_at(4, 0), Moment(10_000));
         assert!(!waiters.is_synced(Moment(0), 1, revisions_at(5, 0)));
         for (slaves, response) in [(1, 'a'), (2, 'b')] {
-            waiters.add_waiter(slaves, revisions_at(5, 0), Moment(3_000), response);
+            waiters.add_waiter(slaves, false, revisions_at(5, 0), Moment(3_000), response);
         }
-        assert_eq!(waiters.take_completed(Moment(1)), []);
+        assert_eq!(completed_at(&mut waiters, 1), []);
         waiters.add_watch(Moment(2), 3, BrokerId(2), revisions_at(5, 0), Moment(10_002));
-        assert_eq!(waiters.take_completed(Moment(2)), [(true, 'a')]);
-        assert_eq!(waiters.take_completed(Moment(3_000)), [(false, 'b')]);
+        assert_eq!(completed_at(&mut waiters, 2), [(true, 'a')]);
+        assert_eq!(completed_at(&mut waiters, 3_000), [(false, 'b')]);
         // Slave 1 expires after 15 s of silence.
         assert!(!waiters.is_synced(Moment(14_999), 2, revisions_at(5, 0)));
         assert!(waiters.is_synced(Moment(15_000), 2, revisions_at(5, 0)));

@@ -163,11 +163,16 @@ impl TestBroker {
 
     /// Simulates a process crash and opens the store again. Of the metadata files, only the topic table survives.
     pub(super) fn crash_and_reopen(self) -> TestBroker {
+        let topics = Some(self.machine.core.metadata.topics.to_json());
+        self.reopen_with(&LoadedMetadata { topics, ..LoadedMetadata::default() })
+    }
+
+    /// Simulates a process crash and opens the store again, with these metadata files.
+    pub(super) fn reopen_with(self, loaded: &LoadedMetadata) -> TestBroker {
         let TestBroker { machine: Machine { core, store, .. }, .. } = self;
         let config = Arc::clone(&core.context.config);
-        let loaded = LoadedMetadata { topics: Some(core.metadata.topics.to_json()), ..LoadedMetadata::default() };
         drop((core, store));
-        let machine = open_machine(config, &self.disk, &loaded, self.now);
+        let machine = open_machine(config, &self.disk, loaded, self.now);
         let mut broker = TestBroker { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
         broker.run_until_idle();
         broker

@@ -12,6 +12,24 @@ use crate::protocol::ids::{BrokerId, Millis};
 /// find the page by its numeric index (`topicSeq` or `groupSeq`).
 pub const AFTER_NAME_FIELD: &str = "afterName";
 
+/// The field with which a replica asks for mqcontainer's extensions of a table: the change records of topics and
+/// groups, the groups' request modes, and [`OffsetsOrigin`]. Java and mqcontainer 0.1.0 ignore it.
+pub const WITH_RECORDS_FIELD: &str = "withRecords";
+
+/// The field of WATCH_TABLES that counts the resets, clones and deletions of consumer offsets. The response has the
+/// master's count, and the request the count that the slave has saved. mqcontainer 0.1.0 sends neither.
+pub const OFFSET_RESETS_FIELD: &str = "offsetResets";
+
+header! {
+    /// The state of the master in a response to GET_ALL_CONSUMER_OFFSET that was requested with [`WITH_RECORDS_FIELD`].
+    OffsetsOrigin = "OffsetsOrigin" {
+        /// The master's start time.
+        life: Millis => "life",
+        /// The number of resets, clones and deletions of consumer offsets since then.
+        offset_resets: i64 => "offsetResets",
+    }
+}
+
 header! {
     /// The table versions that a slave has. The master responds when its versions differ, or after `wait_millis`.
     WatchTablesRequest = "WatchTablesRequest" {

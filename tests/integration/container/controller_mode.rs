@@ -371,15 +371,29 @@ async fn start_with_faulty_slave(count: usize, slave_timeout: u32) -> TestResult
 async fn a_new_topic_is_acknowledged_when_it_is_on_the_disk_of_the_slave() -> TestResult<()> {
     let (running, faults, master) = start_with_faulty_slave(2, 60_000).await?;
     faults.replaces_are_slow.store(true, Ordering::SeqCst);
-    let started = std::time::Instant::now();
-    TestClient::new().call(&master, create_topic_command("Kept", "NORMAL", 1)).await?;
-    // The master waits for its slaves for at most 3 s here, regardless of `slaveTimeout`.
-    let timed_out = started.elapsed().as_secs() >= 3;
+    let response = TestClient::new().call_any_code(&master, create_topic_command("Kept", "NORMAL", 1)).await?;
+    // The master waits for its slaves for at most 3 s, regardless of `slaveTimeout`.
+    let timed_out = response.code == response::SYSTEM_ERROR;
     let is_persisted =
         || std::fs::read_to_string(running.file("g-0/config/topics.json")).is_ok_and(|text| text.contains("Kept"));
     assert!(is_persisted() || timed_out, "the topic was acknowledged before the slave had persisted it");
     until("the slave has persisted the topic", || async { is_persisted() }).await;
     faults.replaces_are_slow.store(false, Ordering::SeqCst);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_new_topic_is_refused_while_a_member_of_the_sync_state_set_cannot_save_it() -> TestResult<()> {
+    let (running, faults, master) = start_with_faulty_slave(2, 500).await?;
+    let peer = TestClient::new();
+    let create = || peer.call_any_code(&master, create_topic_command("Kept", "NORMAL", 1));
+    faults.replaces_fail.store(true, Ordering::SeqCst);
+    let refused = create().await?;
+    faults.replaces_fail.store(false, Ordering::SeqCst);
+    assert!(refused.remark.is_some_and(|remark| remark.contains("too few slaves have confirmed it")));
+    until("the repeated request succeeds", || async { create().await.is_ok_and(|response| response.code == 0) }).await;
+    assert!(std::fs::read_to_string(running.file("g-0/config/topics.json"))?.contains("Kept"));
     running.stop().await;
     Ok(())
 }

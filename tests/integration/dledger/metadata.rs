@@ -151,12 +151,16 @@ async fn message_request_mode_is_replicated_and_survives_failover() -> TestResul
         response.await.is_ok_and(|response| String::from_utf8_lossy(&response.body.to_bytes()).contains("POP"))
     };
     let others: Vec<u32> = (0..3).filter(|member| *member != first_leader).collect();
-    for member in &others {
-        until("the follower has the POP request mode", || has_pop_mode(group.address(*member))).await;
-    }
     group.kill(first_leader).await;
     let second_leader = group.leader(&others).await;
-    assert!(has_pop_mode(group.address(second_leader)).await);
+    until("the new leader has the mode", || has_pop_mode(group.address(second_leader))).await;
+    let admin = AdminClient { peer: &peer, group: &group, leader: second_leader };
+    let mut delete = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
+    delete.ext.set("topic", "t");
+    assert_eq!(admin.call(delete).await?.code, 0);
+    for member in &others {
+        until("the mode is deleted with its topic", || async { !has_pop_mode(group.address(*member)).await }).await;
+    }
     group.stop_all().await;
     Ok(())
 }

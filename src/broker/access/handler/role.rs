@@ -268,7 +268,8 @@ pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
         HaMode::Dledger { voters: others.copied().map(follower_id).collect() }
     } else if let Some(replica) = ha.controller_replica() {
         let ReplicaStatus { id, sync_state_set, .. } = replica.status();
-        let sync_state_set = sync_state_set.into_iter().filter(|member| Some(*member) != id).collect();
+        let is_required = |member: &BrokerId| Some(*member) != id && !context.may_acknowledge_alone_under_controller();
+        let sync_state_set = sync_state_set.into_iter().filter(is_required).collect();
         HaMode::Controller { sync_state_set, is_fenced: ha.is_fenced(context) }
     } else {
         let may_wait_for_fewer = context.config.group.acting_master && options.auto_in_sync;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::metadata::broker_config_file::Remarks;
@@ -15,6 +16,7 @@ use crate::config::{Change, Errors};
 use crate::env::Computation;
 use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::BrokerConfigResponse;
+use crate::protocol::headers::slave::{OffsetsOrigin, WITH_RECORDS_FIELD};
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
@@ -97,8 +99,19 @@ impl Core {
 }
 
 /// Handles GET_ALL_CONSUMER_OFFSET, with which a slave or a pre-online broker copies the consumer offsets.
-pub(crate) fn all_consumer_offsets(consumer_state: &ConsumerState) -> Computation<Command> {
-    consumer_state.offsets.compute_on_snapshot(|offsets| Command { body: offsets.to_response_body().into(), ..ok() })
+pub(crate) fn all_consumer_offsets(
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
+    command: &Command,
+) -> Computation<Command> {
+    let mut response = ok();
+    if command.ext.get(WITH_RECORDS_FIELD).is_some() {
+        let offset_resets = consumer_state.recent_changes.count().cast_signed();
+        OffsetsOrigin { life: context.started.wall, offset_resets }.encode(&mut response.ext);
+    }
+    consumer_state
+        .offsets
+        .compute_on_snapshot(move |offsets| Command { body: offsets.to_response_body().into(), ..response })
 }
 
 /// Handles GET_ALL_DELAY_OFFSET, with which a slave or a pre-online broker copies the progress of the delay levels.

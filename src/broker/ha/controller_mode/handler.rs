@@ -18,6 +18,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::handler::append_marker_action;
+use crate::broker::metadata::table::Table as _;
 use crate::broker::responses::PendingResponses;
 use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::config::Role;
@@ -25,7 +26,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
 use crate::protocol::headers::incarnation::PingResponse;
 use crate::protocol::headers::lease::ReplicaExchangeFields;
-use crate::protocol::ids::{Now, PhysicalOffset};
+use crate::protocol::ids::{BrokerId, Now, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::replication::progress;
 
@@ -194,6 +195,7 @@ impl Core {
         if self.ha.controller_replica.as_mut().is_some_and(|replica| replica.on_marker_appended(term)) {
             self.ha.links.divergence_reason = None;
             self.metadata.topics.become_master(self.context.time.wall, term.0.into());
+            self.metadata.groups.version_state_mut().begin_epoch(term.0.into());
             // Consumer offsets are synced separately from the commit log, so they may be ahead of this replica's
             // queues. Clamp them to the queues' max offsets.
             let (topics, view) = (&self.metadata.topics, &self.context.view);
@@ -221,6 +223,11 @@ impl HaState {
     /// Returns whether the broker runs in Controller mode and currently must not write.
     pub(in crate::broker) fn is_fenced(&self, context: &BrokerContext) -> bool {
         self.controller_replica().is_some_and(|replica| !replica.may_write(context.time.steady))
+    }
+
+    /// Returns the slaves that the Controller could elect, or `None` unless this broker is a master in Controller mode.
+    pub(in crate::broker) fn electable_slaves(&self) -> Option<impl Iterator<Item = BrokerId>> {
+        Some(self.controller_replica()?.as_master()?.sync_state.electable_slaves())
     }
 
     /// Returns whether this broker is a master that is handing over its role.
@@ -295,7 +302,7 @@ pub(in crate::broker) fn handle_replica_exchange(
     // A master sets `promise` to ask its peer not to become master for a short time. A request without `promise`
     // comes from a slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on,
     // the master acknowledges a metadata change only after this slave, too, has received the change.
-    if replica.is_leading() && !exchange_fields.promise {
+    if !exchange_fields.promise {
         responses.slave_sync.expect_watch(context.time.steady, exchange_fields.broker_id);
     }
 }

@@ -200,6 +200,10 @@ impl SyncStateTracker {
         let Some(SlaveProgress { link: Some(link), caught_up_at, catch_up_target }) = self.slaves.get(&id) else {
             return is_alive && now.since(self.master_epoch_start.1) < GRACE_MILLIS;
         };
+        // Without new messages, a dead slave never falls behind in the log, but admin changes wait for it.
+        if !is_alive && !link.has_metadata {
+            return false;
+        }
         if self.agreed.contains(&id) {
             return now.since(caught_up_at.unwrap_or(catch_up_target.1))
                 <= if is_alive { self.max_lag_millis } else { GRACE_MILLIS };
@@ -332,6 +336,17 @@ mod tests {
         tracker.on_proposal_outcome(Moment(1_050), ProposalOutcome::Agreed(sync_state_set(&[1, 2], 2)));
         assert_eq!(update(&mut tracker, 16_000, (500, 500), &[(2, 350)]), (350, vec![]));
         assert_eq!(update(&mut tracker, 16_100, (500, 500), &[(2, 350)]), (350, vec![1]));
+    }
+
+    #[test]
+    fn an_idle_dead_slave_is_removed_when_it_lacks_an_admin_change() {
+        let mut tracker = tracker_with(&[1, 2], 1);
+        tracker.set_alive_replicas(Some([BrokerId(1)].into_iter().collect()));
+        assert_eq!(update(&mut tracker, 1_000, (100, 100), &[(2, 100)]), (100, vec![]));
+        let ends = LogEnds { written: PhysicalOffset(100), flushed: PhysicalOffset(100) };
+        let link = SlaveLink { slave: BrokerId(2), acked_offset: ends.written, has_metadata: false };
+        tracker.update(Moment(1_001), ends, &[link]);
+        assert_eq!(tracker.propose(Moment(1_001), ends.flushed).map(|set| set.sync_state_set), Some(vec![1]));
     }
 
     #[test]

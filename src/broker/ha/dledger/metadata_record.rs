@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::metadata::groups::GroupEntry;
+use crate::broker::metadata::request_modes::GroupModes;
+use crate::broker::metadata::undo_log::EntryChange;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::Millis;
@@ -53,18 +55,31 @@ struct RecordBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     group_config: Option<SubscriptionGroupConfig>,
     name: String,
+    /// For a group, its request modes by topic. mqcontainer 0.1.0 neither writes nor reads them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request_modes: Option<GroupModes>,
     table: TableKind,
     #[serde(skip_serializing_if = "Option::is_none")]
     topic_config: Option<TopicConfig>,
 }
 
 impl MetadataChange {
+    /// Converts a change of the group table. Most groups never have request modes, and their records leave them out.
+    pub(super) fn of_group(change: EntryChange<GroupEntry>) -> MetadataChange {
+        let had_modes = change.before.and_then(|entry| entry.request_modes).is_some_and(|modes| !modes.is_empty());
+        let entry = change.after.map(|entry| GroupEntry {
+            request_modes: entry.request_modes.filter(|modes| had_modes || !modes.is_empty()),
+            ..entry
+        });
+        MetadataChange::Group { name: change.name, entry }
+    }
+
     /// Parses the body of a record.
     ///
     /// # Errors
     /// Fails if the body is not a metadata change.
     pub(super) fn from_body(body: &[u8]) -> Result<MetadataChange, json::JsonError> {
-        let RecordBody { forbidden, group_config, name, table, topic_config } = json::from_java(body)?;
+        let RecordBody { forbidden, group_config, name, request_modes, table, topic_config } = json::from_java(body)?;
         let name: Arc<str> = name.into();
         Ok(match table {
             TableKind::Topic => {
@@ -74,7 +89,7 @@ impl MetadataChange {
             TableKind::Group => {
                 let entry = |config| {
                     let config = SubscriptionGroupConfig { group_name: name.to_string(), ..config };
-                    GroupEntry { config: Arc::new(config), forbidden }
+                    GroupEntry { config: Arc::new(config), forbidden, request_modes }
                 };
                 MetadataChange::Group { entry: group_config.map(entry), name }
             }
@@ -94,6 +109,7 @@ impl MetadataChange {
                 forbidden: entry.as_ref().map(|entry| entry.forbidden.clone()).unwrap_or_default(),
                 group_config: entry.as_ref().map(|entry| (*entry.config).clone()),
                 name: name.to_string(),
+                request_modes: entry.as_ref().and_then(|entry| entry.request_modes.clone()),
                 table: TableKind::Group,
                 ..RecordBody::default()
             },
@@ -141,7 +157,7 @@ mod tests {
         let config = SubscriptionGroupConfig { group_name: "g".to_owned(), ..SubscriptionGroupConfig::default() };
         let text = String::from_utf8(json::to_java(&config)).unwrap();
         let forbidden = BTreeMap::from([("t".to_owned(), 4)]);
-        let entry = Some(GroupEntry { config: Arc::new(config), forbidden });
+        let entry = Some(GroupEntry { config: Arc::new(config), forbidden, request_modes: None });
         check_round_trip(
             &MetadataChange::Group { name: "g".into(), entry },
             &format!(r#"{{"forbidden":{{"t":4}},"groupConfig":{text},"name":"g","table":"GROUP"}}"#),

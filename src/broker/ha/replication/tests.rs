@@ -174,8 +174,9 @@ fn a_java_slave_on_a_new_host_replaces_the_disconnected_one() {
 }
 
 #[test]
-fn a_metadata_change_succeeds_even_if_a_slow_slave_does_not_confirm_it() {
+fn a_metadata_change_waits_at_most_three_seconds_for_a_slow_slave() {
     let mut broker = sync_master("inSyncReplicas = 2\nslaveTimeout = 10000");
+    open_link(&mut broker, 1, 1);
     // Slave 1 starts watching the master's metadata tables, but never confirms a change. `life` is the master's start
     // time as the slave knows it.
     let names = ["brokerId", "life", "topics", "groups", "consumerOffsets", "delayOffsets", "waitMillis"];
@@ -191,10 +192,10 @@ fn a_metadata_change_succeeds_even_if_a_slow_slave_does_not_confirm_it() {
         (before, take_response_code(broker, id))
     };
     let topic = crate::broker::testing::topic_fields("new");
-    assert_eq!(change(&mut broker, UPDATE_AND_CREATE_TOPIC, &topic, ""), (None, Some(0)));
-    assert_eq!(change(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "new")], ""), (None, Some(0)));
+    assert_eq!(change(&mut broker, UPDATE_AND_CREATE_TOPIC, &topic, ""), (None, Some(1)));
+    assert_eq!(change(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "new")], ""), (None, Some(1)));
     let group = r#"{"groupName":"g"}"#;
-    assert_eq!(change(&mut broker, UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group), (None, Some(0)));
+    assert_eq!(change(&mut broker, UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group), (None, Some(1)));
 }
 
 #[test]

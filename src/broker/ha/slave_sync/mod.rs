@@ -24,10 +24,10 @@
 //! last committed change.
 //!
 //! Invariants:
-//! - A slave creates no topic or group itself, so each of its tables is a copy of a current or earlier table of its
-//!   master.
-//! - A table is adopted whole or not at all, and an empty or failed response changes nothing.
-//! - If the master's topic table has an older version than the slave's, the slave deletes none of its topics.
+//! - A slave creates no topic or group itself, so each of its entries is a copy of a master's entry.
+//! - An incomplete, empty or failed response changes nothing.
+//! - A slave deletes a topic or group only if the master has deleted it (`metadata/adoption.rs`). It keeps what the
+//!   master has lost, and returns it to the master (`handler/restore.rs`).
 //! - Offsets that consumers committed on the slave while the master was down are kept.
 //!
 //! This module does not know how the commit log is replicated.
@@ -39,5 +39,5 @@ mod task;
 mod tests;
 mod watch;
 
-pub use plan::FetchedTable;
+pub use plan::{FetchedTable, Outcome, SyncPlan, Table};
 pub(crate) use task::SlaveSyncTask;

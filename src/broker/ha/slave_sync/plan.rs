@@ -12,17 +12,16 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use super::watch::TableWatch;
-use crate::broker::metadata::groups::GROUPS_MAX;
-use crate::broker::metadata::topics::TOPICS_MAX;
+use crate::broker::metadata::groups::{GROUPS_MAX, GroupsFile};
+use crate::broker::metadata::request_modes::RequestModes;
+use crate::broker::metadata::topics::{TOPICS_MAX, TopicsFile};
 use crate::broker::offsets::ConsumerOffsets;
 use crate::protocol::body::data_version::DataVersion;
-use crate::protocol::body::group::SubscriptionGroupTable;
 use crate::protocol::body::oversized;
-use crate::protocol::body::topic::{TopicConfigAndMapping, TopicConfigTable};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{AllGroupConfigRequest, AllGroupConfigResponse};
-use crate::protocol::headers::slave::{AFTER_NAME_FIELD, WatchTablesResponse};
+use crate::protocol::headers::slave::{AFTER_NAME_FIELD, OffsetsOrigin, WITH_RECORDS_FIELD, WatchTablesResponse};
 use crate::protocol::headers::topic_admin::{AllTopicConfigRequest, AllTopicConfigResponse};
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json;
@@ -61,21 +60,21 @@ impl Table {
 #[derive(Debug)]
 pub enum FetchedTable {
     /// All topics. Static topic mappings are not synced.
-    Topics(TopicConfigTable),
+    Topics(TopicsFile),
     /// All consumer groups.
-    Groups(SubscriptionGroupTable),
+    Groups(GroupsFile),
     /// The consumer offsets of all groups.
     ConsumerOffsets(Box<ConsumerOffsets>),
     /// The content of the master's `delayOffset.json`.
     DelayOffsets(Vec<u8>),
-    /// The message request modes (pull or POP) of the consumer groups. They have no `Table` variant, because `task.rs`
-    /// polls them every three seconds, independently of this schedule.
-    RequestModes(crate::protocol::body::assignment::ParsedRequestModes),
+    /// The request modes (pull or POP) of a master that runs Java or mqcontainer 0.1.0. They have no `Table` variant,
+    /// because `task.rs` polls them every three seconds, independently of this schedule.
+    RequestModes(RequestModes),
 }
 
 /// The outcome of handling a response from the master.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub enum Outcome {
     /// There is no new table for the slave to apply. The next request follows when it is due.
     Continue,
     /// A complete table has arrived and may differ from the one that was fetched before.
@@ -91,7 +90,7 @@ pub(super) enum Outcome {
 
 /// Schedules the requests to one master. Only one table is requested at a time.
 #[derive(Debug)]
-pub(super) struct SyncPlan {
+pub struct SyncPlan {
     progress: BTreeMap<Table, TableProgress>,
     watch: TableWatch,
 }
@@ -113,8 +112,8 @@ struct TableProgress {
 /// The pages of a table that have arrived so far. Only the topic table and the group table have pages.
 #[derive(Debug, Default)]
 struct Pages {
-    topics: TopicConfigTable,
-    groups: SubscriptionGroupTable,
+    topics: TopicsFile,
+    groups: GroupsFile,
     bytes: usize,
     /// How often the fetch has started over because the table changed between two pages.
     restarts: u32,
@@ -142,19 +141,21 @@ impl Pages {
 
 impl SyncPlan {
     /// Creates the plan for a newly found master. All tables are due at once.
-    pub(super) fn new(own_id: BrokerId, now: Duration) -> SyncPlan {
+    #[must_use]
+    pub fn new(own_id: BrokerId, now: Duration) -> SyncPlan {
         let progress = |table| (table, TableProgress { due: now, ..TableProgress::default() });
         SyncPlan { progress: Table::ALL.map(progress).into(), watch: TableWatch::new(own_id, now) }
     }
 
     /// Returns the watch request, which asks which tables have changed, if it is due.
-    pub(super) fn due_watch_request(&self, now: Duration) -> Option<Command> {
+    #[must_use]
+    pub fn due_watch_request(&self, now: Duration) -> Option<Command> {
         self.watch.due().is_some_and(|due| due <= now).then(|| self.watch.request())
     }
 
     /// Handles the response to a watch request, or `None` if it failed. If the master reports that it is handing over
     /// its role (`is_last`), all tables are due at once, because this is the last chance to fetch them.
-    pub(super) fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
+    pub fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
         let was_active = self.watch.is_active();
         if response
             .as_ref()
@@ -173,6 +174,12 @@ impl SyncPlan {
                 }
             };
             progress.due = progress.due.min(due);
+        }
+        if let Some(progress) = self.progress.get_mut(&Table::ConsumerOffsets)
+            && self.watch.is_active()
+            && self.watch.has_unfetched_resets()
+        {
+            progress.due = now;
         }
         // The watch request has failed, so fall back to polling instead of waiting up to `POLL_INTERVAL_MAX`.
         if was_active && !self.watch.is_active() {
@@ -194,7 +201,8 @@ impl SyncPlan {
 
     /// Returns the table request that is due, if any. Its result must be passed to [`SyncPlan::on_response`] before the
     /// next call.
-    pub(super) fn next_request(&self, now: Duration) -> Option<(Table, Command)> {
+    #[must_use]
+    pub fn next_request(&self, now: Duration) -> Option<(Table, Command)> {
         let due = self.progress.iter().find(|(_, progress)| progress.due <= now);
         due.map(|(table, progress)| (*table, build_request(*table, &progress.pages)))
     }
@@ -211,7 +219,7 @@ impl SyncPlan {
     }
 
     /// Handles the master's response to a table request, or its failure.
-    pub(super) fn on_response(&mut self, now: Duration, table: Table, response: Result<Command, String>) -> Outcome {
+    pub fn on_response(&mut self, now: Duration, table: Table, response: Result<Command, String>) -> Outcome {
         let Some(progress) = self.progress.get_mut(&table) else { return Outcome::Continue };
         let result = response.and_then(|response| match response.code {
             response::SUCCESS => progress.add_page(table, &response),
@@ -252,27 +260,24 @@ impl TableProgress {
         self.pages.bytes += body.len();
         match table {
             Table::Topics => {
-                let page: TopicConfigAndMapping = parse(&body)?;
+                let page: TopicsFile = parse(&body)?;
                 let header = AllTopicConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let version = page.data_version;
                 self.restart_if_changed(table, version)?;
-                self.pages.topics.data_version = version;
-                self.pages.topics.topic_config_table.extend(page.topic_config_table);
+                self.pages.topics.add_page(page);
                 self.take_if_complete(table, header.total_topic_num, TOPICS_MAX)
             }
             Table::Groups => {
-                let page: SubscriptionGroupTable = parse(&body)?;
+                let page: GroupsFile = parse(&body)?;
                 let header = AllGroupConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let version = page.data_version;
                 self.restart_if_changed(table, version)?;
-                let groups = &mut self.pages.groups;
-                groups.data_version = version;
-                groups.subscription_group_table.extend(page.subscription_group_table);
-                groups.forbidden_table.extend(page.forbidden_table);
+                self.pages.groups.add_page(page);
                 self.take_if_complete(table, header.total_group_num, GROUPS_MAX)
             }
             Table::ConsumerOffsets => {
-                let offsets = ConsumerOffsets::from_json(&body).map_err(|error| error.to_string())?;
+                let mut offsets = ConsumerOffsets::from_json(&body).map_err(|error| error.to_string())?;
+                offsets.origin = OffsetsOrigin::decode(&response.ext).ok();
                 Ok(PageResult::Complete(Some(FetchedTable::ConsumerOffsets(Box::new(offsets)))))
             }
             Table::DelayOffsets => Ok(PageResult::Complete(Some(FetchedTable::DelayOffsets(body.to_vec())))),
@@ -329,6 +334,7 @@ fn build_request(table: Table, pages: &Pages) -> Command {
         Table::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
     };
     let mut command = Command { code, ..Command::default() };
+    command.ext.set_text(WITH_RECORDS_FIELD, "true");
     let received = pages.len(table);
     let first_index = i32::try_from(received).unwrap_or(i32::MAX);
     let size = if received == 0 { 1 } else { PAGE_SIZE };

@@ -14,14 +14,15 @@ use super::plan::{FetchedTable, Outcome, SyncPlan};
 use super::watch::LONG_POLL_TIMEOUT;
 use crate::broker::MasterAddresses;
 use crate::broker::engine::event::Event;
+use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::runtime::actor::TaskResult;
 use crate::config::Broker;
 use crate::env::mailbox::{Sender, oneshot};
 use crate::env::{Clock, Computation, ComputePool, INLINE_ITEMS_MAX};
-use crate::protocol::body::assignment::ParsedRequestModes;
 use crate::protocol::body::oversized;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
+use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::remoting::Client;
 use crate::replication::sender::LogState;
@@ -106,13 +107,14 @@ impl SlaveSyncTask {
         }
     }
 
-    /// Polls one master for the message request modes until the actor ends. A master older than 5.0 does not support
-    /// the request, and its errors are ignored.
+    /// Polls one master for the message request modes until the actor ends. Only Java 5 and mqcontainer 0.1.0 return
+    /// any: later releases send them with the groups. Errors are ignored.
     async fn sync_request_modes(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
         loop {
             tokio::time::sleep(REQUEST_MODES_PERIOD).await;
-            let request = Command { code: request::GET_ALL_MESSAGE_REQUEST_MODE, ..Command::default() };
+            let mut request = Command { code: request::GET_ALL_MESSAGE_REQUEST_MODE, ..Command::default() };
+            request.ext.set_text(WITH_RECORDS_FIELD, "true");
             // This poll does not track failed requests, so any contact with the master is enough.
             let is_following = is_log_replicating(&self.log.borrow(), 0);
             if is_following
@@ -120,7 +122,7 @@ impl SlaveSyncTask {
                 && let Ok(table) = self
                     .compute_pool
                     .run(Computation::new(estimated_entry_count(&response), move || {
-                        ParsedRequestModes::parse(&response.body.to_bytes())
+                        RequestModes::from_java_table(&response.body.to_bytes())
                     }))
                     .await
                 && self
@@ -134,8 +136,8 @@ impl SlaveSyncTask {
         }
     }
 
-    /// Waits until the topics and groups that were passed to the actor are on disk. Returns `false` if the actor has
-    /// ended.
+    /// Waits until the topics, groups and offset resets that were passed to the actor are on disk. Returns `false` if
+    /// the actor has ended.
     async fn await_tables_saved(&self) -> bool {
         let (done, saved) = oneshot::channel();
         self.actor_mailbox.send(TaskResult::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
@@ -168,8 +170,12 @@ impl SlaveSyncTask {
             let (topics, groups) = snapshots.await.ok()?;
             let compare = move || {
                 let differences = match &fetched {
-                    FetchedTable::Topics(table) => topics.compare(&table.topic_config_table),
-                    FetchedTable::Groups(table) => groups.compare(&table.subscription_group_table),
+                    FetchedTable::Topics(table) => {
+                        topics.compare(&table.topic_config_table, table.change_records.as_ref())
+                    }
+                    FetchedTable::Groups(table) => {
+                        groups.compare(&table.subscription_group_table, table.change_records.as_ref())
+                    }
                     _ => return Event::MetadataFetched(fetched),
                 };
                 Event::MetadataCompared(fetched, differences)
@@ -235,7 +241,7 @@ impl SlaveSyncTask {
             match outcome {
                 Outcome::Continue => {}
                 Outcome::Fetched(fetched) => {
-                    has_unsaved_tables |= matches!(fetched, FetchedTable::Topics(_) | FetchedTable::Groups(_));
+                    has_unsaved_tables |= !matches!(fetched, FetchedTable::DelayOffsets(_));
                     if self.pass_to_actor(fetched).await.is_none() {
                         return;
                     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::plan::Table;
 use crate::protocol::codes::{own as mqcontainer_request, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
+use crate::protocol::headers::slave::{OFFSET_RESETS_FIELD, WatchTablesRequest, WatchTablesResponse};
 use crate::protocol::ids::{BrokerId, Millis};
 
 /// How long the master may hold a watch request.
@@ -27,6 +27,8 @@ struct TableRevisions {
     groups: i64,
     consumer_offsets: i64,
     delay_offsets: i64,
+    /// The number of resets, clones and deletions of consumer offsets.
+    offset_resets: i64,
 }
 
 /// The revisions that the master last reported, and those that the slave has fetched.
@@ -35,8 +37,8 @@ pub(super) struct TableWatch {
     own_id: BrokerId,
     incarnation: Millis,
     reported: TableRevisions,
-    /// The revisions of the fetched topics and groups, or -1 if the table must be fetched again. Each watch request
-    /// sends them to the master, because a master may delay its response to a topic or group change until its slaves
+    /// The revisions of the fetched topics, groups and offset resets, or -1 if the table must be fetched again. Each
+    /// watch request sends them to the master, which may delay its response to an admin change until its slaves
     /// have fetched that change.
     fetched: TableRevisions,
     /// Whether the last watch request succeeded.
@@ -66,7 +68,12 @@ impl TableWatch {
     /// been fetched, because until then the master would only report the same change again at once.
     pub(super) fn due(&self) -> Option<Duration> {
         let is_fetched = (self.reported.topics, self.reported.groups) == (self.fetched.topics, self.fetched.groups);
-        is_fetched.then_some(self.due)
+        (is_fetched && !self.has_unfetched_resets()).then_some(self.due)
+    }
+
+    /// Returns whether the master has reported a reset of consumer offsets that the slave has yet to fetch.
+    pub(super) fn has_unfetched_resets(&self) -> bool {
+        self.reported.offset_resets != self.fetched.offset_resets
     }
 
     pub(super) fn request(&self) -> Command {
@@ -81,12 +88,14 @@ impl TableWatch {
             wait_millis: i64::try_from(LONG_POLL_TIMEOUT.as_millis()).unwrap_or(i64::MAX),
         }
         .encode(&mut command.ext);
+        command.ext.set_number(OFFSET_RESETS_FIELD, self.fetched.offset_resets);
         command
     }
 
     /// Handles the response to a watch request, or `None` if it failed. Returns the tables to fetch.
     pub(super) fn on_response(&mut self, now: Duration, response: Option<Command>) -> Vec<Table> {
         let reported = response.as_ref().filter(|response| response.code == response::SUCCESS);
+        let offset_resets = reported.and_then(|response| response.ext.get(OFFSET_RESETS_FIELD)?.parse().ok());
         let Some(reported) = reported.and_then(|response| WatchTablesResponse::decode(&response.ext).ok()) else {
             self.is_active = false;
             let is_unsupported = response.is_some_and(|response| response.code == response::REQUEST_CODE_NOT_SUPPORTED);
@@ -101,6 +110,7 @@ impl TableWatch {
             groups: reported.groups,
             consumer_offsets: reported.consumer_offsets,
             delay_offsets: reported.delay_offsets,
+            offset_resets: offset_resets.unwrap_or(0),
         };
         let by_table = |revisions: TableRevisions| {
             [
@@ -124,7 +134,8 @@ impl TableWatch {
         match table {
             Table::Topics => self.fetched.topics = self.reported.topics,
             Table::Groups => self.fetched.groups = self.reported.groups,
-            Table::ConsumerOffsets | Table::DelayOffsets => {}
+            Table::ConsumerOffsets => self.fetched.offset_resets = self.reported.offset_resets,
+            Table::DelayOffsets => {}
         }
     }
 }

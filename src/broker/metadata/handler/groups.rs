@@ -14,6 +14,7 @@ use crate::broker::error::Error;
 use crate::broker::lite;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::groups::GROUPS_MAX;
+use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::metadata::snapshot::Page;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::offsets::reset_plan::ResetTarget;
@@ -27,6 +28,7 @@ use crate::protocol::headers::group_admin::{
     AllGroupConfigRequest, AllGroupConfigResponse, CloneGroupOffsetRequest, CorrectionOffsetRequest,
     DeleteGroupRequest, GroupForbiddenRequest, GroupLookup, GroupRequest,
 };
+use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
 use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
@@ -75,7 +77,8 @@ fn put_groups(
     Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, ok()))
 }
 
-fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
+/// Checks a group's name and queue count.
+pub(crate) fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
     let name = &group.group_name;
     topic_name::check_group(name).map_err(|error| Error::InvalidParameter { reason: error.to_string() })?;
     if !(0..=QUEUES_MAX).contains(&group.retry_queue_nums) {
@@ -125,12 +128,27 @@ pub(crate) fn all_groups(metadata: &Metadata, command: &Command) -> Result<Compu
     let page =
         requested_page(command, version, group_count, header.data_version, header.group_seq, header.max_group_num);
     let entries_to_visit = page.as_ref().map_or(group_count, Page::entries_visited).min(group_count);
-    Ok(Computation::new(entries_to_visit, move || {
-        let mut response = ok_json(&groups.to_table(page.as_ref()));
+    let with_records = command.ext.get(WITH_RECORDS_FIELD).is_some();
+    let modes_to_visit = if with_records { groups.request_modes.count() } else { 0 };
+    Ok(Computation::new(entries_to_visit + modes_to_visit, move || {
+        let mut response = match with_records {
+            true => ok_json(&groups.to_file(page.as_ref())),
+            false => ok_json(&groups.to_table(page.as_ref())),
+        };
         let total = i32::try_from(group_count).unwrap_or(i32::MAX);
         AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut response.ext);
         response
     }))
+}
+
+/// GET_ALL_MESSAGE_REQUEST_MODE. A replica that gets the modes with the groups receives an empty table, which it
+/// ignores.
+pub(crate) fn all_request_modes(metadata: &Metadata, command: &Command) -> Computation<Command> {
+    let modes = match command.ext.get(WITH_RECORDS_FIELD) {
+        Some(_) => RequestModes::default(),
+        None => metadata.groups.committed_snapshot().request_modes,
+    };
+    modes.to_java_table().map(|body| Command { body: body.into(), ..ok() })
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG. As in Java, the query creates an unknown group if automatic creation is allowed.
@@ -169,7 +187,10 @@ pub(crate) fn update_and_get_group_forbidden(
         readable: !metadata.groups.is_reading_forbidden(group, topic),
         topic: topic.to_owned(),
     });
-    Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, response))
+    Ok(match header.readable {
+        Some(_) => GatedResponse::after_metadata_change(MetadataFile::Groups, response),
+        None => response.into(),
+    })
 }
 
 /// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java copies nothing if

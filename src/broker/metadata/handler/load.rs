@@ -36,9 +36,9 @@ use crate::broker::engine::core::LoadedMetadata;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::groups::Groups;
 use crate::broker::metadata::persistence::MetadataFile;
+use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
-use crate::broker::pop::request_modes::RequestModes;
 use crate::broker::runtime::startup::StartError;
 use crate::broker::scheduled::delay::levels::Delays;
 
@@ -180,7 +180,7 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: MetadataFile) -> std::i
             ConsumerOffsets::from_json(&content).map(drop)
         }
         MetadataFile::DelayOffsets => Delays::validate_file(&content),
-        MetadataFile::RequestModes => RequestModes::load(Some(&content)).map(drop),
+        MetadataFile::RequestModes => RequestModes::from_java_table(&content).map(drop),
         // No message is lost without this file, so it never prevents startup.
         MetadataFile::OrderInfo => Ok(()),
     };
@@ -281,7 +281,7 @@ fn restore_topics(metadata: &mut Metadata, context: &BrokerContext, now: Millis)
                 ..TopicConfig::default()
             },
         };
-        metadata.topics.put(now, topic);
+        metadata.topics.put_unrecorded(now, topic);
         restored += 1;
     }
     restored

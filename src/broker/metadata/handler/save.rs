@@ -58,15 +58,10 @@ impl Core {
             self.metadata.uncommitted.on_write_started(MetadataFile::Groups);
             actions.push(Action::Persist { file: MetadataFile::Groups, content });
         }
-        if self
-            .responses
-            .metadata_writes
-            .try_start_write(MetadataFile::RequestModes, self.consumer_state.request_modes.is_dirty())
-        {
-            actions.push(Action::Persist {
-                file: MetadataFile::RequestModes,
-                content: self.consumer_state.request_modes.begin_persist(),
-            });
+        let are_modes_due = self.metadata.groups.is_modes_file_due();
+        if self.responses.metadata_writes.try_start_write(MetadataFile::RequestModes, are_modes_due) {
+            let content = self.metadata.groups.begin_persist_modes();
+            actions.push(Action::Persist { file: MetadataFile::RequestModes, content });
         }
     }
 
@@ -79,19 +74,17 @@ impl Core {
         self.responses.metadata_writes.on_persisted(self.context.time.steady, file, result, actions);
     }
 
-    /// Returns whether topic or group changes are waiting to reach the disk. Returns false while a failed write waits
-    /// for its retry, so that callers do not wait for a failing disk.
-    pub(crate) fn is_persisting_tables(&self) -> bool {
-        let writes = &self.responses.metadata_writes;
-        let is_dirty = self.metadata.topics.is_dirty() || self.metadata.groups.is_dirty();
-        writes.retry_at.is_none()
-            && (is_dirty
-                || writes.has_unfinished_write(MetadataFile::Topics)
-                || writes.has_unfinished_write(MetadataFile::Groups))
+    /// Returns whether changes of topics or groups, or a master's offset resets, have yet to reach the disk.
+    #[must_use]
+    pub fn is_persisting_tables(&self) -> bool {
+        let offsets_file = MetadataFile::offsets(&self.context.config.store);
+        !self.is_saved(MetadataFile::Topics)
+            || !self.is_saved(MetadataFile::Groups)
+            || self.responses.metadata_writes.has_requested_write(offsets_file)
     }
 
     /// Returns the final content of the metadata files, to be written at shutdown. All earlier writes have finished by
-    /// then. The file of request modes is not included; it is written only when it changes.
+    /// then. The file of request modes is included only if it has changed.
     pub(crate) fn files_for_shutdown(&mut self) -> Vec<(MetadataFile, Computation<Vec<u8>>)> {
         let mut files = vec![
             (MetadataFile::Topics, self.metadata.topics.begin_persist()),
@@ -102,6 +95,9 @@ impl Core {
                 Computation::ready(self.schedule.delays.begin_persist(self.context.time.wall)),
             ),
         ];
+        if self.metadata.groups.is_modes_file_due() {
+            files.push((MetadataFile::RequestModes, self.metadata.groups.begin_persist_modes()));
+        }
         let order_info = self.pop.export_order_info(self.context.time.wall);
         files.extend(order_info.map(|content| (MetadataFile::OrderInfo, Computation::ready(content))));
         files

@@ -17,7 +17,7 @@ use crate::broker::lite;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::handler::tombstone;
 use crate::broker::metadata::snapshot::Page;
-use crate::broker::metadata::topics::TOPICS_MAX;
+use crate::broker::metadata::topics::{TOPICS_MAX, TopicsFile};
 use crate::broker::pull::handler::not_found_response;
 use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
@@ -30,7 +30,7 @@ use crate::protocol::body::topic::{
 };
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{GroupRequest, QuerySubscriptionRequest};
-use crate::protocol::headers::slave::AFTER_NAME_FIELD;
+use crate::protocol::headers::slave::{AFTER_NAME_FIELD, WITH_RECORDS_FIELD};
 use crate::protocol::headers::topic_admin::{
     AllTopicConfigRequest, AllTopicConfigResponse, CreateTopicRequest, TopicConfigRequest, TopicRequest,
 };
@@ -53,8 +53,9 @@ pub const QUEUES_MAX: i32 = 65_536;
 pub(super) const PAGE_SIZE_MAX: usize = 2_000;
 
 impl Core {
-    /// DELETE_TOPIC_IN_BROKER: deletes the topic with its queues, consumer offsets and stats. As in Java, the deletion
-    /// runs even if the topic is not in the topic table, because the topic may still have queues.
+    /// DELETE_TOPIC_IN_BROKER: deletes the topic with its queues, consumer offsets and stats, and the groups' settings
+    /// for it. As in Java, the deletion runs
+    /// even if the topic is not in the topic table, because the topic may still have queues.
     pub(crate) fn delete_topic(
         &mut self,
         now: Millis,
@@ -130,6 +131,7 @@ pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<
 fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     for topic in topics {
         core.metadata.topics.remove(now, &topic);
+        core.metadata.groups.remove_topic(now, &topic);
         // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
         if core.ha.dledger_member().is_none() {
             tracing::info!(broker = %core.context.identity, %topic, "topic deleted");
@@ -186,6 +188,24 @@ pub(crate) fn update_topics(
 /// Validates a topic and returns it as it will be stored. In the input, `attributes` lists changes (`+name`, `-name`).
 /// In the result, it holds the final attributes.
 fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: TopicConfig) -> Result<TopicConfig, Error> {
+    check_topic_settings(metadata, context, &topic)?;
+    if !context.config.requests.mixed_topics
+        && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED")
+    {
+        let reason = "message.type=MIXED is not supported by this broker without enableMixedMessageType".to_owned();
+        return Err(Error::InvalidParameter { reason });
+    }
+    let current = metadata.topics.get(&topic.topic_name).map(|(_, existing)| &existing.attributes);
+    topic.attributes = apply_topic_attribute_changes(current, &topic.attributes)?;
+    Ok(topic)
+}
+
+/// Checks a topic's name, queue counts and permissions.
+pub(crate) fn check_topic_settings(
+    metadata: &Metadata,
+    context: &BrokerContext,
+    topic: &TopicConfig,
+) -> Result<(), Error> {
     let name = topic.topic_name.as_str();
     topic_name::check_topic(name).map_err(|error| Error::TopicIllegal { reason: error.to_string() })?;
     check_not_system_topic(metadata, name)?;
@@ -201,15 +221,7 @@ fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: Topic
         let reason = format!("perm of topic {name} is {}, expected a sum of 4 read, 2 write, 1 inherit", topic.perm);
         return Err(Error::InvalidParameter { reason });
     }
-    if !context.config.requests.mixed_topics
-        && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED")
-    {
-        let reason = "message.type=MIXED is not supported by this broker without enableMixedMessageType".to_owned();
-        return Err(Error::InvalidParameter { reason });
-    }
-    let current = metadata.topics.get(name).map(|(_, existing)| &existing.attributes);
-    topic.attributes = apply_topic_attribute_changes(current, &topic.attributes)?;
-    Ok(topic)
+    Ok(())
 }
 
 fn check_not_system_topic(metadata: &Metadata, topic: &str) -> Result<(), Error> {
@@ -244,12 +256,16 @@ pub(crate) fn all_topics(metadata: &Metadata, command: &Command) -> Result<Compu
         header.max_topic_num,
     );
     let entries_to_visit = page.as_ref().map_or(topic_count, Page::entries_visited).min(topic_count);
+    let with_records = command.ext.get(WITH_RECORDS_FIELD).is_some();
     Ok(Computation::new(entries_to_visit, move || {
-        let mut response = ok_json(&TopicConfigAndMapping {
-            data_version: topics.version,
-            topic_config_table: topics.to_map(page.as_ref()),
-            ..TopicConfigAndMapping::default()
-        });
+        let mut response = match with_records {
+            true => ok_json(&TopicsFile::page_of(&topics, page.as_ref())),
+            false => ok_json(&TopicConfigAndMapping {
+                data_version: topics.version,
+                topic_config_table: topics.to_map(page.as_ref()),
+                ..TopicConfigAndMapping::default()
+            }),
+        };
         let total = i32::try_from(topic_count).unwrap_or(i32::MAX);
         AllTopicConfigResponse { total_topic_num: Some(total) }.encode(&mut response.ext);
         response

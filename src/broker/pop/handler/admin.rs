@@ -15,6 +15,7 @@ use crate::broker::error::Error;
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop::admin_responses::{HeldResponse, PendingAdminRequest};
 use crate::broker::pop::revive_log_reader::ReviveLogReader;
+use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
@@ -43,7 +44,7 @@ pub fn register_for_held_response(core: &mut Core, request_id: RequestId) -> Res
     // The files that must be saved before the response. A DLedger group records these changes in its log instead.
     let unsaved_files = match core.ha.dledger_member() {
         Some(_) => Vec::new(),
-        None => vec![MetadataFile::offsets(&core.context.config.store), MetadataFile::Topics],
+        None => vec![MetadataFile::offsets(&core.context.config.store), MetadataFile::Groups, MetadataFile::Topics],
     };
     core.pop.admin_responses.add_pending(request_id, PendingAdminRequest { run_id, unsaved_files });
     // Save the offsets now, so that they are written together with the other tables.
@@ -112,6 +113,11 @@ fn respond_when_durable(
     actions: &mut Vec<Action>,
 ) {
     let (mut durability, log_end) = (response_durability(core), core.context.view.log_range().1);
+    // Unlike a POP request, the operation fails if its records do not reach the slaves that a message needs.
+    let wait_store_ok = true;
+    let required = core.ha.required_durability(&core.context, wait_store_ok).ok();
+    let required_slaves =
+        required.filter(|_| !core.is_new_master_without_slaves()).map_or(0, |required| required.replicas);
     let operation_end = pop_records_end.max(core.metadata.pending_tombstones.latest_end().min(log_end));
     let required_end = if core.ha.dledger_member().is_some() { log_end } else { operation_end };
     // Flush even with ASYNC_FLUSH. The changed tables are already on disk, and a crash that lost only the log records
@@ -119,6 +125,12 @@ fn respond_when_durable(
     if !durability.commit && core.context.view.flushed() < required_end {
         durability.flush = true;
         actions.push(Action::FlushLog);
+    }
+    if required_slaves > 0 && core.ha.replicated_offset(required_slaves) < log_end {
+        durability.replicas = required_slaves;
+        durability.flush &= core.context.view.flushed() < log_end;
+        let gate = ResponseGate::Stored { durability, end: log_end };
+        return core.respond(held.request_id, GatedResponse { response: held.response, gate }, actions);
     }
     // Offset 0 means that the response need not wait. Otherwise it waits for `log_end` rather than `required_end`,
     // because the queue of waiting responses must stay sorted by offset.

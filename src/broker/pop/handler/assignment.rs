@@ -9,13 +9,12 @@
 use std::collections::BTreeMap;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::pop::request_modes::MODES_MAX;
+use crate::broker::metadata::request_modes::{MODES_MAX, RequestMode};
 use crate::broker::requests::body::decode_body;
 use crate::broker::responses::GatedResponse;
 use crate::protocol::body::MessageQueue;
@@ -147,13 +146,13 @@ fn readable_queues(route: &TopicRouteData) -> Vec<(&str, i32)> {
 /// Handles QUERY_ASSIGNMENT.
 pub(crate) fn query_assignment(
     clients: &Clients,
-    consumer_state: &ConsumerState,
+    metadata: &Metadata,
     context: &BrokerContext,
     command: &Command,
 ) -> Result<AssignmentPlan, Error> {
     let (query, options): (QueryAssignmentRequest, _) = (decode_body(command)?, &context.config.pop);
-    let (mode, share_queue_num) = match consumer_state.request_modes.get(&query.topic, &query.consumer_group) {
-        Some(configured) => (configured.mode, configured.pop_share_queue_num),
+    let (mode, share_queue_num) = match metadata.groups.request_modes().get(&query.consumer_group, &query.topic) {
+        Some(configured) => (configured.mode, configured.share),
         // `is_default_mode` means that `defaultMessageRequestMode` is POP. `default_sharing` is the value of
         // `defaultPopShareQueueNum`.
         None if options.is_default_mode && !topic_name::is_retry(&query.topic) => {
@@ -202,7 +201,6 @@ fn clustering_rule(
 /// Handles SET_MESSAGE_REQUEST_MODE.
 pub(crate) fn set_request_mode(
     metadata: &mut Metadata,
-    consumer_state: &mut ConsumerState,
     context: &BrokerContext,
     command: &Command,
 ) -> Result<GatedResponse, Error> {
@@ -214,8 +212,9 @@ pub(crate) fn set_request_mode(
     }
     metadata.topic_or_lmq(context, &mode.topic)?;
     metadata.get_or_create_group(context, &mode.consumer_group)?;
-    match consumer_state.request_modes.set(mode) {
-        true => Ok(GatedResponse::after_metadata_change(MetadataFile::RequestModes, ok())),
+    let setting = RequestMode { mode: mode.mode, share: mode.pop_share_queue_num };
+    match metadata.groups.set_request_mode(context.time.wall, &mode.consumer_group, &mode.topic, setting) {
+        true => Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, ok())),
         false => Err(Error::TableFull { what: "consume modes", limit: MODES_MAX }),
     }
 }

@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use mqcontainer::broker::FetchedTable;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::metadata::topics::TopicsFile;
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
-use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigTable};
+use mqcontainer::protocol::body::topic::TopicConfig;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::group_admin::{DeleteGroupRequest, GroupLookup, GroupRequest};
@@ -33,6 +34,8 @@ const QUEUES_MIN: i64 = 10;
 
 #[derive(Default)]
 pub struct MetadataState {
+    /// Whether another workload changes and fetches the tables instead.
+    pub is_disabled: bool,
     changes_requested: u64,
     /// The requested and acknowledged changes, by topic or group name.
     histories: BTreeMap<String, ChangeHistory>,
@@ -57,6 +60,9 @@ type ParseTable = fn(&[u8]) -> Result<FetchedTable, String>;
 
 impl World {
     pub(super) fn start_metadata_load(&mut self) {
+        if self.metadata.is_disabled {
+            return;
+        }
         self.schedule(600, SimEvent::ChangeMetadata);
         self.schedule(650, SimEvent::QueryMetadata);
         self.schedule(700, SimEvent::SyncMetadata);
@@ -225,7 +231,7 @@ impl World {
     pub(super) fn sync_metadata_from(&mut self, source: usize, member: usize) {
         let Some(incarnation) = self.nodes[member].running.as_ref().map(|running| running.incarnation) else { return };
         let leads = self.nodes[source].running.as_ref().is_some_and(RunningBroker::is_leader);
-        if !leads || source == member {
+        if !leads || source == member || self.metadata.is_disabled {
             return;
         }
         self.coverage.record("metadata tables fetched");
@@ -336,7 +342,7 @@ fn parse_topics(body: &[u8]) -> Result<FetchedTable, String> {
 
 /// Parses a topic table and marks it as newer than any other, which injects `Bug::AdoptStaleMetadata`.
 fn parse_topics_as_newest(body: &[u8]) -> Result<FetchedTable, String> {
-    let mut table: TopicConfigTable = json::from_java(body).map_err(|error| error.to_string())?;
+    let mut table: TopicsFile = json::from_java(body).map_err(|error| error.to_string())?;
     table.data_version.state_version = i64::MAX;
     Ok(FetchedTable::Topics(table))
 }

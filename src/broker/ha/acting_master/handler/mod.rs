@@ -22,11 +22,11 @@ use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
 use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
 use crate::protocol::body::oversized;
-use crate::protocol::body::topic::TopicConfigAndMapping;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
 use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo};
+use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
 use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset, QueueId};
 use crate::protocol::json;
 use crate::protocol::requests::Requirement;
@@ -93,9 +93,9 @@ impl Core {
             }
             PreOnlineQuery::ExchangeHaInfo => {}
             PreOnlineQuery::Topics => {
-                let table: TopicConfigAndMapping =
+                let table =
                     json::from_java(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
-                let changed = self.metadata.topics.restore_from_slave(table.data_version, table.topic_config_table);
+                let changed = self.metadata.topics.restore_from_slave(table);
                 tracing::info!(broker = %self.context.identity, changed, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
@@ -239,6 +239,7 @@ impl HaState {
         }
         if query.fetches_table() {
             oversized::accept_compression(&mut command);
+            command.ext.set_text(WITH_RECORDS_FIELD, "true");
         }
         command
     }

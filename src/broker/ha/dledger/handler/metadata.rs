@@ -249,7 +249,7 @@ pub(in crate::broker) fn append_metadata_changes(
         let config = edit.after.map(|topic| (*topic).clone());
         MetadataChange::Topic { name: edit.name, config }
     });
-    let groups = groups.into_iter().map(|edit| MetadataChange::Group { name: edit.name, entry: edit.after });
+    let groups = groups.into_iter().map(MetadataChange::of_group);
     let changes: Vec<(MetadataChange, Vec<u8>)> = topics
         .chain(groups)
         .map(|change| {

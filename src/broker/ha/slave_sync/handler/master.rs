@@ -8,7 +8,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::responses::slave_sync_waiters::Revisions;
 use crate::protocol::command::Command;
-use crate::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
+use crate::protocol::headers::slave::{OFFSET_RESETS_FIELD, WatchTablesRequest, WatchTablesResponse};
 
 use crate::broker::engine::request::{RequestId, ok};
 
@@ -28,7 +28,9 @@ impl Core {
         // `life` is the master's start time as the slave knows it. If it differs from the actual start time, this
         // broker has restarted and counts its revisions afresh, so the slave's revisions are ignored.
         let slave_revisions = if header.life == self.context.started.wall {
-            revisions_from_header(&header)
+            // A slave of mqcontainer 0.1.0 does not confirm offset resets, so no response waits for that.
+            let offset_resets = command.ext.get(OFFSET_RESETS_FIELD).and_then(|count| count.parse().ok());
+            revisions_from_header(&header, offset_resets.unwrap_or(self.revisions().offset_resets))
         } else {
             Revisions::default()
         };
@@ -57,7 +59,7 @@ impl Core {
     }
 
     fn revisions_response(&self) -> Command {
-        let Revisions { topics, groups, consumer_offsets, delay_offsets } = self.revisions();
+        let Revisions { topics, groups, consumer_offsets, delay_offsets, offset_resets } = self.revisions();
         let mut response = ok();
         WatchTablesResponse {
             life: self.context.started.wall,
@@ -69,15 +71,17 @@ impl Core {
             is_last: self.ha.is_handing_over(),
         }
         .encode(&mut response.ext);
+        response.ext.set_number(OFFSET_RESETS_FIELD, offset_resets);
         response
     }
 }
 
-fn revisions_from_header(header: &WatchTablesRequest) -> Revisions {
+fn revisions_from_header(header: &WatchTablesRequest, offset_resets: u64) -> Revisions {
     Revisions {
         topics: header.topics.cast_unsigned(),
         groups: header.groups.cast_unsigned(),
         consumer_offsets: header.consumer_offsets.cast_unsigned(),
         delay_offsets: header.delay_offsets.cast_unsigned(),
+        offset_resets,
     }
 }

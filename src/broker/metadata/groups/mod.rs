@@ -4,15 +4,20 @@
 //! memory but not committed yet, and the records are built from its entries. An update that changes nothing gets an
 //! entry too, so that its response also waits until a record is committed. In other modes, the undo log is disabled.
 
-use std::collections::BTreeMap;
+mod replication;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
-use super::snapshot::{Differences, Entries, Page, TableSnapshot};
+use super::change_records::ChangeRecords;
+use super::request_modes::{GroupModes, MODES_MAX, RequestMode, RequestModes};
+use super::snapshot::{Entries, Page, TableSnapshot};
 use super::table::{Table, VersionState};
 use super::undo_log::EntryChange;
+use crate::broker::engine::change_counter::ChangeCounter;
 use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
@@ -45,6 +50,9 @@ pub struct Groups {
     table: Entries<SubscriptionGroupConfig>,
     /// Topics that a group may not read, in Java's layout: group -> topic -> permission bits.
     forbidden: ForbiddenTopics,
+    request_modes: RequestModes,
+    /// Tracks whether `messageRequestMode.json` has to be written.
+    mode_changes: ChangeCounter,
     versioning: VersionState<GroupEntry>,
 }
 
@@ -57,6 +65,8 @@ pub struct CommittedGroups {
     /// The settings of the groups.
     pub configs: TableSnapshot<SubscriptionGroupConfig>,
     forbidden: ForbiddenTopics,
+    /// The request modes of the groups.
+    pub request_modes: RequestModes,
 }
 
 impl CommittedGroups {
@@ -74,6 +84,27 @@ impl CommittedGroups {
             subscription_group_table: groups,
         }
     }
+
+    /// Like [`CommittedGroups::to_table`], but adds the change records and request modes, for a replica.
+    #[must_use]
+    pub fn to_file(&self, page: Option<&Page>) -> GroupsFile {
+        let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = self.to_table(page);
+        let is_last = self.configs.is_last_page(page);
+        let change_records = Some(self.configs.records.for_page(subscription_group_table.keys(), is_last));
+        // Java and mqcontainer 0.1.0 also keep modes for groups that are not in the table, such as `%LMQ%` groups.
+        let is_in_page = |group: &str| {
+            subscription_group_table.contains_key(group) || is_last && !self.configs.entries.contains_key(group)
+        };
+        let mut request_modes = RequestModes::default();
+        request_modes.add_groups(&self.request_modes, is_in_page);
+        GroupsFile {
+            data_version,
+            forbidden_table,
+            subscription_group_table,
+            change_records,
+            request_modes: Some(request_modes),
+        }
+    }
 }
 
 /// Everything that the table stores for one group.
@@ -83,16 +114,41 @@ pub struct GroupEntry {
     pub config: Arc<SubscriptionGroupConfig>,
     /// Topics that the group may not read, with Java's permission bits.
     pub forbidden: BTreeMap<String, i32>,
+    /// The group's request modes. `None` leaves them as they are: a DLedger leader of mqcontainer 0.1.0 does not log
+    /// them.
+    pub request_modes: Option<GroupModes>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+/// The content of `subscriptionGroup.json`, which is also what replicas fetch from each other.
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct GroupsFile {
+pub struct GroupsFile {
+    /// The table's version.
     #[serde(default)]
-    data_version: DataVersion,
+    pub data_version: DataVersion,
     #[serde(default)]
     forbidden_table: BTreeMap<String, BTreeMap<String, i32>>,
-    subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
+    /// The groups by name.
+    pub subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
+    /// An mqcontainer extension, which Java and mqcontainer 0.1.0 lack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub change_records: Option<ChangeRecords>,
+    /// An extension like `change_records`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    request_modes: Option<RequestModes>,
+}
+
+impl GroupsFile {
+    /// Adds the next page of the same table.
+    pub fn add_page(&mut self, page: GroupsFile) {
+        self.data_version = page.data_version;
+        self.subscription_group_table.extend(page.subscription_group_table);
+        self.forbidden_table.extend(page.forbidden_table);
+        ChangeRecords::add_page(&mut self.change_records, page.change_records);
+        if let Some(modes) = page.request_modes {
+            self.request_modes.get_or_insert_default().add_groups(&modes, |_| true);
+        }
+    }
 }
 
 impl Groups {
@@ -105,17 +161,20 @@ impl Groups {
     }
 
     /// Parses a `subscriptionGroup.json` written by Java or mqcontainer, and adds missing system groups. `content` is
-    /// `None` if the file does not exist.
+    /// `None` if the file does not exist. `modes_file` is the content of `messageRequestMode.json`, which applies only
+    /// if the group file has no request modes.
     ///
     /// # Errors
     /// The content is not JSON of the expected shape.
-    pub fn load(content: Option<&[u8]>, now: Millis) -> Result<Groups, json::JsonError> {
+    pub fn load(content: Option<&[u8]>, modes_file: RequestModes, now: Millis) -> Result<Groups, json::JsonError> {
         let file: GroupsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let mut groups = Groups {
-            versioning: VersionState::with_version(file.data_version),
+            versioning: VersionState::from_file(file.data_version, file.change_records),
             forbidden: file.forbidden_table.into_iter().collect(),
+            request_modes: file.request_modes.unwrap_or_else(|| modes_file.clone()),
             ..Groups::default()
         };
+        groups.mode_changes.record_change_if(!groups.request_modes.has_same_modes(&modes_file));
         for (name, mut group) in file.subscription_group_table {
             group.group_name.clone_from(&name);
             groups.table.insert_mut(name.into(), Arc::new(group));
@@ -123,7 +182,7 @@ impl Groups {
         for name in SYSTEM_GROUPS {
             if !groups.table.contains_key(name) {
                 let broadcast = name.starts_with("CID_ONS");
-                groups.put(
+                groups.put_unrecorded(
                     now,
                     SubscriptionGroupConfig {
                         consume_broadcast_enable: broadcast
@@ -150,11 +209,21 @@ impl Groups {
     /// Returns a snapshot of the whole table without the uncommitted changes.
     #[must_use]
     pub fn committed_snapshot(&self) -> CommittedGroups {
-        let (mut configs, mut forbidden) = (self.snapshot(), self.forbidden.clone());
+        let mut groups = CommittedGroups {
+            configs: self.snapshot(),
+            forbidden: self.forbidden.clone(),
+            request_modes: self.request_modes.clone(),
+        };
         for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
-            set_entry((&mut configs.entries, &mut forbidden), name, before.clone());
+            set_entry(
+                &mut groups.configs.entries,
+                &mut groups.forbidden,
+                &mut groups.request_modes,
+                name,
+                before.clone(),
+            );
         }
-        CommittedGroups { configs, forbidden }
+        groups
     }
 
     /// Returns a group's name, as the `Arc` that the table holds, and its settings.
@@ -177,7 +246,7 @@ impl Groups {
             if !may_create || topic_name::check_group(name).is_err() || self.table.size() >= GROUPS_MAX {
                 return None;
             }
-            self.put(now, default_config(name));
+            self.put_unrecorded(now, default_config(name));
         }
         self.get(name).map(|(name, group)| (Arc::clone(name), Arc::clone(group)))
     }
@@ -194,89 +263,100 @@ impl Groups {
         is_usable.then(|| (name.into(), Arc::new(default_config(name))))
     }
 
-    /// Replaces this table with the master's and returns the groups that were removed. An empty table is ignored,
-    /// because every broker has at least the system groups.
-    ///
-    /// If the differences between the two tables have already been computed, passing them avoids comparing every group
-    /// again.
-    pub fn adopt_from_master(
-        &mut self,
-        master: &SubscriptionGroupTable,
-        differences: Option<Differences>,
-    ) -> Vec<Arc<str>> {
-        let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
-        if subscription_group_table.is_empty() {
-            return Vec::new();
-        }
-        let mut removed = Vec::new();
-        for name in self.snapshot().differing_names(subscription_group_table, differences) {
-            if let Some(group) = subscription_group_table.get(&*name) {
-                let group = SubscriptionGroupConfig { group_name: name.to_string(), ..group.clone() };
-                self.table.insert_mut(name, Arc::new(group));
-            } else {
-                self.table.remove_mut(&name);
-                removed.push(name);
-            }
-        }
-        self.forbidden = forbidden_table.clone().into_iter().collect();
-        self.versioning.version = *data_version;
-        self.versioning.changes.record_change();
-        removed
-    }
-
-    /// Merges a slave's table if its version is newer, which means that this master has lost changes. Deletes nothing.
-    /// Returns the number of groups that differed.
-    pub fn restore_from_slave(&mut self, slave: SubscriptionGroupTable) -> usize {
-        let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = slave;
-        let insert = |name: Arc<str>, group| {
-            let previous = self.table.get(&name).cloned();
-            self.table.insert_mut(name, group);
-            previous
-        };
-        let restored = self.versioning.restore_from_slave(
-            (data_version, subscription_group_table),
-            |group| &mut group.group_name,
-            insert,
-        );
-        if restored.is_some() {
-            forbidden_table.into_iter().for_each(|(group, topics)| self.forbidden.insert_mut(group, topics));
-        }
-        restored.unwrap_or(0)
-    }
-
-    /// Returns whether any group other than the built-in ones (`SYSTEM_GROUPS`, `UNVERSIONED_SYSTEM_GROUPS`) exists.
+    /// Returns whether any group other than the built-in ones exists.
     #[must_use]
     pub fn has_user_groups(&self) -> bool {
-        self.table.keys().any(|name| !SYSTEM_GROUPS.contains(&&**name) && !UNVERSIONED_SYSTEM_GROUPS.contains(&&**name))
+        self.table.keys().any(|name| !is_built_in(name))
     }
 
-    /// Creates or replaces a group.
+    /// Creates or replaces a group at an operator's request.
     pub fn put(&mut self, now: Millis, group: SubscriptionGroupConfig) {
-        let is_unchanged = self.table.get(group.group_name.as_str()).is_some_and(|old| **old == group);
-        if is_unchanged && !self.versioning.undo_log.is_enabled() {
-            return;
-        }
         let name: Arc<str> = group.group_name.as_str().into();
-        let before = self.entry(&name);
+        let is_unchanged = self.table.get(&name).is_some_and(|old| **old == group);
+        self.change(now, &name, is_unchanged, |groups| groups.table.insert_mut(Arc::clone(&name), Arc::new(group)));
+    }
+
+    /// Adds a group without a change record, so that a replica's recorded settings win against these.
+    fn put_unrecorded(&mut self, now: Millis, group: SubscriptionGroupConfig) {
+        let name: Arc<str> = group.group_name.as_str().into();
         self.table.insert_mut(Arc::clone(&name), Arc::new(group));
-        self.record_in_undo_log(name, before);
-        if !is_unchanged {
-            self.mark_changed(now);
+        self.record_in_undo_log(name, None);
+        self.mark_changed(now);
+    }
+
+    /// Deletes a group with all its settings. Returns `false` if it did not exist. The deletion is recorded even then,
+    /// because a replica may have the group.
+    pub fn remove(&mut self, now: Millis, name: &str) -> bool {
+        let exists = self.table.contains_key(name);
+        self.change(now, name, !exists, |groups| _ = groups.set(name, None));
+        exists
+    }
+
+    /// Removes a deleted topic from the settings of all groups.
+    pub fn remove_topic(&mut self, now: Millis, topic: &str) {
+        let forbidding = self.forbidden.iter().filter(|(_, topics)| topics.contains_key(topic)).map(|(name, _)| name);
+        let with_mode = self.request_modes.iter().filter(|(_, modes)| modes.contains_key(topic)).map(|(name, _)| name);
+        let names: BTreeSet<String> = forbidding.chain(with_mode).cloned().collect();
+        for name in names {
+            let mut forbidden = self.forbidden.get(&name).cloned().unwrap_or_default();
+            let mut modes = self.request_modes.of_group(&name);
+            forbidden.remove(topic);
+            modes.remove(topic);
+            self.change(now, &name, false, |groups| {
+                set_forbidden(&mut groups.forbidden, &name, forbidden);
+                groups.mode_changes.record_change_if(groups.request_modes.replace_group(&name, modes));
+            });
         }
     }
 
-    /// Deletes a group. Returns `false` if it did not exist.
-    pub fn remove(&mut self, now: Millis, name: &str) -> bool {
-        let before = self.entry(name);
-        let removed = self.table.remove_mut(name);
-        if removed {
-            self.forbidden.remove_mut(name);
-        }
+    /// Applies an operator's change of one group, and records it.
+    fn change(&mut self, now: Millis, name: &str, is_unchanged: bool, apply: impl FnOnce(&mut Groups)) {
+        let before = self.versioning.undo_log.is_enabled().then(|| self.entry(name)).flatten();
+        apply(self);
         self.record_in_undo_log(name.into(), before);
-        if removed {
+        if !is_unchanged || self.versioning.must_record_repetition(name) {
             self.mark_changed(now);
+            self.versioning.record_own_change(now, name, self.table.contains_key(name));
         }
-        removed
+    }
+
+    /// Returns the request modes of all groups.
+    #[must_use]
+    pub fn request_modes(&self) -> &RequestModes {
+        &self.request_modes
+    }
+
+    /// Sets the request mode of a group for a topic. A `%LMQ%` group that is not in the table is added. Returns `false`
+    /// if there is no room for the mode or the group.
+    pub fn set_request_mode(&mut self, now: Millis, group: &str, topic: &str, mode: RequestMode) -> bool {
+        let current = self.request_modes.get(group, topic);
+        if current.is_none() && self.request_modes.count() >= MODES_MAX {
+            return false;
+        }
+        if !self.table.contains_key(group) {
+            if self.table.size() >= GROUPS_MAX {
+                return false;
+            }
+            self.put_unrecorded(now, default_config(group));
+        }
+        self.change(now, group, current == Some(mode), |groups| groups.request_modes.set(group, topic, mode));
+        self.mode_changes.record_change_if(current != Some(mode));
+        true
+    }
+
+    /// Returns whether `messageRequestMode.json` has to be written and can be. Like the other files, it holds only
+    /// committed changes.
+    #[must_use]
+    pub fn is_modes_file_due(&self) -> bool {
+        self.mode_changes.is_dirty() && self.is_fully_committed()
+    }
+
+    /// Records that a write of `messageRequestMode.json` has begun, and returns its content.
+    pub fn begin_persist_modes(&mut self) -> Computation<Vec<u8>> {
+        if self.is_fully_committed() {
+            self.mode_changes.begin_save();
+        }
+        self.committed_snapshot().request_modes.to_java_table()
     }
 
     /// Whether an operator has forbidden the group to read the topic. In the `forbidden` table, a set read bit (Java:
@@ -289,21 +369,13 @@ impl Groups {
     /// Forbids a group to read a topic, or allows it again.
     pub fn set_reading_forbidden(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
         let is_unchanged = self.is_reading_forbidden(group, topic) == forbidden;
-        if is_unchanged && !self.versioning.undo_log.is_enabled() {
-            return;
-        }
-        let before = self.entry(group);
         let mut topics = self.forbidden.get(group).cloned().unwrap_or_default();
         let bits = topics.get(topic).copied().unwrap_or(0);
         match if forbidden { bits | perm::READ } else { bits & !perm::READ } {
             0 => topics.remove(topic),
             bits => topics.insert(topic.to_owned(), bits),
         };
-        set_forbidden(&mut self.forbidden, group, topics);
-        self.record_in_undo_log(group.into(), before);
-        if !is_unchanged {
-            self.mark_changed(now);
-        }
+        self.change(now, group, is_unchanged, |groups| set_forbidden(&mut groups.forbidden, group, topics));
     }
 
     /// Iterates over all groups in name order.
@@ -323,9 +395,12 @@ impl Groups {
         self.table.is_empty()
     }
 
-    fn entry(&self, name: &str) -> Option<GroupEntry> {
+    /// Returns everything that is stored for a group.
+    #[must_use]
+    pub fn entry(&self, name: &str) -> Option<GroupEntry> {
         let config = Arc::clone(self.table.get(name)?);
-        Some(GroupEntry { config, forbidden: self.forbidden.get(name).cloned().unwrap_or_default() })
+        let forbidden = self.forbidden.get(name).cloned().unwrap_or_default();
+        Some(GroupEntry { config, forbidden, request_modes: Some(self.request_modes.of_group(name)) })
     }
 
     fn record_in_undo_log(&mut self, name: Arc<str>, before: Option<GroupEntry>) {
@@ -356,16 +431,23 @@ impl Table for Groups {
 
     fn file_content(&self) -> Computation<Vec<u8>> {
         let groups = self.committed_snapshot();
-        Computation::new(groups.configs.entry_count(), move || {
+        Computation::new(groups.configs.entry_count() + groups.request_modes.count(), move || {
             let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } =
                 groups.to_table(None);
-            json::to_java(&GroupsFile { data_version, forbidden_table, subscription_group_table })
+            json::to_java(&GroupsFile {
+                data_version,
+                forbidden_table,
+                subscription_group_table,
+                change_records: Some(groups.configs.records),
+                request_modes: Some(groups.request_modes),
+            })
         })
     }
 
     fn set(&mut self, name: &str, group: Option<GroupEntry>) -> (Arc<str>, Option<GroupEntry>) {
         let (name, before): (Arc<str>, _) = (name.into(), self.entry(name));
-        set_entry((&mut self.table, &mut self.forbidden), &name, group);
+        let are_modes_changed = set_entry(&mut self.table, &mut self.forbidden, &mut self.request_modes, &name, group);
+        self.mode_changes.record_change_if(are_modes_changed);
         (name, before)
     }
 }
@@ -378,18 +460,27 @@ fn set_forbidden(table: &mut ForbiddenTopics, group: &str, topics: BTreeMap<Stri
     }
 }
 
-/// Sets everything that is stored for a group, or removes it if `entry` is `None`.
+/// Sets everything that is stored for a group, or removes it if `entry` is `None`. Returns whether its request modes
+/// have changed.
 fn set_entry(
-    (configs, forbidden): (&mut Entries<SubscriptionGroupConfig>, &mut ForbiddenTopics),
+    configs: &mut Entries<SubscriptionGroupConfig>,
+    forbidden: &mut ForbiddenTopics,
+    modes: &mut RequestModes,
     name: &Arc<str>,
     entry: Option<GroupEntry>,
-) {
-    let (config, topics) = entry.map(|entry| (entry.config, entry.forbidden)).unzip();
-    set_forbidden(forbidden, name, topics.unwrap_or_default());
-    match config {
-        Some(config) => configs.insert_mut(Arc::clone(name), config),
-        None => _ = configs.remove_mut(name),
-    }
+) -> bool {
+    let Some(entry) = entry else {
+        configs.remove_mut(name);
+        forbidden.remove_mut(&**name);
+        return modes.replace_group(name, GroupModes::new());
+    };
+    configs.insert_mut(Arc::clone(name), entry.config);
+    set_forbidden(forbidden, name, entry.forbidden);
+    entry.request_modes.is_some_and(|group_modes| modes.replace_group(name, group_modes))
+}
+
+fn is_built_in(name: &str) -> bool {
+    SYSTEM_GROUPS.contains(&name) || UNVERSIONED_SYSTEM_GROUPS.contains(&name)
 }
 
 fn default_config(name: &str) -> SubscriptionGroupConfig {
@@ -404,7 +495,7 @@ mod tests {
     fn a_table_of_an_earlier_release_gains_all_system_groups_and_keeps_its_version() {
         let entries = SYSTEM_GROUPS.map(|name| format!(r#""{name}":{{}}"#)).join(",");
         let file = format!(r#"{{"dataVersion":{{"counter":7}},"subscriptionGroupTable":{{{entries}}}}}"#);
-        let groups = Groups::load(Some(file.as_bytes()), Millis(1)).unwrap();
+        let groups = Groups::load(Some(file.as_bytes()), RequestModes::default(), Millis(1)).unwrap();
         assert!(groups.get("CID_ONSAPI_OWNER").is_some() && groups.get("CID_RMQ_SYS_TRANS").is_some());
         assert!(!groups.has_user_groups());
         assert_eq!(groups.snapshot().version.counter, 7);

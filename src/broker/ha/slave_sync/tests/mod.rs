@@ -4,6 +4,9 @@
 //! The request codes 21, 201, 43 and 45 fetch the topics, groups, consumer offsets and delay offsets. The response
 //! codes are 0 (SUCCESS), 1 (SYSTEM_ERROR) and 14 (SERVICE_NOT_AVAILABLE).
 
+mod admin_changes;
+mod older_tables;
+
 use std::time::Duration;
 
 use super::plan::{FetchedTable, Outcome, SyncPlan, Table};
@@ -376,6 +379,7 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
         plan.on_watch_response(Duration::from_secs(second), master.0.take_response(id));
         fetch_due(plan, second, |request| Ok(master.respond(request)));
     };
+    master.0.machine.core.ha.group.slaves.add(BrokerId(1));
     let first_watch = watch(&mut master, &plan, 1);
     finish_watch(&mut master, &mut plan, 1, first_watch);
     let second_watch = watch(&mut master, &plan, 2);
@@ -391,6 +395,6 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
     master.0.advance_millis(3_000);
     let late_response =
         response_parts(&master.0.take_response(unconfirmed_creation).expect("a response after slaveTimeout"));
-    assert_eq!(late_response.0, 0, "the topic is created even without the slave's confirmation: {late_response:?}");
+    assert_eq!(late_response.0, 1, "a failover would lose the topic: {late_response:?}");
     assert!(master.0.machine.core.metadata.topics.get("C").is_some());
 }
