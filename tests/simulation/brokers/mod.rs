@@ -36,6 +36,7 @@ mod lite;
 mod load;
 mod member;
 mod network;
+mod older_tables;
 mod pops;
 mod seeds;
 mod timers;

@@ -224,6 +224,7 @@ impl World {
             Action::CallPeer { address, command, timeout_millis, then } => {
                 self.call_peer(broker, (&address, command, timeout_millis.cast_signed()), then);
             }
+            Action::CallUpstream { command, .. } if self.copies_tables => self.call_master(broker, command),
             Action::FollowMaster { term, master } => self.follow(broker, master.address.map(|address| (term, address))),
             Action::SaveEpochs { content } => {
                 self.write_file(broker, config.epoch_file(), Some(content.into()), |result| Event::EpochsSaved {

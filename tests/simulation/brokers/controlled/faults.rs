@@ -155,6 +155,10 @@ impl Scenario {
         }
     }
 
+    pub fn has_disk_errors(&self) -> bool {
+        self.faults.iter().any(|fault| matches!(fault, Fault::DiskFails))
+    }
+
     pub fn new(rng: &mut SimRng) -> Scenario {
         Scenario {
             has_spare_broker: false,

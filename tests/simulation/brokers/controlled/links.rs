@@ -311,6 +311,9 @@ impl World {
     /// Long-polls the master's metadata versions for as long as the link is open. The slave claims to have each version
     /// that the master announced, without fetching the tables.
     fn watch_tables(&mut self, broker: usize, link: u64, versions: WatchTablesResponse) {
+        if self.copies_tables && self.brokers[broker].group == 0 {
+            return;
+        }
         let Links { master: Some((_, address)), uplink: Some(up), log, .. } = &self.running_broker(broker).links else {
             return;
         };

@@ -22,6 +22,7 @@ mod kinds;
 mod links;
 mod lite;
 mod network;
+mod older_tables;
 mod oracle;
 mod pop_admin;
 mod pops;
@@ -85,6 +86,8 @@ struct Process {
 struct World {
     /// Whether some of the producers' messages are also dispatched to light message queues.
     uses_light_queues: bool,
+    /// Whether the slaves of group 0 copy their master's tables (`older_tables.rs`).
+    copies_tables: bool,
     rng: SimRng,
     scenario: Scenario,
     bug: Option<Bug>,
@@ -160,6 +163,7 @@ impl World {
             is_tracing,
             may_crash_in_disk_jobs: true,
             uses_light_queues: false,
+            copies_tables: false,
             now: 0,
             wall_clock_offset: 0,
             last_id: 0,

@@ -69,6 +69,8 @@ pub enum RequestKind {
     Delayed { number: u64 },
     /// A member's request for a metadata table. `read` parses the response body.
     SyncTable { member: usize, incarnation: u64, read: fn(&[u8]) -> Result<FetchedTable, String> },
+    /// A request whose response goes into this slot.
+    ForSlot(crate::brokers::older_tables::ResponseSlot),
     /// Any other request from one member to another. `then` tells the calling member what to do with the response.
     MemberCall { member: usize, incarnation: u64, then: AfterCall },
 }
@@ -313,6 +315,10 @@ impl World {
             }
             RequestKind::PopAdmin(request) => self.pop_admin.as_mut().unwrap().on_response(request, response),
             RequestKind::Lite(broker, purpose) => self.lite.as_mut().unwrap().on_response(broker, purpose, response),
+            RequestKind::ForSlot(slot) => {
+                slot.replace(Some(response.clone()));
+                Ok(())
+            }
             RequestKind::Timer => {
                 self.timers.on_response(response);
                 Ok(())

@@ -48,6 +48,7 @@ mod lite;
 mod long_outage;
 mod member;
 mod metadata;
+mod older_tables;
 mod operators;
 mod oracle;
 mod pop_admin;

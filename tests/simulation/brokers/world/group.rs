@@ -12,6 +12,7 @@ use mqcontainer::protocol::ids::BrokerId;
 use mqcontainer::protocol::json;
 
 use super::*;
+use crate::brokers::older_tables::{CALL_TIMEOUT_MILLIS, ResponseSlot};
 use crate::brokers::turn_effects::Call;
 
 /// Interval at which the brokers fetch the member list from the NameServer.
@@ -37,6 +38,8 @@ pub(super) enum RequestKind {
     LogEnd,
     /// A query for the leader's delay offsets.
     DelayOffsets,
+    /// A request whose response goes into this slot.
+    ForSlot(ResponseSlot),
 }
 
 impl Group {
@@ -123,6 +126,12 @@ impl World {
         self.deliver_request(id, (from, to), Command { code, ..Command::default() });
     }
 
+    pub(super) fn send_for_slot(&mut self, from: usize, to: usize, command: Command, slot: ResponseSlot) {
+        let caller = (from, self.members[from].incarnations);
+        let id = self.register_call(caller, CALL_TIMEOUT_MILLIS, RequestKind::ForSlot(slot));
+        self.deliver_request(id, (from, to), command);
+    }
+
     fn register_call(&mut self, (from, incarnation): (usize, u64), timeout: i64, kind: RequestKind) -> u64 {
         let id = self.group.next_call;
         self.group.next_call += 1;
@@ -178,6 +187,10 @@ impl World {
                 Event::MetadataFetched(FetchedTable::DelayOffsets(response.body.to_bytes().to_vec()))
             }
             (RequestKind::DelayOffsets, _) => return Ok(()),
+            (RequestKind::ForSlot(slot), response) => {
+                slot.replace(response.ok());
+                return Ok(());
+            }
         };
         self.deliver_input(member, incarnation, Input::Event(event))
     }

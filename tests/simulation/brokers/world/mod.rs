@@ -14,6 +14,7 @@
 //! delays.rs            delayed messages
 //! foreign_store.rs     starts on another broker's store
 //! disk_replacement.rs  rolling disk replacement
+//! older_tables.rs      members that return with older tables
 //! ```
 
 mod corruption;
@@ -24,6 +25,7 @@ mod faults;
 mod foreign_store;
 mod group;
 mod links;
+mod older_tables;
 mod retention;
 
 use std::collections::BTreeMap;
@@ -373,7 +375,7 @@ impl World {
         }
     }
 
-    fn run_phases(&mut self) -> Result<(), String> {
+    fn schedule_initial_events(&mut self) {
         for member in 0..self.members.len() {
             self.schedule(0, SimEvent::Start { member });
         }
@@ -384,6 +386,10 @@ impl World {
         self.schedule(500, SimEvent::Fault);
         self.schedule(1_000, SimEvent::RunOperator);
         self.schedule(1_000, SimEvent::PollLeader);
+    }
+
+    fn run_phases(&mut self) -> Result<(), String> {
+        self.schedule_initial_events();
         let until = self.now + 3_000 + i64::try_from(self.fault_rng.below(12_000)).unwrap();
         self.run_until(until)?;
         self.is_healing = true;

@@ -1,0 +1,228 @@
+//! The fault "a member returns with older tables", with an operator who changes topics and groups and an oracle that
+//! notices lost changes. Each world with replicas runs it on top of its own load and faults.
+//!
+//! The fault stops a member and puts back an earlier copy of its `topics.json` and `subscriptionGroup.json`. Replicas
+//! fetch their master's tables with the product's `SyncPlan`.
+//!
+//! `SIM_SEEDS=n cargo test --test simulation older_tables` runs n seeds of each world, starting at `SIM_FROM`.
+
+mod oracle;
+mod table_sync;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Machine;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+
+use crate::disk::{FileSnapshot, SimDisk, SimRng};
+use oracle::{Oracle, Tables};
+use table_sync::TableSync;
+
+/// The interval between two steps. It exceeds the time for which any world lets an input wait for its turn.
+pub const STEP_MILLIS: i64 = 40;
+/// The time after which a request counts as lost.
+pub const CALL_TIMEOUT_MILLIS: i64 = 4_000;
+const TABLE_FILES: [&str; 2] = ["topics.json", "subscriptionGroup.json"];
+
+/// Receives the response to a request, if there is one.
+pub type ResponseSlot = Rc<RefCell<Option<Command>>>;
+
+/// A member's disk and `config` directory.
+pub struct ConfigDir {
+    pub disk: SimDisk,
+    pub path: PathBuf,
+}
+
+/// A replica group in one of the worlds. Members are numbered from 0.
+pub trait ReplicaGroup {
+    fn now(&self) -> i64;
+    fn member_count(&self) -> usize;
+    /// Returns `None` while the member's own store is not mounted.
+    fn config_dir(&self, member: usize) -> Option<ConfigDir>;
+    /// Returns the incarnation and the machine of a member that is running and not suspended.
+    fn running(&self, member: usize) -> Option<(u64, &Machine)>;
+    /// Returns the master whose log the member is replicating.
+    fn master_of(&self, member: usize) -> Option<usize>;
+    /// Returns a member that considers itself master.
+    fn any_master(&self) -> Option<usize>;
+    /// Returns the members that must have every acknowledged change on disk, unless a member has lost its files.
+    fn members_with_all_changes(&self) -> Vec<usize>;
+    fn call_member(&mut self, from: usize, to: usize, command: Command, slot: ResponseSlot);
+    fn deliver(&mut self, member: usize, event: Event) -> Result<(), String>;
+    /// Kills a member, which restarts later.
+    fn kill(&mut self, member: usize);
+}
+
+/// An admin request that awaits its response.
+struct PendingChange {
+    name: String,
+    deadline: i64,
+    slot: ResponseSlot,
+}
+
+pub struct OlderTables {
+    rng: SimRng,
+    /// Whether the operator deletes topics as well as groups.
+    pub deletes_topics: bool,
+    oracle: Oracle,
+    pending: Option<PendingChange>,
+    syncs: BTreeMap<usize, TableSync>,
+    backups: BTreeMap<usize, FileSnapshot>,
+    /// The content of each member's marker file, which shows whether another fault has replaced its store.
+    markers: BTreeMap<usize, Vec<u8>>,
+    /// The number of times that a member has returned without an acknowledged change.
+    losses: u64,
+}
+
+impl OlderTables {
+    pub fn new(seed: u64) -> OlderTables {
+        OlderTables {
+            rng: SimRng::new(seed ^ 0x01D_7AB1E5),
+            deletes_topics: true,
+            oracle: Oracle::default(),
+            pending: None,
+            syncs: BTreeMap::new(),
+            backups: BTreeMap::new(),
+            markers: BTreeMap::new(),
+            losses: 0,
+        }
+    }
+
+    /// Runs every `STEP_MILLIS`.
+    pub fn step(&mut self, group: &mut impl ReplicaGroup, is_fault_phase: bool) -> Result<(), String> {
+        for member in 0..group.member_count() {
+            self.notice_replaced_store(group, member);
+            self.syncs.entry(member).or_default().step(group, member)?;
+        }
+        self.collect_response(group.now());
+        if !is_fault_phase {
+            return Ok(());
+        }
+        if self.rng.percent(20) {
+            for member in group.members_with_all_changes() {
+                self.oracle.check_unless_files_were_lost(member, &read_tables(group, member))?;
+            }
+        }
+        if self.rng.percent(30) {
+            self.request_change(group);
+        }
+        let any_member = usize::try_from(self.rng.below(group.member_count() as u64)).unwrap();
+        let member = group.any_master().filter(|_| self.rng.percent(60)).unwrap_or(any_member);
+        if !self.backups.contains_key(&member) && self.rng.percent(10) {
+            self.back_up(group, member);
+        } else if self.rng.percent(1) {
+            self.restore_backup(group, member);
+        }
+        Ok(())
+    }
+
+    /// Checks that every member has every acknowledged change. Returns how often a member had lost one.
+    pub fn check_converged(&self, group: &impl ReplicaGroup) -> Result<u64, String> {
+        let tables: Vec<Tables> = (0..group.member_count()).map(|member| read_tables(group, member)).collect();
+        self.oracle.check_converged(&tables).map(|()| self.losses)
+    }
+
+    fn request_change(&mut self, group: &mut impl ReplicaGroup) {
+        let Some(master) = group.any_master().filter(|_| self.pending.is_none()) else { return };
+        let (name, queues) = self.oracle.next_change(&mut self.rng, self.deletes_topics);
+        let slot = ResponseSlot::default();
+        group.call_member(master, master, change_command(&name, queues), Rc::clone(&slot));
+        self.pending = Some(PendingChange { name, deadline: group.now() + CALL_TIMEOUT_MILLIS, slot });
+    }
+
+    fn collect_response(&mut self, now: i64) {
+        let is_over = |pending: &mut PendingChange| pending.slot.borrow().is_some() || now >= pending.deadline;
+        if let Some(pending) = self.pending.take_if(is_over) {
+            self.oracle.on_response(&pending.name, pending.slot.take().map(|response| response.code));
+        }
+    }
+
+    fn back_up(&mut self, group: &impl ReplicaGroup, member: usize) {
+        let Some(dir) = group.config_dir(member) else { return };
+        let files: FileSnapshot = TABLE_FILES.iter().flat_map(|name| dir.disk.snapshot(&dir.path.join(name))).collect();
+        if files.len() == TABLE_FILES.len() {
+            self.backups.insert(member, files);
+        }
+    }
+
+    fn restore_backup(&mut self, group: &mut impl ReplicaGroup, member: usize) {
+        let Some(dir) = group.config_dir(member).filter(|_| group.running(member).is_some()) else { return };
+        let Some(files) = self.backups.remove(&member) else { return };
+        group.kill(member);
+        for (path, content) in files {
+            dir.disk.mount(&path, vec![(path.clone(), content)]);
+        }
+        self.on_files_lost(group);
+        self.losses += u64::from(self.oracle.find_missing_change(&read_tables(group, member)).is_some());
+    }
+
+    fn notice_replaced_store(&mut self, group: &impl ReplicaGroup, member: usize) {
+        let Some(dir) = group.config_dir(member) else { return };
+        let path = dir.path.join("marker");
+        if self.markers.get(&member).is_some_and(|marker| dir.disk.content(&path).as_ref() != Some(marker)) {
+            self.markers.remove(&member);
+            self.backups.remove(&member);
+            self.on_files_lost(group);
+        }
+        let marker = self.oracle.request_count().to_string().into_bytes();
+        if group.running(member).is_some() && self.markers.get(&member) != Some(&marker) {
+            dir.disk.mount(&path, vec![(path.clone(), marker.clone().into())]);
+            self.markers.insert(member, marker);
+        }
+    }
+
+    fn on_files_lost(&mut self, group: &impl ReplicaGroup) {
+        self.pending = None;
+        let tables: Vec<Tables> = (0..group.member_count()).map(|member| read_tables(group, member)).collect();
+        self.oracle.on_files_lost(&tables);
+    }
+}
+
+fn read_tables(group: &impl ReplicaGroup, member: usize) -> Tables {
+    let read = |name| group.config_dir(member).and_then(|dir| dir.disk.content(&dir.path.join(name)));
+    let [topics, groups] = TABLE_FILES.map(read);
+    oracle::parse_tables(topics.as_deref(), groups.as_deref())
+}
+
+/// Builds the request that gives a topic or group this number of queues, or deletes it if `queues` is `None`.
+fn change_command(name: &str, queues: Option<i32>) -> Command {
+    let (code, body) = match (oracle::is_topic(name), queues) {
+        (true, Some(queues)) => {
+            let topic = format!(r#"{{"topicName":"{name}","readQueueNums":{queues},"writeQueueNums":{queues}}}"#);
+            (request::UPDATE_AND_CREATE_TOPIC_LIST, format!(r#"{{"topicConfigList":[{topic}]}}"#))
+        }
+        (false, Some(queues)) => (
+            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+            format!(r#"{{"groupName":"{name}","retryQueueNums":{queues}}}"#),
+        ),
+        (true, None) => (request::DELETE_TOPIC_IN_BROKER, String::new()),
+        (false, None) => (request::DELETE_SUBSCRIPTIONGROUP, String::new()),
+    };
+    let mut command = Command { code, body: body.into_bytes().into(), ..Command::default() };
+    command.ext.set(if oracle::is_topic(name) { "topic" } else { "groupName" }, name);
+    command
+}
+
+/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds. `run` returns how often a
+/// member has returned without an acknowledged change.
+pub fn run_seeds(default_count: u64, run: fn(u64) -> Result<u64, String>) {
+    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let from = env_number("SIM_FROM").unwrap_or(0);
+    let seeds = env_number("SIM_SEED")
+        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
+    let (mut losses, mut failed) = (0, Vec::new());
+    for seed in seeds.clone() {
+        match std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| Err("a panic".to_owned())) {
+            Ok(count) => losses += count,
+            Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
+        }
+    }
+    println!("members returned {losses} times without an acknowledged change");
+    assert!(failed.is_empty(), "{failed:#?}");
+    assert!(losses > 0 || seeds.end - seeds.start < default_count, "no seed had the fault");
+}
