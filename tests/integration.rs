@@ -12,6 +12,7 @@ mod integration {
     pub mod dledger;
     pub mod examples;
     pub mod load_generator;
+    pub mod log_names;
     pub mod namesrv;
     pub mod remoting;
     pub mod store_compatibility;

@@ -379,7 +379,9 @@ impl Effects {
     /// Adds a log line for each removed broker, and the notifications that the removal causes.
     fn record_removal(&mut self, reason: &str, removed: RemovedBrokers) {
         for (identity, address) in removed.brokers {
-            self.log_lines.push(format!("broker removed, {reason}: {identity} at {address}"));
+            // The registered id follows the broker's role, so it is not written like the broker's name in the log.
+            let registered = format!("{} {}:{}", identity.cluster, identity.name, identity.id);
+            self.log_lines.push(format!("broker removed, {reason}: {registered} at {address}"));
         }
         self.notifications.extend(removed.notifications);
     }

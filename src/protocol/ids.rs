@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+use super::raft::MemberId;
+
 /// A point in wall-clock time (not a duration), in milliseconds since the Unix epoch, like Java's
 /// `System.currentTimeMillis()`. It is used for times that are stored or displayed, and can jump forward or backward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -126,6 +128,13 @@ pub struct BrokerIdentity {
     pub name: String,
     /// `brokerId`.
     pub id: BrokerId,
+}
+
+impl BrokerIdentity {
+    /// Returns the name shown to operators: the identity, followed by the member name in a DLedger group.
+    pub(crate) fn label(&self, member: Option<MemberId>) -> String {
+        member.map_or_else(|| self.to_string(), |member| format!("{self} ({member})"))
+    }
 }
 
 impl fmt::Display for BrokerIdentity {

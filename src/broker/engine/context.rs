@@ -24,6 +24,8 @@ pub struct BrokerContext {
     pub view: View,
     /// The cluster name, the broker name, and the broker id of the current role.
     pub identity: BrokerIdentity,
+    /// The broker's name in the log, which is the same in every role.
+    pub label: String,
     /// The current role, as configured or elected.
     pub role: Role,
     /// The time at which the broker started.
@@ -42,7 +44,18 @@ impl BrokerContext {
         let (role, id) = initial_role(&config);
         let identity = BrokerIdentity { id, ..config.identity.clone() };
         let added_properties = added_properties(&config);
-        BrokerContext { time, view, identity, role, started: time, memory_shortage: None, added_properties, config }
+        let label = config.log_label();
+        BrokerContext {
+            time,
+            view,
+            identity,
+            label,
+            role,
+            started: time,
+            memory_shortage: None,
+            added_properties,
+            config,
+        }
     }
 
     /// Rejects a request that would create a topic, group or light message queue while the process is short of memory.

@@ -378,7 +378,7 @@ impl Core {
                     self.schedule.delays.on_delivered(self.context.time, level, offset, appended.end);
                 }
                 Err(error) => {
-                    tracing::warn!(broker = %self.context.identity, level, %offset, %error, "delayed message not delivered yet; it will be retried");
+                    tracing::warn!(broker = %self.context.label, level, %offset, %error, "delayed message not delivered yet; it will be retried");
                     self.schedule.delays.on_delivery_failed(self.context.time, level, offset);
                 }
             },
@@ -587,7 +587,7 @@ impl Core {
 
     fn on_epochs_saved(&mut self, result: Result<(), String>) {
         if let Err(reason) = &result {
-            tracing::error!(broker = %self.context.identity, reason, "cannot write the epoch file; the write will be retried");
+            tracing::error!(broker = %self.context.label, reason, "cannot write the epoch file; the write will be retried");
         }
         self.ha.log.epoch_log.on_write_finished(self.context.time.steady, result.is_ok());
     }

@@ -280,7 +280,7 @@ impl Machine {
             store::Event::Failed(error) => self.on_store_failed(now, error.to_string(), actions),
             store::Event::TimersDue(due) => self.core.on_timers_due(now, due, actions),
             store::Event::Truncated(to) => {
-                tracing::warn!(broker = %self.core.context.identity, %to, "truncated the commit log to match the leader");
+                tracing::warn!(broker = %self.core.context.label, %to, "truncated the commit log to match the leader");
                 self.core.handle(now, Event::Replication(LinkEvent::Truncate { to, term: None }), actions);
             }
             store::Event::QuarantineFailed(error) => {
@@ -290,7 +290,7 @@ impl Machine {
                 );
                 self.rejected_writes += 1;
             }
-            event => tracing::info!(broker = %self.core.context.identity, ?event, "store"),
+            event => tracing::info!(broker = %self.core.context.label, ?event, "store"),
         }
     }
 
@@ -427,7 +427,7 @@ impl Machine {
             && (self.core.ha.dledger_member().is_some() || self.store.flushed() == self.store.written());
         if became_leader {
             let end = self.store.written();
-            tracing::info!(broker = %self.core.context.identity, %end, "started leading");
+            tracing::info!(broker = %self.core.context.label, %end, "started leading");
             let changes = self.store.take_undispatched_metadata_changes();
             if self.core.ha.dledger_member().is_some() {
                 self.core.adopt_undispatched_changes(now.wall, &changes, end);
@@ -449,7 +449,7 @@ impl Machine {
 
     /// Notifies Raft before recording the failure, so that a leader hands over leadership before its broker ends.
     fn on_store_failed(&mut self, now: Now, reason: String, actions: &mut Vec<Action>) {
-        tracing::error!(broker = %self.core.context.identity, reason, "the store has failed");
+        tracing::error!(broker = %self.core.context.label, reason, "the store has failed");
         self.core.handle(now, Event::StoreFailed { reason: reason.clone() }, actions);
         self.failure = Some(reason);
     }

@@ -138,7 +138,7 @@ impl Lite {
                 && broker.view.next_queue_offset(queue, LMQ_QUEUE_ID) == *end
         });
         if !expired.is_empty() {
-            tracing::info!(broker = %broker.identity, count = expired.len(), "lite topics have expired");
+            tracing::info!(broker = %broker.label, count = expired.len(), "lite topics have expired");
             let lines = expired
                 .iter()
                 .map(|entry| LiteDeletion::Expired { queue: &entry.queue, end: entry.max_offset }.to_string());

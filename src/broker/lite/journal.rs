@@ -255,7 +255,7 @@ impl Lite {
         let ReplayBatch { next, deleted_queues: queues, deleted_parents: parents, evictions } = match batch {
             Ok(batch) => batch,
             Err(reason) => {
-                tracing::error!(broker = %context.broker.identity, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
+                tracing::error!(broker = %context.broker.label, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
                 self.journal.replay = ReplayState::Due(now.steady.plus(RETRY_MILLIS));
                 return;
             }

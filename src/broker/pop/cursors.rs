@@ -212,7 +212,7 @@ impl PopService {
     /// the group's committed offset is still at the entry's first message.
     pub fn import_order_info(&mut self, content: &[u8], cx: &Context<'_>) {
         let queues = order_info::read(content, cx.broker.time).unwrap_or_else(|error| {
-            tracing::warn!(broker = %cx.broker.identity, %error, "cannot parse consumerOrderInfo.json; ordered messages that were in flight may be redelivered early");
+            tracing::warn!(broker = %cx.broker.label, %error, "cannot parse consumerOrderInfo.json; ordered messages that were in flight may be redelivered early");
             Vec::new()
         });
         for checkpoints in queues {

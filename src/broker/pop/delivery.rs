@@ -186,7 +186,7 @@ impl PopService {
     /// Ends the lease of an in-flight message that is unreadable or that the retry filter rejects, and logs a warning.
     pub fn drop_lost_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         if self.leases.find(queue, offset).is_some() {
-            tracing::warn!(broker = %cx.broker.identity, topic_group = %queue.topic_group, queue = %queue.id, %offset, "an in-flight POP message will not be redelivered: it is no longer in the store, is corrupt, or is a retry that was discarded or belongs to another group");
+            tracing::warn!(broker = %cx.broker.label, topic_group = %queue.topic_group, queue = %queue.id, %offset, "an in-flight POP message will not be redelivered: it is no longer in the store, is corrupt, or is a retry that was discarded or belongs to another group");
             self.finish_message(queue, offset, cx);
         }
     }

@@ -124,7 +124,7 @@ impl PopService {
         {
             // Log a warning, because the Java client does not show the remark of the response.
             self.next_late_poll_warning_at = cx.broker.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
-            tracing::warn!(broker = %cx.broker.identity, client = %client.remote, topic_group = %topic_group, late_millis,
+            tracing::warn!(broker = %cx.broker.label, client = %client.remote, topic_group = %topic_group, late_millis,
                 "a poll arrived after its poll time, so it is not held and a pop gets no messages; check whether the \
                  client's clock is behind");
         }

@@ -82,7 +82,7 @@ impl ReviveState {
         match to_copy {
             Ok(to_copy) => self.to_copy = to_copy,
             Err(reason) => {
-                tracing::warn!(broker = %context.identity, reason, "cannot read in-flight POP messages to copy them; will retry");
+                tracing::warn!(broker = %context.label, reason, "cannot read in-flight POP messages to copy them; will retry");
                 self.next_read_at = context.time.steady.plus(RETRY_MILLIS);
             }
         }
@@ -275,7 +275,7 @@ impl PopService {
         let appended = match result {
             Ok(appended) => appended,
             Err(error) => {
-                tracing::warn!(broker = %cx.broker.identity, topic_group = %queue.topic_group, %error, "cannot copy an in-flight POP message out of an expiring commit log file; will retry");
+                tracing::warn!(broker = %cx.broker.label, topic_group = %queue.topic_group, %error, "cannot copy an in-flight POP message out of an expiring commit log file; will retry");
                 self.revive_state.next_read_at = cx.broker.time.steady.plus(RETRY_MILLIS);
                 return;
             }

@@ -225,7 +225,7 @@ impl PopService {
     pub fn replay(&mut self, batch: ReviveBatch, cx: &mut Context<'_>) {
         let ReviveBatch { queue, next, records, read_error } = batch;
         if let Some(reason) = read_error {
-            tracing::warn!(broker = %cx.broker.identity, %queue, reason, "cannot read some records of the revive topic");
+            tracing::warn!(broker = %cx.broker.label, %queue, reason, "cannot read some records of the revive topic");
         }
         let progress = self.revive_log.queues.entry(queue).or_default();
         if next <= progress.next {

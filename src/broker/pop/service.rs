@@ -290,7 +290,7 @@ impl PopState {
             .as_deref()
             .is_some_and(|service| has_unsaved_state(service) && !service.leases.checkpoints().is_empty())
         {
-            tracing::warn!(broker = %context.identity,
+            tracing::warn!(broker = %context.label,
                 "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");
         }
         let unsent_responses = self.service.take().into_iter().flat_map(|service| service.write_buffer.responses);

@@ -96,7 +96,7 @@ impl PopService {
         if self.timer_records.early_acks.len() < EARLY_ACKS_MAX {
             self.timer_records.early_acks.entry(ack_id).or_insert(timer_origin);
         } else if !std::mem::replace(&mut self.timer_records.has_overflowed, true) {
-            tracing::warn!(broker = %context.identity, limit = EARLY_ACKS_MAX,
+            tracing::warn!(broker = %context.label, limit = EARLY_ACKS_MAX,
                 "timers are far behind and too many acks wait for them; acknowledged messages may be delivered again");
         }
     }

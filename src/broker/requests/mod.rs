@@ -113,7 +113,7 @@ impl Core {
             }),
             Ok(Outcome::Deferred) => {}
             Err(error) => {
-                tracing::debug!(broker = %self.context.identity, code = command.code, client = %client.remote, %error, "request refused");
+                tracing::debug!(broker = %self.context.label, code = command.code, client = %client.remote, %error, "request refused");
                 actions.push(Action::Reply { to, response: error.to_response() });
             }
         }

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use crate::config::{Broker, Dledger, Role};
 use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
-use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId};
+use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::raft::{MemberId, Parcel};
 use crate::protocol::topic_name;
 use crate::protocol::topic_name::WHEEL_TIMER;
@@ -163,7 +163,7 @@ pub async fn start(
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
 
-    let label = initial_label(&config);
+    let label: Arc<str> = config.log_label().into();
     let (requests, request_receiver) = mailbox::bounded(mailbox_limit(&config));
     let (control, control_receiver) = mailbox::bounded(CONTROL_QUEUE_CAPACITY);
     let (task_result_sender, task_results) = mailbox::bounded(TASK_RESULTS_CAPACITY);
@@ -237,12 +237,6 @@ pub async fn start(
 fn create_io_share(config: &Broker, env: &Env) -> (PoolShare, usize) {
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
     (env.pool.create_share(weight, POOL_JOBS_PER_IO_WEIGHT * weight), weight)
-}
-
-/// Returns the broker's name in logs, which includes the broker id that it has at startup.
-fn initial_label(config: &Broker) -> Arc<str> {
-    let (_, id) = initial_role(config);
-    BrokerIdentity { id, ..config.identity.clone() }.to_string().into()
 }
 
 /// Returns whether a topic counts toward `retained_messages`, the number of unexpired messages in the store. A light
@@ -410,7 +404,7 @@ pub fn open(
         clamp_and_save_offsets(&mut core, &**disk, &config_dir);
     }
     for warning in unsupported_data_warnings(&**disk, &core.metadata.topics, &core.context) {
-        tracing::warn!(broker = %config.identity, "{warning}");
+        tracing::warn!(broker = %config.log_label(), "{warning}");
     }
     // If a slave's log starts after offset 0, some queues may have no message in that log. The slave must fetch their
     // max offsets (the "queue ends") from its master.
@@ -441,7 +435,7 @@ fn warn_if_stored_timers_are_disabled(config: &Broker, store: &Store) {
     let timer_range = store.view().queue_range(WHEEL_TIMER, QueueId(0));
     if !config.timers.enabled && timer_range.min < timer_range.max {
         tracing::warn!(
-            broker = %config.identity,
+            broker = %config.log_label(),
             "the commit log has timer messages, but timerWheelEnable is false: pending ones are not delivered and \
              will expire"
         );

@@ -203,7 +203,7 @@ impl Transactions {
         let halves = match halves {
             Ok(halves) => halves,
             Err(reason) => {
-                tracing::warn!(broker = %context.identity, reason, "cannot read half messages; the next check round will retry");
+                tracing::warn!(broker = %context.label, reason, "cannot read half messages; the next check round will retry");
                 return self.checker.finish_round(context);
             }
         };
@@ -219,7 +219,7 @@ impl Transactions {
             let bytes = stored_half.as_ref().map_or(0, |stored_half| record::size_of(&stored_half.message.as_record()));
             free_bytes = free_bytes.saturating_sub(bytes as u64);
             if stored_half.is_none() && self.table.get(offset).is_some() {
-                tracing::error!(broker = %context.identity, %offset, "the half message of an open transaction is gone");
+                tracing::error!(broker = %context.label, %offset, "the half message of an open transaction is gone");
             }
             let stored_half = stored_half.filter(|stored_half| stored_half.outcome != TransactionOutcome::Committed);
             let destination = stored_half.as_ref().zip(self.table.get(offset)).map(|(stored_half, half)| {
@@ -283,7 +283,7 @@ impl Transactions {
         let sends_check = !self.checker.running.is_some_and(|round| round.is_rescue) && !is_immune(context, &message);
         if sends_check && checks >= context.config.transactions.checks_max {
             let TransactionProperties { topic, id, group, .. } = TransactionProperties::parse(&message.properties);
-            tracing::warn!(broker = %context.identity, topic, id, group, checks, "transaction given up after too many checks; its message is moved to TRANS_CHECK_MAX_TIME_TOPIC");
+            tracing::warn!(broker = %context.label, topic, id, group, checks, "transaction given up after too many checks; its message is moved to TRANS_CHECK_MAX_TIME_TOPIC");
             return self.write(
                 context,
                 Some(records::to_given_up(context, message)),
@@ -360,7 +360,7 @@ impl Transactions {
         match result {
             Ok(()) => self.remove_open_half(offset),
             Err(reason) if self.checker.running.is_some() => {
-                tracing::warn!(broker = %context.identity, %offset, reason, "cannot hand open transactions over to another master; the next check round will retry");
+                tracing::warn!(broker = %context.label, %offset, reason, "cannot hand open transactions over to another master; the next check round will retry");
                 self.checker.finish_round(context);
             }
             Err(_) => {}

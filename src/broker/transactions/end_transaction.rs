@@ -194,7 +194,7 @@ impl Transactions {
             // Park the duplicate and check it again later, because the append of the first decision may still fail.
             Ok(Disposition::Duplicate) => self.park(request, effects),
             Err(error) => {
-                tracing::debug!(broker = %context.identity, at = %request.physical_offset, %error, "transaction request rejected");
+                tracing::debug!(broker = %context.label, at = %request.physical_offset, %error, "transaction request rejected");
                 effects.push(TransactionEffect::Reply { to: request.request_id, response: error.to_response() });
             }
         }

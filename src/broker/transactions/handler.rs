@@ -138,7 +138,7 @@ pub(in crate::broker) fn on_write_done(
         );
     }
     if let (false, Err(error)) = (write.expects_response, &result) {
-        tracing::warn!(broker = %context.identity, %error, "cannot write a transaction record; the transaction stays open until the next check round");
+        tracing::warn!(broker = %context.label, %error, "cannot write a transaction record; the transaction stays open until the next check round");
     }
     let (to, expects_response) = (write.request_id, write.expects_response);
     transactions.on_write_done(context, write, result.as_ref().ok());

@@ -157,7 +157,7 @@ impl Transactions {
                 (replay.next, replay.due) = (Some(ReplayStart::Log(next)), Some(context.time.steady));
             }
             Err(reason) => {
-                tracing::warn!(broker = %context.identity, reason, "cannot read open transactions from the commit log; the read will be retried");
+                tracing::warn!(broker = %context.label, reason, "cannot read open transactions from the commit log; the read will be retried");
                 replay.due = Some(context.time.steady.plus(RETRY_MILLIS));
             }
         }
@@ -215,7 +215,7 @@ impl Transactions {
     }
 
     fn finish_replay(&mut self, context: &BrokerContext, replay: Replay, effects: &mut dyn Effects<TransactionEffect>) {
-        tracing::info!(broker = %context.identity, open = self.table.len(), "transactions taken over");
+        tracing::info!(broker = %context.label, open = self.table.len(), "transactions taken over");
         if self.role == TransactionRole::Master {
             let missing_op_records: Vec<_> = replay.missing_op_records.into_iter().collect();
             for halves in missing_op_records.chunks(OFFSETS_PER_OP_RECORD_MAX) {

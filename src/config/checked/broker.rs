@@ -19,6 +19,7 @@ use crate::config::address_updates::UpdateConstraints;
 use crate::config::values::Values;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::networks::{NetworkAddresses, NetworkError};
+use crate::protocol::raft::MemberId;
 
 /// One broker of the container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +111,11 @@ impl Broker {
     /// Returns `name-id`, which distinguishes this broker from the other replicas in its group.
     pub(in crate::config) fn display_name(&self) -> String {
         format!("{}-{}", self.identity.name, self.identity.id)
+    }
+
+    /// Returns the broker's name in the log. It does not change with the role, unlike the id that clients see.
+    pub(crate) fn log_label(&self) -> String {
+        self.identity.label(self.dledger.as_ref().map(|dledger| MemberId(dledger.me)))
     }
 
     /// Returns the `host:port` advertised to clients. A host name in `brokerIP1` is kept unresolved.

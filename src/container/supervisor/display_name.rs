@@ -13,11 +13,7 @@ use crate::container::error::Error;
 
 /// Returns the cluster, broker name and id, followed by the member name for a member of a DLedger group.
 pub(crate) fn display_name(broker: &config::Broker) -> String {
-    format_name(&broker.identity, dledger_member_id(broker))
-}
-
-pub(crate) fn format_name(identity: &BrokerIdentity, member: Option<MemberId>) -> String {
-    member.map_or_else(|| identity.to_string(), |member| format!("{identity} ({member})"))
+    broker.log_label()
 }
 
 /// Returns the broker's member id in its DLedger group, if it has one.

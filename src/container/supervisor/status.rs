@@ -20,8 +20,6 @@ use crate::raft;
 use crate::remoting::Counters;
 use crate::store::{Phase, Progress};
 
-use super::display_name;
-
 /// A serving broker that completes no turn for this long is considered stalled. Even an idle broker runs a turn every
 /// second.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
@@ -137,7 +135,7 @@ impl BrokerStatus {
     /// Returns the name shown to operators: the identity, plus the member name in a DLedger group.
     #[must_use]
     pub fn display_name(&self) -> String {
-        display_name::format_name(&self.identity, self.member)
+        self.identity.label(self.member)
     }
 
     /// Returns the role, term and leader of a DLedger member while it is serving.

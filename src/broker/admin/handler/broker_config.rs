@@ -50,7 +50,7 @@ impl Core {
             self.change_voters(now, config.dledger.as_ref(), actions)?;
         }
         for Change { key, from, to, .. } in &changes {
-            tracing::info!(broker = %self.context.identity, client = %client.remote, key, from, to, "configuration changed");
+            tracing::info!(broker = %self.context.label, client = %client.remote, key, from, to, "configuration changed");
         }
         if let Some(remark) = &remarks.on_success {
             let broker = &self.context.identity;

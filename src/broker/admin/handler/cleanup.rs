@@ -16,7 +16,7 @@ use crate::broker::requests::Outcome;
 
 /// Handles CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG.
 pub(crate) fn schedule_cleanup(context: &BrokerContext, cleanup: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
-    tracing::info!(broker = %context.identity, ?cleanup, "manual cleanup requested");
+    tracing::info!(broker = %context.label, ?cleanup, "manual cleanup requested");
     actions.push(Action::DeleteExpiredFiles(cleanup));
     ok().into()
 }
@@ -35,7 +35,7 @@ pub(crate) fn clean_unused_topics(
     };
     let unused: Vec<Arc<str>> = context.view.topics().into_iter().filter(|topic| !in_use(topic)).collect();
     for topic in unused {
-        tracing::info!(broker = %context.identity, %topic, "deleting the queues of a topic that is not in the topic table");
+        tracing::info!(broker = %context.label, %topic, "deleting the queues of a topic that is not in the topic table");
         stats.remove_topic(&topic);
         actions.push(Action::DeleteTopic { topic });
     }

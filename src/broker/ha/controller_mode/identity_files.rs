@@ -135,7 +135,7 @@ pub fn load_state(
             .map(|file| file.path(&config.store.root, mode));
     let io_error = |path: &Path, reason: String| StateFileError::Io { path: path.to_owned(), reason };
     if (may_have_lost_log || log_end.0 == 0) && disk.exists(&identity_path) {
-        tracing::warn!(broker = %config.identity, "this replica may have lost acknowledged messages; its log is compared with those of the other replicas \
+        tracing::warn!(broker = %config.log_label(), "this replica may have lost acknowledged messages; its log is compared with those of the other replicas \
              before it can be elected");
         disk.replace(&log_loss_path, b"", None).map_err(|error| io_error(&log_loss_path, error.to_string()))?;
     }

@@ -184,7 +184,7 @@ impl QueueEndsFetcher {
         } else if self.waiting_since.is_none() {
             self.waiting_since = Some(now);
         } else if self.may_start_log_at(context, log_start, ends_position, in_dledger) {
-            tracing::warn!(broker = %context.identity, at = %log_start,
+            tracing::warn!(broker = %context.label, at = %log_start,
                 "starting replication although the master has not reported the max offsets of its queues; if this \
                  broker becomes master before it does, idle queues restart at offset 0");
         }
@@ -243,14 +243,14 @@ impl QueueEndsFetcher {
         match response.and_then(|response| self.stage.on_response(&response)) {
             Ok(None) => {}
             Ok(Some(ends)) => {
-                tracing::info!(broker = %context.identity, topics = ends.ends.len(), position = ends.position,
+                tracing::info!(broker = %context.label, topics = ends.ends.len(), position = ends.position,
                     "fetched the max offsets of queues whose messages are too old to be replicated");
                 self.is_needed = false;
                 self.next_query_at = context.time.steady.plus(RETRY_MILLIS);
                 effects.push(QueueEndsEffect::Adopt(ends));
             }
             Err(reason) => {
-                tracing::debug!(broker = %context.identity, reason, "cannot fetch the max offsets of queues; retrying");
+                tracing::debug!(broker = %context.label, reason, "cannot fetch the max offsets of queues; retrying");
                 self.stage = FetchStage::FirstPage;
                 self.next_query_at = context.time.steady.plus(RETRY_MILLIS);
             }

@@ -23,7 +23,7 @@ use crate::protocol::body::oversized;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::protocol::ids::BrokerId;
 use crate::remoting::Client;
 use crate::replication::sender::LogState;
 
@@ -74,7 +74,7 @@ impl SlaveSyncTask {
         (clock, compute_pool): (Arc<dyn Clock>, ComputePool),
     ) -> SlaveSyncTask {
         let own_address = config.client_endpoint();
-        let broker_label = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
+        let broker_label = config.log_label().into();
         SlaveSyncTask {
             client,
             master_addresses,

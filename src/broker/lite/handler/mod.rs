@@ -240,7 +240,7 @@ pub(in crate::broker) fn on_read_result(
 /// Logs a warning if appending a journal record failed.
 pub(in crate::broker) fn on_journal_appended(context: &BrokerContext, result: Result<Appended, Error>) {
     if let Err(error) = result {
-        tracing::warn!(broker = %context.identity, %error, "cannot write the lite topic journal; an expiry will be retried, but an eviction lasts only until the \
+        tracing::warn!(broker = %context.label, %error, "cannot write the lite topic journal; an expiry will be retried, but an eviction lasts only until the \
              next restart or failover");
     }
 }

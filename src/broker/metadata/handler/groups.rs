@@ -109,7 +109,7 @@ pub(crate) fn delete_group(
     let retry_topics = RetryTopics::new(core).before_group_deletion(&group.into(), keeps_offsets);
     remove_retry_topics(core, now, retry_topics, actions);
     if core.metadata.groups.remove(now, group) {
-        tracing::info!(broker = %core.context.identity, group, clean_offset = header.clean_offset, "group deleted");
+        tracing::info!(broker = %core.context.label, group, clean_offset = header.clean_offset, "group deleted");
     }
     if !keeps_offsets {
         core.consumer_state.offsets.remove_group(now, group);

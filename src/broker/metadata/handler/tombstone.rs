@@ -62,7 +62,7 @@ pub(crate) fn on_appended(
             "topic {topic} is deleted, but its timers, delayed messages and open transactions are not; delete it \
              again: {error}"
         );
-        tracing::warn!(broker = %context.identity, reason, "tombstone not stored");
+        tracing::warn!(broker = %context.label, reason, "tombstone not stored");
         return Error::Failed { reason }.to_response().into();
     }
     GatedResponse::after_metadata_change(MetadataFile::Topics, ok())

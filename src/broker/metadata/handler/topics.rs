@@ -134,7 +134,7 @@ fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &
         core.metadata.groups.remove_topic(now, &topic);
         // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
         if core.ha.dledger_member().is_none() {
-            tracing::info!(broker = %core.context.identity, %topic, "topic deleted");
+            tracing::info!(broker = %core.context.label, %topic, "topic deleted");
             core.purge_topic(now, topic, actions);
         }
     }

@@ -126,7 +126,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let ResetLookup { request_id, group, topic, .. } = lookup;
-        tracing::info!(broker = %self.context.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
+        tracing::info!(broker = %self.context.label, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
         self.consumer_state.recent_changes.record_reset(lookup);
         let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         RetryTopics::new(self).before_offset_reset(&topic_group, target, offsets);

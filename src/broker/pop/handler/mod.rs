@@ -145,7 +145,7 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
             // The append failed, or the run of the service that requested it has ended.
             let error = result.err().unwrap_or_else(not_loaded_error);
             if service.is_some() {
-                tracing::warn!(broker = %cx.broker.identity, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
+                tracing::warn!(broker = %cx.broker.label, %error, "cannot write POP checkpoints and acks; restarting the POP service from the state in the commit \
                      log");
                 pop.stop_service(cx.broker, cx.effects);
                 pop.paused_until = Some(cx.broker.time.steady.plus(RETRY_MILLIS));

@@ -123,7 +123,7 @@ impl<'a> RetryTopics<'a> {
     /// topics. Returns none if the topic is a group's pull retry topic that also holds another group's POP retries.
     pub fn prepare_topics_to_delete(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
         if may_hold_pull_retries(self.metadata, self.offsets, topic) && self.has_pop_consumers(topic) {
-            tracing::info!(broker = %self.context.identity, %topic,
+            tracing::info!(broker = %self.context.label, %topic,
                 "retry topic not deleted, because it also holds the POP retries of another group; its pull retries \
                  are discarded");
             self.update_topic(topic, |config| drop(config.attributes.remove(PULL_GROUP_DELETED)));
@@ -253,7 +253,7 @@ impl<'a> RetryTopics<'a> {
         self.update_topic(retry_topic, |config| {
             let evicted = discard.add_to(&mut config.attributes, log_start, bytes_max);
             if evicted > 0 {
-                tracing::warn!(broker = %context.identity, topic = retry_topic, evicted,
+                tracing::warn!(broker = %context.label, topic = retry_topic, evicted,
                     "too many resets and deletions are recorded for this retry topic; dropped the oldest, so \
                      retries that they discarded may be delivered");
             }

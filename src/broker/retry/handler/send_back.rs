@@ -293,7 +293,7 @@ fn on_send_back_record(
 /// Logs that a dead letter could not be stored. Clients retry silently, so only the broker can alert the operator.
 pub(in crate::broker) fn warn_dead_letter_failed(context: &BrokerContext, topic: &str, group: &str, error: &Error) {
     tracing::warn!(
-        broker = %context.identity, topic, group, %error,
+        broker = %context.label, topic, group, %error,
         "dead letter not stored; the message stays in its queue, and an ordered consumer waits until a later \
          attempt succeeds"
     );

@@ -50,7 +50,7 @@ impl Core {
         let entries = match entries {
             Ok(entries) => entries,
             Err(reason) => {
-                tracing::warn!(broker = %self.context.identity, level, reason, "cannot read a delay level; the read will be retried");
+                tracing::warn!(broker = %self.context.label, level, reason, "cannot read a delay level; the read will be retried");
                 self.schedule.delays.on_read_done(level, from, &[], Some(self.context.time.plus(RETRY_MILLIS)));
                 return;
             }
@@ -103,7 +103,7 @@ impl Core {
             // A message that retention has deleted or that cannot be parsed is undeliverable, and must not block the
             // level.
             let Some(Ok(message)) = to_deliver else {
-                tracing::warn!(broker = %self.context.identity, level, offset = %entry.offset, "delayed message is gone");
+                tracing::warn!(broker = %self.context.label, level, offset = %entry.offset, "delayed message is gone");
                 // Make a DLedger leader hand over leadership when it can, because another member may have an intact
                 // copy.
                 if let Some(member) = self.ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
@@ -231,7 +231,7 @@ pub(crate) fn on_escaped(
         }
         (AfterEscape::Timer(message), result) => {
             if let Err(error) = &result {
-                tracing::warn!(broker = %context.identity, topic = %message.topic, error, "cannot deliver a timer message through another master; it will be retried, and later timers \
+                tracing::warn!(broker = %context.label, topic = %message.topic, error, "cannot deliver a timer message through another master; it will be retried, and later timers \
                      wait for it");
             }
             schedule.timers.on_escaped(context.time.steady, *message, result.is_ok());
@@ -242,7 +242,7 @@ pub(crate) fn on_escaped(
             schedule.delays.on_escaped(context.time, level, offset);
         }
         (AfterEscape::Delayed { level, offset }, Err(error)) => {
-            tracing::warn!(broker = %context.identity, level, %offset, error, "cannot deliver a delayed message through another master; it will be retried");
+            tracing::warn!(broker = %context.label, level, %offset, error, "cannot deliver a delayed message through another master; it will be retried");
             schedule.delays.on_delivery_failed(context.time, level, offset);
         }
         (AfterEscape::SendBack { to, group, topic, is_dead_letter }, Ok(())) => {

@@ -380,7 +380,7 @@ fn find_or_create_topic(
         })?;
     }
     if let Some(name) = metadata.topics.create_from_default(now, &new_topic, context.config.topics.auto_create) {
-        tracing::info!(broker = %context.identity, topic = %name, "topic created by a send");
+        tracing::info!(broker = %context.label, topic = %name, "topic created by a send");
     } else if is_retry {
         let (queue_count, is_ordered) = (1, false);
         metadata.topics.get_or_create(now, header.topic, queue_count, is_ordered, sys_flag);

@@ -195,7 +195,7 @@ fn on_reply_store_failed(
     actions: &mut Vec<Action>,
 ) {
     stats.put_failed += 1;
-    tracing::warn!(broker = %context.identity, topic = %reply.message.topic, %error, "failed to store a reply message; the push to the requester is unaffected");
+    tracing::warn!(broker = %context.label, topic = %reply.message.topic, %error, "failed to store a reply message; the push to the requester is unaffected");
     let response = response_to_replier(context, push_result, reply.queue, None);
     actions.push(Action::Reply { to: reply.request_id, response });
 }

@@ -96,13 +96,13 @@ impl Core {
                 let table =
                     json::from_java(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.topics.restore_from_slave(table);
-                tracing::info!(broker = %self.context.identity, changed, "merged the topics of a slave");
+                tracing::info!(broker = %self.context.label, changed, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
                 let table =
                     json::from_java(&oversized::decompressed_body(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.groups.restore_from_slave(table);
-                tracing::info!(broker = %self.context.identity, changed, "merged the consumer groups of a slave");
+                tracing::info!(broker = %self.context.label, changed, "merged the consumer groups of a slave");
             }
             PreOnlineQuery::StepDown => {
                 self.pop.receive_handover(&self.ha.group.queried_address, &response.body.to_bytes(), &self.context)?;
@@ -120,7 +120,7 @@ impl Core {
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
                 let topic_exists = |topic: &str| topics.get(topic).is_some() || self.context.serves_lmq(topic);
                 let changed = self.consumer_state.offsets.merge_from_slave(now, offsets, topic_exists);
-                tracing::info!(broker = %self.context.identity, changed, ?version, "merged the consumer offsets of a slave");
+                tracing::info!(broker = %self.context.label, changed, ?version, "merged the consumer offsets of a slave");
                 // A slave can receive consumer offsets before the messages that they refer to, so the merged offsets
                 // may lie beyond the ends of this master's queues.
                 if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
@@ -287,11 +287,11 @@ impl HaState {
             false => local_epochs.consistent_point(end, &member_epochs, member_end),
         };
         if common_end != Some(end) || member_end <= end {
-            tracing::warn!(broker = %context.identity, member = cache.broker_id, %end, %member_end,
+            tracing::warn!(broker = %context.label, member = cache.broker_id, %end, %member_end,
                 "the commit log of a slave has diverged from this master's; the slave's log will be truncated");
             return Ok(None);
         }
-        tracing::warn!(broker = %context.identity, member = cache.broker_id, %end, %member_end,
+        tracing::warn!(broker = %context.label, member = cache.broker_id, %end, %member_end,
             "a slave has a longer commit log than this master; fetching the missing part");
         let address = Some(self.group.queried_address.clone());
         let upstream = MasterAddresses { address, ha_address: Some(ha_address.to_owned()), local_link: None };
@@ -378,7 +378,7 @@ pub(in crate::broker) fn advance_pre_online(
         Step::Online => {
             ha.group.pre_online = None;
             ha.group.next_step_at = None;
-            tracing::info!(broker = %context.identity, "the pre-online phase is complete; the broker is online");
+            tracing::info!(broker = %context.label, "the pre-online phase is complete; the broker is online");
             if !context.is_slave() {
                 resume_delays(schedule, ha, context);
             }

@@ -136,7 +136,7 @@ impl Core {
             let deleted_topic = change.deleted_topic().cloned();
             commit_change(&mut self.metadata, now, (*start, end), change, is_pending);
             if let Some(topic) = deleted_topic {
-                tracing::info!(broker = %self.context.identity, %topic, "topic deleted");
+                tracing::info!(broker = %self.context.label, %topic, "topic deleted");
                 // Remove the topic's consumer offsets, unless `adopt_undispatched_changes` has already done so.
                 if !self.metadata.uncommitted.deletions_applied_early.remove(start) {
                     self.consumer_state.offsets.on_topic_deleted(now, *start, &topic);
@@ -357,7 +357,7 @@ fn parse_change(
         Err(error) => {
             // The record was written by a later release, or is a client's message from before the store was used in
             // DLedger mode.
-            tracing::error!(broker = %context.identity, %start, %error, "cannot parse a topic or group change in the commit log; skipping it");
+            tracing::error!(broker = %context.label, %start, %error, "cannot parse a topic or group change in the commit log; skipping it");
             None
         }
     }
@@ -410,7 +410,7 @@ pub(in crate::broker) fn recreate_topic(
     let queues = (highest_queue.0 + 1).max(i32::try_from(context.config.topics.default_queues).unwrap_or(i32::MAX));
     let (is_ordered, sys_flag) = (false, 0);
     if metadata.topics.get_or_create(now, topic, queues, is_ordered, sys_flag).is_some() {
-        tracing::warn!(broker = %context.identity, topic, queues, "recreated a missing topic from its messages");
+        tracing::warn!(broker = %context.label, topic, queues, "recreated a missing topic from its messages");
     }
 }
 

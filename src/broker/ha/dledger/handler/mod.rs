@@ -98,12 +98,12 @@ impl Core {
                     self.step_down_as_leader(now, (term, has_led), is_handover, actions);
                 }
                 Effect::Elected { term } => {
-                    tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "elected as leader");
+                    tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "elected as leader");
                     actions.push(Action::FollowMember { term, leader: None, request_address: None });
                 }
                 Effect::Follow { term, leader } => {
                     let leader_name = leader.map(|leader| leader.to_string());
-                    tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, leader = leader_name.as_deref(), "now a follower");
+                    tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, leader = leader_name.as_deref(), "now a follower");
                     self.ha.links.leader_address = None;
                     actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
@@ -114,7 +114,7 @@ impl Core {
                         Vec::from_iter(members.iter().map(MemberId::to_string)).join(",")
                     };
                     let (voters, learners) = (names(&membership.voters), names(&membership.learners));
-                    tracing::info!(broker = %self.context.identity, voters, learners, "adopted a new version of the group's membership");
+                    tracing::info!(broker = %self.context.label, voters, learners, "adopted a new version of the group's membership");
                 }
                 Effect::Fail { reason } => actions.push(Action::Fail { reason }),
             }
@@ -139,13 +139,13 @@ impl Core {
         }
         match self.ha.links.shutdown_deadline {
             Some(_) => {
-                tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "stepped down as leader because the broker is shutting down")
+                tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader because the broker is shutting down")
             }
             None if is_handover => {
-                tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "stepped down as leader to hand over to another replica")
+                tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader to hand over to another replica")
             }
             None => {
-                tracing::warn!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
+                tracing::warn!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
             }
         }
         self.release_watches_and_pulls(actions);
@@ -175,7 +175,7 @@ impl Core {
     /// Makes this broker the master, with the metadata that the group has agreed on.
     pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
         self.context.set_role(Role::SyncMaster, BrokerId::MASTER);
-        tracing::info!(broker = %self.context.identity, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
+        tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
             recreate_topics_from_queues(&mut self.metadata, &self.context, now);
             self.consumer_state.offsets.set_change_logging(true);
@@ -257,7 +257,7 @@ impl Core {
         let (Some(member), Some(config)) = (&self.ha.log.raft_member, config) else { return Ok(()) };
         let forbidden_error = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
         let Some(change) = member.next_voter_change(config).map_err(forbidden_error)? else { return Ok(()) };
-        tracing::info!(broker = %self.context.identity, ?change, "changing the members of the group at an operator's request");
+        tracing::info!(broker = %self.context.label, ?change, "changing the members of the group at an operator's request");
         self.handle_raft_event(now, Event::ChangeMembership { change }, actions);
         Ok(())
     }

@@ -115,7 +115,7 @@ pub(super) fn apply_if_offsets_record(
     match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {
         Ok(table) => consumer_state.offsets.apply_offset_record(table_from_file(table)),
         Err(error) => {
-            tracing::error!(broker = %context.identity, %start, %error, "cannot parse a consumer offset record in the commit log; skipping it");
+            tracing::error!(broker = %context.label, %start, %error, "cannot parse a consumer offset record in the commit log; skipping it");
         }
     }
     true

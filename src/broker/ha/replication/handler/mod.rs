@@ -79,13 +79,13 @@ impl Core {
             LinkEvent::LeaderDisconnected { leader, reason, leader_changed } => {
                 match self.ha.links.leader_address.take() {
                     Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
-                        tracing::info!(broker = %self.context.identity, leader, reason, "stopped replicating from the leader");
+                        tracing::info!(broker = %self.context.label, leader, reason, "stopped replicating from the leader");
                     }
                     Some(_) => {
-                        tracing::warn!(broker = %self.context.identity, leader, reason, "lost the replication link to the leader")
+                        tracing::warn!(broker = %self.context.label, leader, reason, "lost the replication link to the leader")
                     }
                     None => {
-                        tracing::debug!(broker = %self.context.identity, leader, reason, "cannot replicate from the leader yet")
+                        tracing::debug!(broker = %self.context.label, leader, reason, "cannot replicate from the leader yet")
                     }
                 }
             }
@@ -108,7 +108,7 @@ impl Core {
             LinkEvent::LogsCompared { term, leader_end } => self.on_log_compared(now, term, leader_end, actions),
             // A master accepts a slave's epochs only while it is pre-online and catches up from that slave.
             LinkEvent::AdoptEpochs { .. } => {
-                tracing::warn!(broker = %self.context.identity, "ignoring the epochs of a slave, because this master already leads");
+                tracing::warn!(broker = %self.context.label, "ignoring the epochs of a slave, because this master already leads");
             }
             LinkEvent::Heartbeat => self.ha.on_logs_match(now),
             LinkEvent::Received { bytes, term, .. } => {
@@ -156,7 +156,7 @@ impl HaState {
     /// Records that this follower's link to its leader is established.
     fn on_leader_connected(&mut self, context: &BrokerContext, now: Millis, leader: String, dialect: Dialect) {
         // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.
-        tracing::info!(broker = %context.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
+        tracing::info!(broker = %context.label, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
         self.links.leader_address = Some(leader);
         // At this point, a Java master has not sent anything that shows whether the logs match.
         self.links.logs_match = dialect == Dialect::Ours;

@@ -183,7 +183,7 @@ impl HaState {
     /// Marks the log as diverged, and logs the reason if it has changed. The broker keeps its data.
     pub fn mark_diverged(&mut self, context: &BrokerContext, reason: String) {
         if self.links.divergence_reason.as_ref() != Some(&reason) {
-            tracing::warn!(broker = %context.identity, "{reason}");
+            tracing::warn!(broker = %context.label, "{reason}");
             self.links.divergence_reason = Some(reason);
         }
     }
@@ -250,7 +250,7 @@ pub fn apply_replication(
 ) -> Result<(), ReplicationError> {
     match link_event {
         LinkEvent::Received { term, .. } | LinkEvent::Truncate { term, .. } if !core.ha.is_following_in(term) => {
-            tracing::debug!(broker = %core.context.identity, ?term, "ignoring data from a replication link of a past term");
+            tracing::debug!(broker = %core.context.label, ?term, "ignoring data from a replication link of a past term");
             Ok(())
         }
         LinkEvent::Received { epoch, at, ref bytes, .. } => {
@@ -274,7 +274,7 @@ pub fn apply_replication(
             if let ReplicationDecision::Refuse(reason) =
                 core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
             {
-                tracing::info!(broker = %core.context.identity, %at, epoch, reason, "refused data from the leader; replication will be retried");
+                tracing::info!(broker = %core.context.label, %at, epoch, reason, "refused data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }
             let Some((at, bytes)) = strip_overlap(store, at, bytes) else {
@@ -282,7 +282,7 @@ pub fn apply_replication(
                 return Err(ReplicationError::Retryable);
             };
             if let Err(error) = store.append_replicated(at, bytes, now.wall) {
-                tracing::warn!(broker = %core.context.identity, %at, %error, "cannot append data from the leader; replication will be retried");
+                tracing::warn!(broker = %core.context.label, %at, %error, "cannot append data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }
             core.handle(now, Event::Replication(link_event), actions);
@@ -333,7 +333,7 @@ fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) ->
         ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
         ReplicationDecision::Quarantine(kind) => store.quarantine_and_truncate(to, kind, now.wall).map(|dir| {
             let dir = dir.display();
-            tracing::warn!(broker = %core.context.identity, %to, %end, %dir,
+            tracing::warn!(broker = %core.context.label, %to, %end, %dir,
                 "the master has different data at the end of the commit log; quarantined the part that only this \
                  replica has, and replication continues");
         }),
@@ -343,12 +343,12 @@ fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) ->
             return Err(ReplicationError::Retryable);
         }
         ReplicationDecision::Refuse(reason) => {
-            tracing::warn!(broker = %core.context.identity, %to, reason, "refused to truncate the commit log");
+            tracing::warn!(broker = %core.context.label, %to, reason, "refused to truncate the commit log");
             return Err(ReplicationError::Retryable);
         }
     };
     result.map_err(|error| {
-        tracing::warn!(broker = %core.context.identity, %to, %error, "cannot truncate the commit log");
+        tracing::warn!(broker = %core.context.label, %to, %error, "cannot truncate the commit log");
         match error {
             AppendError::TruncateBelowCommitted { .. } => ReplicationError::Fatal(error.to_string()),
             _ => ReplicationError::Retryable,

@@ -104,14 +104,14 @@ impl Core {
         for OfferedTopic { stamp, config } in offer.topics {
             let topic = config.topic_name.clone();
             if check_topic_settings(metadata, context, &config).is_ok() && metadata.topics.restore(now, stamp, config) {
-                tracing::warn!(broker = %context.identity, topic, "restored a topic from a replica that had newer settings");
+                tracing::warn!(broker = %context.label, topic, "restored a topic from a replica that had newer settings");
             }
         }
         for OfferedGroup { stamp, config, forbidden, request_modes } in offer.groups {
             let group = config.group_name.clone();
             let entry = GroupEntry { config: Arc::new(config), forbidden, request_modes: Some(request_modes) };
             if check_group(&entry.config).is_ok() && metadata.groups.restore(now, stamp, entry) {
-                tracing::warn!(broker = %context.identity, group, "restored a group from a replica that had newer settings");
+                tracing::warn!(broker = %context.label, group, "restored a group from a replica that had newer settings");
             }
         }
         Ok(ok())

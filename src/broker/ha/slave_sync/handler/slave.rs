@@ -60,7 +60,7 @@ impl Core {
             FetchedTable::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
             FetchedTable::DelayOffsets(content) => {
                 if let Err(error) = self.schedule.delays.adopt_offsets(&content) {
-                    tracing::warn!(broker = %self.context.identity, %error, "cannot parse the master's delay offsets; keeping the local ones");
+                    tracing::warn!(broker = %self.context.label, %error, "cannot parse the master's delay offsets; keeping the local ones");
                 }
             }
         }
@@ -95,15 +95,15 @@ impl Core {
             if has_records {
                 // The topic's tombstone removes its queues. The log may already have messages of a new topic of this
                 // name, and an election may yet discard the deletion.
-                tracing::info!(broker = %self.context.identity, %topic, "topic deleted, as on the master");
+                tracing::info!(broker = %self.context.label, %topic, "topic deleted, as on the master");
                 self.consumer_state.offsets.remove_topic(now, &topic);
                 self.clear_topic_state(&topic, None, actions);
             } else if may_be_missed {
                 // The master's commit log may still have the topic's messages, so this slave keeps them as well.
-                tracing::info!(broker = %self.context.identity, %topic, "removed a topic that the master does not have; its messages are kept");
+                tracing::info!(broker = %self.context.label, %topic, "removed a topic that the master does not have; its messages are kept");
                 self.clear_topic_state(&topic, None, actions);
             } else {
-                tracing::info!(broker = %self.context.identity, %topic, "topic deleted, as on the master");
+                tracing::info!(broker = %self.context.label, %topic, "topic deleted, as on the master");
                 self.purge_topic(now, topic, actions);
             }
         }
@@ -124,7 +124,7 @@ impl Core {
         let adoption = self.metadata.groups.adopt_from_master(table, differences, is_version_reliable);
         self.warn_about_lost_entries(MetadataFile::Groups, &adoption.kept);
         for group in adoption.deleted {
-            tracing::info!(broker = %self.context.identity, %group, "group deleted, as on the master");
+            tracing::info!(broker = %self.context.label, %group, "group deleted, as on the master");
             self.clients.consumers.remove_offline_group(&group);
             self.stats.remove_group(&group);
         }
@@ -132,7 +132,7 @@ impl Core {
 
     fn warn_about_lost_entries(&self, file: MetadataFile, kept: &[Arc<str>]) {
         if let Some(first) = kept.first() {
-            tracing::warn!(broker = %self.context.identity, file = file.file_name(), count = kept.len(), %first,
+            tracing::warn!(broker = %self.context.label, file = file.file_name(), count = kept.len(), %first,
                 "the master lacks entries or changes that this replica has, and has not deleted them; this replica \
                  keeps them and offers them to the master. If the master runs Java or mqcontainer 0.1.0, create them \
                  there again");

@@ -184,7 +184,7 @@ fn timer_message(
         }
         Err(reason @ (UndeliveredReason::TopicDeletionPending | UndeliveredReason::Cancelled)) => return Err(reason),
         Ok(_) | Err(UndeliveredReason::Unreadable) => {
-            tracing::warn!(broker = %context.identity, position = %record.physical_offset, "a timer has no valid destination topic and is dropped");
+            tracing::warn!(broker = %context.label, position = %record.physical_offset, "a timer has no valid destination topic and is dropped");
             return Err(UndeliveredReason::Unreadable);
         }
     };
