@@ -67,33 +67,31 @@ impl SendBack {
         self.request_id
     }
 
-    /// Returns whether access control allows the client to send this record back.
+    /// Returns the topic from which the group has received a record, or `None` if it cannot have received it.
     ///
     /// Records in the internal topic `POP_KEPT` are copies of unacknowledged POP messages, made before retention
-    /// deleted the originals. Such a copy counts as a message of the queue in which the group holds its lease. `leases`
-    /// is the table of in-flight POP messages, or `None` while it is being loaded.
-    fn is_authorized_for_record(&self, record: &[u8], leases: Option<&LeaseTable>) -> Result<bool, Error> {
-        if self.scope.contains_record(record) {
-            return Ok(true);
+    /// deleted the originals. Such a copy counts as a message of the queue in which the group holds its lease. Without
+    /// a lease, the group has already acknowledged the message or has a retry of it. `leases` is the table of in-flight
+    /// POP messages, or `None` while it is being loaded.
+    fn consumed_from<'a>(
+        &self,
+        record: &RecordView<'a>,
+        leases: Option<&'a LeaseTable>,
+    ) -> Result<Option<&'a str>, Error> {
+        if record.topic != topic_name::POP_KEPT {
+            return Ok(Some(record.topic));
         }
-        let record = RecordView::parse(record, BodyCrc::Trust).ok();
-        let Some(copy) = record.filter(|record| record.topic == topic_name::POP_KEPT) else { return Ok(false) };
+        // The refusal loses nothing, because the message stays in flight until the client acknowledges it.
         let leases = leases.ok_or_else(|| Error::Busy {
             reason: "the broker has not loaded its in-flight POP messages yet; try again".to_owned(),
         })?;
-        let topic = self.leased_topic(&copy, Some(leases));
-        Ok(topic.is_some_and(|topic| self.scope.contains(topic, copy.properties)))
-    }
-
-    /// Returns the topic of the group's lease on `copy`, which is a record in `POP_KEPT`.
-    fn leased_topic<'l>(&self, copy: &RecordView<'_>, leases: Option<&'l LeaseTable>) -> Option<&'l str> {
         // Match the lease by the copy's queue offset in `POP_KEPT` (`retention_copy_offset`). The lease's commit log
         // offset cannot be used, because a restart restores only a lower bound for it.
-        let checkpoint = leases?.checkpoints().values().find(|checkpoint| {
+        let checkpoint = leases.checkpoints().values().find(|checkpoint| {
             checkpoint.key.queue.topic_group.group == self.group
-                && checkpoint.leases.iter().any(|lease| lease.retention_copy_offset == Some(copy.queue_offset))
-        })?;
-        Some(&checkpoint.key.queue.topic_group.topic)
+                && checkpoint.leases.iter().any(|lease| lease.retention_copy_offset == Some(record.queue_offset))
+        });
+        Ok(checkpoint.map(|checkpoint| &*checkpoint.key.queue.topic_group.topic))
     }
 
     /// Makes a retry readable for the caller, and for no group that shares its retry topic. A message that was consumed
@@ -114,6 +112,14 @@ impl SendBack {
     fn delay_level_for(&self, reconsume_times: i32) -> i32 {
         if self.delay_level == 0 { FIRST_RETRY_LEVEL.saturating_add(reconsume_times) } else { self.delay_level }
     }
+}
+
+/// A message that the caller may send back.
+struct FoundMessage<'a> {
+    record: &'a Bytes,
+    message: RecordView<'a>,
+    /// The topic of the record or, for a copy in `POP_KEPT`, of the original.
+    stored_in: &'a str,
 }
 
 impl Core {
@@ -167,11 +173,14 @@ impl Core {
             actions.push(Action::Reply { to: send_back.request_id, response: crate::broker::engine::request::ok() });
             return Ok(());
         }
-        let record = match lookup.into_record() {
-            Some(record) if send_back.is_authorized_for_record(&record, self.pop.leases())? => Some(record),
-            _ => None,
-        };
-        let found = (record, self.pop.leases());
+        let not_found = || Error::MessageNotFound { offset: send_back.physical_offset };
+        let record = lookup.into_record().ok_or_else(not_found)?;
+        let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| not_found())?;
+        let stored_in = send_back.consumed_from(&message, self.pop.leases())?.ok_or_else(not_found)?;
+        if ![stored_in, message.topic].iter().any(|topic| send_back.scope.contains(topic, message.properties)) {
+            return Err(not_found());
+        }
+        let found = FoundMessage { record: &record, message, stored_in };
         on_send_back_record(&mut self.metadata, &self.schedule, &self.ha, &self.context, send_back, found, actions)
     }
 }
@@ -206,12 +215,9 @@ fn on_send_back_record(
     ha: &HaState,
     context: &BrokerContext,
     send_back: &SendBack,
-    (record, leases): (Option<Bytes>, Option<&LeaseTable>),
+    FoundMessage { record, message, stored_in }: FoundMessage<'_>,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    let not_found = || Error::MessageNotFound { offset: send_back.physical_offset };
-    let record = record.ok_or_else(not_found)?;
-    let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| not_found())?;
     // Drop the retry if the message's topic has since been deleted. Otherwise the retry would appear to belong to a new
     // topic of the same name.
     let is_deleted = |topic| context.view.is_deleted_after(topic, message.physical_offset) == Some(true);
@@ -221,12 +227,6 @@ fn on_send_back_record(
         return Ok(());
     }
     let mut properties = message.properties_text().into_owned();
-    // A copy in `POP_KEPT` stands for the message in the topic of its lease. Without a lease, the group has already
-    // acknowledged the message or has a retry of it.
-    let stored_in = match message.topic {
-        topic_name::POP_KEPT => send_back.leased_topic(&message, leases).ok_or_else(not_found)?,
-        topic => topic,
-    };
     set_origin(&mut properties, stored_in, &send_back.group);
     if properties::get(&properties, key::ORIGIN_MESSAGE_ID).is_none_or(|id| id.trim().is_empty()) {
         let id = message.message_id();
