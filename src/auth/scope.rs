@@ -32,7 +32,8 @@ pub(super) fn holds_messages_of_others(topic: &str) -> bool {
 }
 
 /// Marks a request, so that the broker refuses it if the message at its commit log offset does not belong to the topic
-/// that the request names. The Proxy needs this for brokers of 0.1.0, which ignore [`RecordRights`].
+/// that the request names. The Proxy needs this for brokers of 0.1.0, which ignore [`RecordRights`]. A marked
+/// END_TRANSACTION must instead carry the id of its half message.
 ///
 /// This changes the header, so verify the signature first.
 pub fn require_topic_match(command: &mut Command) {
@@ -139,14 +140,14 @@ impl RecordScope {
     /// Like [`RecordScope::of`], for a request by commit log offset that may name a topic.
     #[must_use]
     pub fn with_named_topic(command: &Command, topic: Option<&str>) -> RecordScope {
-        let topic = super::rights::non_blank(topic).filter(|_| is_bound(command));
+        let topic = super::rights::non_blank(topic).filter(|_| RecordScope::is_bound_to_named_topic(command));
         RecordScope { bound_topic: topic.map(|topic| lite::parent_or_self(topic).into()), ..RecordScope::of(command) }
     }
 
-    /// Returns whether access control has restricted a request in any way.
+    /// Returns whether [`require_topic_match`] has marked the request.
     #[must_use]
-    pub fn applies_to(command: &Command) -> bool {
-        is_bound(command) || command.ext.get(super::RECORD_RIGHTS_FIELD).is_some()
+    pub fn is_bound_to_named_topic(command: &Command) -> bool {
+        TopicBinding::decode(&command.ext).is_ok_and(|binding| binding.is_bound)
     }
 
     /// Returns whether the request may reach every message.
@@ -257,8 +258,4 @@ impl RecordScope {
     fn allows_pair(&self, (group, topic): (&str, &str)) -> bool {
         self.allows_group(group) && self.allows_topic(topic)
     }
-}
-
-fn is_bound(command: &Command) -> bool {
-    TopicBinding::decode(&command.ext).is_ok_and(|binding| binding.is_bound)
 }

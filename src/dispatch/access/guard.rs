@@ -14,7 +14,7 @@ use super::server_policy::ServerPolicy;
 use super::session::{Session, Sessions};
 use super::{AuditLog, PendingCharge, explain};
 use crate::auth::audit::{AuditRecord, AuditVerdict, truncate_text};
-use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, RecordRights};
+use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, RecordRights, require_topic_match};
 use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
@@ -45,6 +45,8 @@ struct AllowedRequest {
     kind: RequestKind,
     /// The rights that the broker must apply to the stored messages that the request reaches.
     record_rights: Option<RecordRights>,
+    /// Whether ACL 2.0 policies allowed the request.
+    is_authorized_by_acl_v2: bool,
 }
 
 impl Guard {
@@ -135,6 +137,10 @@ impl Guard {
         if let Some(record_rights) = &allowed.record_rights {
             record_rights.attach_to(command);
         }
+        // The transaction's id keeps the producers of one topic from ending each other's transactions.
+        if allowed.is_authorized_by_acl_v2 && command.code == codes::request::END_TRANSACTION {
+            require_topic_match(command);
+        }
         let Some(broker) = self.broker_policy() else { return Ok(()) };
         if command.code == mqcontainer_request::EXPLAIN_ACCESS {
             return Err(Box::new(explain::explain(broker, &allowed.caller, command, connection.remote().ip())));
@@ -175,7 +181,12 @@ impl Guard {
             Policy::Broker(broker) => decide_for_broker(broker, kind, command, connection, session),
             Policy::Server(server) => {
                 let caller = server.decide(command, connection.remote().ip());
-                caller.map(|caller| AllowedRequest { caller, kind, record_rights: None })
+                caller.map(|caller| AllowedRequest {
+                    caller,
+                    kind,
+                    record_rights: None,
+                    is_authorized_by_acl_v2: false,
+                })
             }
         };
         match &decision {
@@ -242,6 +253,7 @@ fn decide_for_broker(
 ) -> Result<AllowedRequest, Box<Denial>> {
     let rules = broker.rules();
     let Allowed { caller, rights } = broker.decide(&rules, command, connection.remote().ip())?;
+    let is_authorized_by_acl_v2 = rights.is_some();
     let record_rights = broker.record_rights(&rules, &caller, command, connection.remote().ip());
     if matches!(kind, RequestKind::Poll | RequestKind::ClientRegistration) {
         // With ACL 1.0, the decision does not list the rights, so derive them from the request.
@@ -254,7 +266,7 @@ fn decide_for_broker(
             return Err(revocation_denial());
         }
     }
-    Ok(AllowedRequest { caller, kind, record_rights })
+    Ok(AllowedRequest { caller, kind, record_rights, is_authorized_by_acl_v2 })
 }
 
 /// Adds the users, topics and other names that an admin request concerns to the `resources` of its audit record.

@@ -319,7 +319,8 @@ async fn an_acl_v1_account_reaches_only_the_messages_of_its_topics() -> TestResu
     for (topic, is_allowed) in [(FOREIGN_TOPIC, false), (TOPIC, true)] {
         let offset = offset_of(&fixture.operator.call(send(topic, "plain", &[])).await?);
         let begun = fixture.operator.call(send(topic, "half", &half(topic))).await?;
-        for request in [view(offset, TOPIC), send_back(offset, GROUP, "-1"), commit(&begun, topic)] {
+        // As in Java, the commit needs no transaction id.
+        for request in [view(offset, TOPIC), send_back(offset, GROUP, "-1"), commit(&begun, "")] {
             let code = request.code;
             assert_eq!(tenant.call(request).await.is_ok(), is_allowed, "request {code} for {topic}");
         }
