@@ -45,7 +45,7 @@ pub use edit::{
 pub use plain::{MigrationNote, PLAIN_FILE_BYTES_MAX, PlainAcl, PlainAclError, PlainAllowReason, PlainRefusal};
 pub use policy::{Effect, PolicyEntry, PolicyType};
 pub use record_rights::{RECORD_RIGHTS_FIELD, RecordActions, RecordRights};
-pub use refusal::refuses_credentials;
+pub use refusal::{mark_record_refusal, record_refusal_reason, refuses_credentials, take_record_refusal};
 pub use resource::{Action, Actions, ParseError, Resource, ResourceKind, ResourcePattern, Right};
 pub use rights::{Rights, RightsError, required_rights};
 pub use scope::{RecordScope, Selection, possible_group_topic_pairs, require_topic_match};

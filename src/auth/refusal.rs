@@ -5,6 +5,7 @@
 //! remarks may quote a client's input.
 
 use super::AuthenticationError;
+use super::audit::truncate_text;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 
@@ -30,6 +31,29 @@ pub fn refuses_credentials(response: &Command) -> bool {
     };
     matches!(response.code, response::NO_PERMISSION | response::SYSTEM_ERROR)
         && response.remark.as_deref().is_some_and(is_refusal)
+}
+
+/// The response field with which a broker reports that it has refused a request because of a stored message. The
+/// response may say only "not found", so the guard or Proxy that attached the rights could not tell otherwise.
+const RECORD_REFUSED_FIELD: &str = "recordRefused";
+
+/// Marks a response as a refusal that was decided on a stored message.
+pub fn mark_record_refusal(response: &mut Command) {
+    response.ext.set_text(RECORD_REFUSED_FIELD, "true");
+}
+
+/// Removes the mark of [`mark_record_refusal`], which is not meant for the client. If there was one, returns the reason
+/// for the audit log.
+pub fn take_record_refusal(response: &mut Command) -> Option<String> {
+    response.ext.get(RECORD_REFUSED_FIELD)?;
+    response.ext.remove(RECORD_REFUSED_FIELD);
+    Some(record_refusal_reason(response.remark.as_deref().unwrap_or_default()))
+}
+
+/// Returns the audit log's reason for a refusal of a stored message, given the remark that the client gets.
+#[must_use]
+pub fn record_refusal_reason(remark: &str) -> String {
+    truncate_text(&format!("needs a right on a stored message; the client was told: {remark}"))
 }
 
 #[cfg(test)]

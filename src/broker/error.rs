@@ -1,5 +1,6 @@
 //! Errors that reject a request, each with the Java broker's response code and a remark for the operator.
 
+use crate::auth::mark_record_refusal;
 use crate::env::MemoryShortage;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -231,6 +232,10 @@ pub enum Error {
         /// The missing right, and what to do.
         reason: String,
     },
+    /// The caller lacks a right on the message at an offset. The client gets the enclosed error, as if there were no
+    /// message.
+    #[error("{0}")]
+    MessageConcealed(Box<Error>),
     /// An operator has forbidden the group to consume the topic.
     #[error("the consumer group[{group}] is forbidden for topic[{topic}]")]
     GroupForbiddenForTopic {
@@ -411,6 +416,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Turns a "not found" error into the refusal of a message that exists.
+    #[must_use]
+    pub fn concealing_message(self) -> Error {
+        Error::MessageConcealed(Box::new(self))
+    }
+
     /// Returns the response code, which is the one that the Java broker uses.
     #[must_use]
     pub fn code(&self) -> i32 {
@@ -426,6 +437,7 @@ impl Error {
             Error::RecallDisabled | Error::SuperUserRequired | Error::MessageForbidden { .. } => {
                 response::NO_PERMISSION
             }
+            Error::MessageConcealed(error) => error.code(),
             Error::UserEdit(error) => error.code(),
             Error::RecallReadOnly => response::SERVICE_NOT_AVAILABLE,
             Error::RecallIllegal { .. } => response::ILLEGAL_OPERATION,
@@ -471,6 +483,9 @@ impl Error {
     #[must_use]
     pub fn to_response(&self) -> Command {
         let mut command = Command { code: self.code(), remark: Some(self.to_string()), ..Command::default() };
+        if matches!(self, Error::MessageForbidden { .. } | Error::MessageConcealed(_)) {
+            mark_record_refusal(&mut command);
+        }
         let forbidden = match self {
             Error::BrokerNotReadable { .. } => forbidden_type::BROKER,
             Error::GroupDisabled { .. } => forbidden_type::GROUP,

@@ -193,7 +193,11 @@ impl Brokers {
             );
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };
-        let result = client.call(&master.address, command, timeout).await.inspect(|response| charges.charge(response));
+        let mut result = client.call(&master.address, command, timeout).await;
+        if let Ok(response) = &mut result {
+            self.access.audit_if_refused(requester, response);
+            charges.charge(response);
+        }
         self.record_outcome(master, result.map_err(Error::from).and_then(|response| self.accept(master, response)))
     }
 

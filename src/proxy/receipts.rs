@@ -221,13 +221,11 @@ impl<'a> Delivery<'a> {
             let mut light_queues = lmq::dispatch_list(record.properties).into_iter().flat_map(lmq::split_list);
             record.topic == topic || record.topic == POP_KEPT || light_queues.any(|queue| queue == topic)
         };
-        require!(
-            RecordView::parse(&body, BodyCrc::Trust).is_ok_and(is_of_topic),
-            InvalidReceiptHandle,
-            "the receipt handle is not that of a message of {}",
-            self.topic
-        );
-        Ok(())
+        if RecordView::parse(&body, BodyCrc::Trust).is_ok_and(is_of_topic) {
+            return Ok(());
+        }
+        let remark = format!("the receipt handle is not that of a message of {}", self.topic);
+        Err(shared.access.refuse_record(self.requester, Code::InvalidReceiptHandle, remark))
     }
 
     /// Copies the message to the group's dead-letter queue, and only then acknowledges it.

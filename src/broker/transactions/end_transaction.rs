@@ -178,14 +178,18 @@ impl Transactions {
             let real_topic = TransactionProperties::parse(&message.properties).topic;
             request.scope.contains_topic(real_topic) || request.scope.contains_topic(&message.topic)
         };
+        let not_found = || {
+            invalid_request(&format!(
+                "Find prepared transaction message failed, none is at {}",
+                request.physical_offset
+            ))
+        };
         let result = match stored {
             Ok(Some(stored)) if is_in_scope(&stored.message) => {
                 self.apply_request(context, &request, *stored, resolve_queue, effects)
             }
-            Ok(_) => Err(invalid_request(&format!(
-                "Find prepared transaction message failed, none is at {}",
-                request.physical_offset
-            ))),
+            Ok(Some(_)) => Err(not_found().concealing_message()),
+            Ok(None) => Err(not_found()),
             Err(reason) => Err(Error::Read { reason }),
         };
         match result {

@@ -4,6 +4,7 @@
 //! request was checked, so the session remembers the rights that the request needed (its *grants*). If such a right is
 //! revoked, the connection is closed.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,7 +15,7 @@ use super::server_policy::ServerPolicy;
 use super::session::{Session, Sessions};
 use super::{AuditLog, PendingCharge, explain};
 use crate::auth::audit::{AuditRecord, AuditVerdict, truncate_text};
-use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, RecordRights, require_topic_match};
+use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, RecordRights, require_topic_match, take_record_refusal};
 use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
@@ -106,7 +107,7 @@ impl Guard {
     /// Checks a request. If it is allowed, this may attach a filter that runs on its response, to write the audit
     /// record, count delivered messages against a quota or check the rights again. `Err` holds the response to a
     /// request that must not reach the service: a refusal, or the guard's own response to EXPLAIN_ACCESS.
-    fn check(&self, request: &mut Request) -> Result<(), Box<Command>> {
+    fn check(self: &Arc<Self>, request: &mut Request) -> Result<(), Box<Command>> {
         let Request { command, reply, connection } = request;
         if let Some(broker) = self.broker_policy().filter(|broker| !broker.config().is_enabled()) {
             if let Some(charge) = broker.quotas().admit(None, None, command)? {
@@ -117,12 +118,20 @@ impl Guard {
         let session = self.sessions.get(connection);
         let allowed =
             self.decide(command, connection, &session).map_err(|denial| self.refuse(*denial, command, connection))?;
-        let record =
-            (allowed.kind == RequestKind::Admin).then(|| self.admin_audit_record(&allowed, command, connection));
-        if let Some(record) = record {
+        let mut record_audit = allowed.record_rights.is_some().then(|| RecordAudit {
+            guard: Arc::clone(self),
+            caller: allowed.caller.clone(),
+            code: command.code,
+            source: connection.remote().ip(),
+        });
+        if allowed.kind == RequestKind::Admin {
+            let record = self.admin_audit_record(&allowed, command, connection);
             let audit = self.sessions.context.audit.clone();
-            reply.filter_response(move |response| {
-                audit.record(AuditRecord { response: codes::response_name(response.code), ..record });
+            let record_audit = record_audit.take();
+            reply.filter_response(move |mut response| {
+                if !audit_if_refused(record_audit.as_ref(), &mut response) {
+                    audit.record(AuditRecord { response: codes::response_name(response.code), ..record });
+                }
                 response
             });
         }
@@ -154,12 +163,18 @@ impl Guard {
             let connection = connection.clone();
             // Check the rights again when the long poll completes. A background task closes connections whose rights
             // were revoked, but it may not have run yet.
-            reply.filter_response(move |response| match session.revalidate(&connection) {
-                true => charge_response(charge, response),
-                false => to_response(*revocation_denial()),
+            reply.filter_response(move |mut response| {
+                if !session.revalidate(&connection) {
+                    return to_response(*revocation_denial());
+                }
+                audit_if_refused(record_audit.as_ref(), &mut response);
+                charge_response(charge, response)
             });
-        } else if charge.is_some() {
-            reply.filter_response(move |response| charge_response(charge, response));
+        } else if charge.is_some() || record_audit.is_some() {
+            reply.filter_response(move |mut response| {
+                audit_if_refused(record_audit.as_ref(), &mut response);
+                charge_response(charge, response)
+            });
         }
         Ok(())
     }
@@ -240,6 +255,31 @@ impl Guard {
             ..AuditRecord::new(self.owner(), connection.remote().ip(), verdict)
         }
     }
+}
+
+/// What the guard keeps of a request that the broker may still refuse because of a stored message.
+struct RecordAudit {
+    guard: Arc<Guard>,
+    caller: Caller,
+    code: i32,
+    source: IpAddr,
+}
+
+/// Counts and audits the response if it refuses a stored message, and returns whether it does.
+fn audit_if_refused(request: Option<&RecordAudit>, response: &mut Command) -> bool {
+    // If the guard has attached no rights, they are those of a Proxy, which audits the refusal itself.
+    let Some(RecordAudit { guard, caller, code, source }) = request else { return false };
+    let Some(reason) = take_record_refusal(response) else { return false };
+    let cause = if caller.is_authenticated() { DenialCause::Unauthorized } else { DenialCause::Unauthenticated };
+    guard.refusals_by_cause[cause as usize].fetch_add(1, Ordering::Relaxed);
+    guard.sessions.context.audit.record(AuditRecord {
+        user: caller.user().map(truncate_text),
+        authenticated: caller.is_authenticated(),
+        request: codes::request_name(*code).map(str::to_owned),
+        reason: Some(reason),
+        ..AuditRecord::new(guard.owner(), *source, AuditVerdict::Refused)
+    });
+    true
 }
 
 /// Applies a broker's policy. For a long poll or a client registration, also adds the rights that the request relies on

@@ -7,7 +7,10 @@
 use super::decision::{Denial, Users, decide, record_rights};
 use super::requester::ClientRequester;
 use super::{Access, Requester, users_of, users_unavailable};
-use crate::auth::{Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, require_topic_match};
+use crate::auth::{
+    Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, record_refusal_reason, require_topic_match,
+    take_record_refusal,
+};
 use crate::dispatch::access::{BrokerPolicy, LocalBroker, PendingCharge};
 use crate::protocol::command::Command;
 use crate::proxy::Error;
@@ -117,6 +120,25 @@ impl Access {
         }
         if let Some(rights) = rights {
             rights.attach_to(command);
+        }
+    }
+
+    /// Counts and audits a broker's response if it refuses a stored message under the rights that the Proxy attached.
+    pub(in crate::proxy) fn audit_if_refused(&self, requester: &Requester, response: &mut Command) {
+        if let Some(reason) = take_record_refusal(response) {
+            self.audit_record_refusal(requester, reason);
+        }
+    }
+
+    /// Counts and audits the Proxy's own refusal of a stored message, and returns the error for the client.
+    pub(in crate::proxy) fn refuse_record(&self, requester: &Requester, code: Code, remark: String) -> Error {
+        self.audit_record_refusal(requester, record_refusal_reason(&remark));
+        Error::Refused(code, remark)
+    }
+
+    fn audit_record_refusal(&self, requester: &Requester, reason: String) {
+        if let Requester::Client(client) = requester {
+            let _error = self.refuse(client, Denial::Unauthorized { remark: String::new(), reason, resource: None });
         }
     }
 

@@ -68,6 +68,7 @@ fn rights<'a>(settings: &BrokerAccess, command: &'a Command, cluster: &'a str) -
 /// the rights that are attached to `command`, and would copy any message.
 pub(super) async fn check_send_back_without_topic(
     shared: &Shared,
+    requester: &Requester,
     master: &Master,
     command: &Command,
 ) -> Result<(), Error> {
@@ -81,13 +82,12 @@ pub(super) async fn check_send_back_without_topic(
     }
     let view =
         brokers::command(request::VIEW_MESSAGE_BY_ID, |ext| ViewMessageRequest { offset, topic: None }.encode(ext));
+    // A forbidden and a missing message get the same response, which therefore does not reveal where messages start.
+    let remark = || format!("no message that the user may consume is at offset {offset}");
     match shared.brokers.request(&Requester::Proxy, master, view).await {
         Ok(response) if scope.contains_record(&response.body.to_bytes()) => Ok(()),
-        // Both get the same response, which therefore does not reveal where the messages of others start.
-        Ok(_) | Err(Error::Broker { .. }) => Err(Error::Refused(
-            Code::Unauthorized,
-            format!("no message that the user may consume is at offset {offset}"),
-        )),
+        Ok(_) => Err(shared.access.refuse_record(requester, Code::Unauthorized, remark())),
+        Err(Error::Broker { .. }) => Err(Error::Refused(Code::Unauthorized, remark())),
         Err(error) => Err(error),
     }
 }

@@ -181,7 +181,7 @@ impl Link {
         if shared.access.requires_credentials() && signing.allows_changes(&command) {
             require_topic_match(&mut command);
             shared.access.attach_record_rights(&requester, &master, &mut command);
-            if let Err(error) = access::check_send_back_without_topic(shared, &master, &command).await {
+            if let Err(error) = access::check_send_back_without_topic(shared, &requester, &master, &command).await {
                 return reply.respond(access::refusal(shared, &error));
             }
         }
@@ -194,7 +194,7 @@ impl Link {
         self.relay.spawn_in_order(async move {
             let (shared, to_failure_response) = (&relay.shared, |error: CallError| failure_response(&relay, &error));
             let attribute = |response| attribute_refusal(shared, &master, response);
-            let response = match poll_time {
+            let mut response = match poll_time {
                 Some(poll_time) => {
                     let in_flight = relay.client_connection.in_flight();
                     let poll = forward_long_poll(&connection, command, &signing, poll_time, &mut reply, in_flight);
@@ -215,6 +215,7 @@ impl Link {
                     response.map_or_else(to_failure_response, attribute)
                 }
             };
+            shared.access.audit_if_refused(&requester, &mut response);
             charges.charge(&response);
             reply.respond(response);
             drop(permit);

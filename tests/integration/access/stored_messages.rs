@@ -15,7 +15,7 @@ use mqcontainer::proxy::api::Code;
 use serde_json::json;
 
 use super::proxy_cluster::{ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, Proxy, credentials};
-use super::setup::{AccessFixture, CONTAINER, User, password};
+use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, password};
 use crate::container::proxy::client::dead_letter_request;
 use crate::container::proxy::{GROUP, TOPIC};
 use crate::support::light_queues::{self, command, with_fields};
@@ -329,4 +329,49 @@ async fn an_acl_v1_account_reaches_only_the_messages_of_its_topics() -> TestResu
     assert_eq!(admin.pull_all(&fixture.broker, OWN_DEAD_LETTERS, 1).await?, ["plain"]);
     assert_eq!(admin.offset(&fixture.broker, GET_MAX_OFFSET, FOREIGN_TOPIC).await?, QueueOffset(1));
     fixture.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn refusals_of_stored_messages_are_audited_and_look_like_missing_messages() -> TestResult<()> {
+    let fixture = AccessFixture::start(ACL_V2, "").await?;
+    let tenant = fixture.add_user("tenant", &[(&*format!("Topic:{TOPIC}"), "All"), ("Group:*", "All")]).await?;
+    let offset = offset_of(&fixture.operator.call(send(FOREIGN_TOPIC, "foreign", &[])).await?);
+    let begun = fixture.operator.call(send(FOREIGN_TOPIC, "half", &half("id"))).await?;
+    let missing = tenant.call_any_code(view(offset + 1, TOPIC)).await?;
+    for request in [view(offset, TOPIC), send_back(offset, GROUP, "1"), commit(&begun, "id")] {
+        let refusal = tenant.call_any_code(request).await?;
+        assert_eq!((refusal.code, &refusal.ext), (missing.code, &missing.ext));
+    }
+    let retry = || send(OWN_RETRIES, "retry", &[("RETRY_TOPIC", FOREIGN_TOPIC)]);
+    assert_eq!(tenant.call_any_code(retry()).await?.code, response::NO_PERMISSION);
+    fixture.operator.call(retry()).await?;
+    let pull = || tenant.call_any_code(light_queues::pull(OWN_RETRIES, GROUP, 0));
+    until("the retry is withheld", || async { pull().await.unwrap().code == response::NO_PERMISSION }).await;
+    assert_eq!(fixture.metric("mqcontainer_access_refused_total", &["unauthorized"]).await, 5);
+
+    let audit = fixture.stop().await?;
+    let refusals = audit.iter().filter(|line| line["verdict"] == "refused" && line["user"] == "tenant");
+    assert_eq!(
+        refusals.map(|line| line["request"].as_str().unwrap()).collect::<Vec<_>>(),
+        ["VIEW_MESSAGE_BY_ID", "CONSUMER_SEND_MSG_BACK", "END_TRANSACTION", "SEND_MESSAGE_V2", "PULL_MESSAGE"]
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_refusal_of_a_stored_message_behind_a_proxy_is_counted_once() {
+    let tenancy = Tenancy::start().await;
+    let foreign = offset_of(&tenancy.store(FOREIGN_TOPIC, "foreign", &[]).await);
+    let refusals = || tenancy.cluster.metric(&["mqcontainer_access_refused_total"]);
+    let request = with_fields(send_back(foreign, GROUP, "1"), &[("originTopic", TOPIC)]);
+    // The Proxy of the other container counts in its own metrics.
+    for route in &tenancy.routes()[1..] {
+        let refusal = tenancy.as_tenant(route, request.clone()).await;
+        assert_eq!((refusal.code, refusal.ext.get("recordRefused")), (response::SYSTEM_ERROR, None), "{route}");
+        assert_eq!(refusals().await, 1.0, "{route}");
+    }
+    let client = tenancy.cluster.proxy.client("tenant").await;
+    let forward = dead_letter_request(&format!("0 1 1000 0 0 b0 0 0 {foreign}"));
+    assert_ne!(client.call_for_code("ForwardMessageToDeadLetterQueue", &forward).await, Code::Ok);
+    assert_eq!(refusals().await, 2.0);
 }

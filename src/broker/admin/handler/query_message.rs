@@ -138,13 +138,17 @@ impl Query {
     /// runs the query again on a thread that may block.
     pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
-            Query::Message { physical_offset, scope } => Ok(match view.message_at(*physical_offset, read_mode)? {
-                MessageLookup::Found(record) if scope.contains_record(&record) => {
-                    Command { body: record.into(), ..ok() }
-                }
-                _ => Error::Failed { reason: format!("can not find message by the offset, {physical_offset}") }
-                    .to_response(),
-            }),
+            Query::Message { physical_offset, scope } => {
+                let not_found =
+                    || Error::Failed { reason: format!("can not find message by the offset, {physical_offset}") };
+                Ok(match view.message_at(*physical_offset, read_mode)? {
+                    MessageLookup::Found(record) if scope.contains_record(&record) => {
+                        Command { body: record.into(), ..ok() }
+                    }
+                    MessageLookup::Found(_) => not_found().concealing_message().to_response(),
+                    MessageLookup::TopicDeleted | MessageLookup::NotFound => not_found().to_response(),
+                })
+            }
             Query::Key(query) => query_by_key(view, query, read_mode),
             Query::OffsetByTime { topic, queue, time, boundary } => {
                 let offset = view.offset_by_time(topic, *queue, *time, *boundary, read_mode)?;

@@ -119,11 +119,14 @@ pub(in crate::broker) fn on_consume_directly_record(
     // A message that the caller may not consume counts as not found.
     let scope = RecordScope::with_named_topic(&command, ConsumeDirectlyRequest::decode(&command.ext)?.topic);
     command.ext.remove(RECORD_RIGHTS_FIELD);
-    let record = record.map_err(|reason| Error::Read { reason })?;
-    let record = record.filter(|record| scope.contains_record(record)).ok_or_else(|| {
+    let not_found = || {
         let id = command.ext.get("msgId").unwrap_or_default();
         Error::Failed { reason: format!("no message has the msgId {id}, or it has been deleted") }
-    })?;
+    };
+    let record = record.map_err(|reason| Error::Read { reason })?.ok_or_else(not_found)?;
+    if !scope.contains_record(&record) {
+        return Err(not_found().concealing_message());
+    }
     let command = Command { body: record.into(), ..command };
     actions.push(Action::CallClient { to: client, command, reply_to });
     Ok(())

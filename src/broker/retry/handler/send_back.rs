@@ -178,7 +178,7 @@ impl Core {
         let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| not_found())?;
         let stored_in = send_back.consumed_from(&message, self.pop.leases())?.ok_or_else(not_found)?;
         if ![stored_in, message.topic].iter().any(|topic| send_back.scope.contains(topic, message.properties)) {
-            return Err(not_found());
+            return Err(not_found().concealing_message());
         }
         let found = FoundMessage { record: &record, message, stored_in };
         on_send_back_record(&mut self.metadata, &self.schedule, &self.ha, &self.context, send_back, found, actions)
