@@ -34,6 +34,7 @@ mod signature;
 mod table;
 #[cfg(test)]
 mod tests;
+mod waiting_read;
 pub(crate) mod yaml;
 
 pub use address::{AddressError, AddressList};
@@ -53,5 +54,6 @@ pub use secret::{Credentials, Secret};
 pub use shared::SharedAccessTable;
 pub use signature::{ACCESS_KEY_FIELD, AuthenticationError, CODE_FIELD, SIGNATURE_FIELD, Signature};
 pub use table::{AccessTable, Refusal, User, Verdict};
+pub use waiting_read::WaitingRead;
 
 pub use crate::protocol::requests::Permission;

@@ -31,6 +31,12 @@ pub struct RecordActions {
 }
 
 impl RecordActions {
+    /// Returns the actions of a request that consumes messages.
+    #[must_use]
+    pub fn to_consume() -> RecordActions {
+        RecordActions { on_topic: Action::Sub.into(), on_group: Action::Sub.into() }
+    }
+
     /// Returns the actions for a request, or `None` if the names in the request determine whose messages it reaches.
     #[must_use]
     pub fn for_request(command: &Command) -> Option<RecordActions> {

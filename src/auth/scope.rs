@@ -134,7 +134,11 @@ impl RecordScope {
     /// Returns the scope that access control has given a request.
     #[must_use]
     pub fn of(command: &Command) -> RecordScope {
-        RecordScope { rights: RecordRights::attached_to(command).map(Arc::new), bound_topic: None }
+        RecordScope::with_rights(RecordRights::attached_to(command))
+    }
+
+    pub(super) fn with_rights(rights: Option<RecordRights>) -> RecordScope {
+        RecordScope { rights: rights.map(Arc::new), bound_topic: None }
     }
 
     /// Like [`RecordScope::of`], for a request by commit log offset that may name a topic.

@@ -267,15 +267,13 @@ impl BrokerPolicy {
         &self,
         rules: &Rules,
         caller: &Caller,
-        command: &Command,
+        code: i32,
+        actions: RecordActions,
         source: IpAddr,
     ) -> Option<RecordRights> {
-        let actions = RecordActions::for_request(command)?;
         match (rules, caller) {
             (Rules::AclV1(acl), Caller::User { name, .. }) => acl.record_rights(name, actions),
-            (Rules::AclV2(table), Caller::User { .. } | Caller::Anonymous)
-                if self.requires_authorization(command.code) =>
-            {
+            (Rules::AclV2(table), Caller::User { .. } | Caller::Anonymous) if self.requires_authorization(code) => {
                 match caller.user().and_then(|name| table.user(name)) {
                     Some(user) => RecordRights::of_user(user, actions, source),
                     None => Some(RecordRights::default()),

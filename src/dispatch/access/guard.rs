@@ -15,7 +15,10 @@ use super::server_policy::ServerPolicy;
 use super::session::{Session, Sessions};
 use super::{AuditLog, PendingCharge, explain};
 use crate::auth::audit::{AuditRecord, AuditVerdict, truncate_text};
-use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, RecordRights, require_topic_match, take_record_refusal};
+use crate::auth::{
+    ACCESS_KEY_FIELD, AuthenticationError, RecordActions, RecordRights, WaitingRead, mark_record_refusal,
+    require_topic_match, take_record_refusal,
+};
 use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
@@ -118,7 +121,7 @@ impl Guard {
         let session = self.sessions.get(connection);
         let allowed =
             self.decide(command, connection, &session).map_err(|denial| self.refuse(*denial, command, connection))?;
-        let mut record_audit = allowed.record_rights.is_some().then(|| RecordAudit {
+        let mut restricted = allowed.record_rights.is_some().then(|| RestrictedRequest {
             guard: Arc::clone(self),
             caller: allowed.caller.clone(),
             code: command.code,
@@ -127,9 +130,9 @@ impl Guard {
         if allowed.kind == RequestKind::Admin {
             let record = self.admin_audit_record(&allowed, command, connection);
             let audit = self.sessions.context.audit.clone();
-            let record_audit = record_audit.take();
+            let restricted = restricted.take();
             reply.filter_response(move |mut response| {
-                if !audit_if_refused(record_audit.as_ref(), &mut response) {
+                if !audit_if_refused(restricted.as_ref(), &mut response) {
                     audit.record(AuditRecord { response: codes::response_name(response.code), ..record });
                 }
                 response
@@ -161,18 +164,26 @@ impl Guard {
         let charge = broker.quotas().admit(allowed.caller.user(), None, command)?;
         if allowed.kind == RequestKind::Poll {
             let connection = connection.clone();
+            let waiting_read = WaitingRead::new(command.ext.get("topic").unwrap_or_default(), || allowed.record_rights);
             // Check the rights again when the long poll completes. A background task closes connections whose rights
             // were revoked, but it may not have run yet.
             reply.filter_response(move |mut response| {
                 if !session.revalidate(&connection) {
                     return to_response(*revocation_denial());
                 }
-                audit_if_refused(record_audit.as_ref(), &mut response);
+                if let Some((read, request)) = waiting_read.zip(restricted.as_ref())
+                    && read.is_revoked(&response, || request.current_rights_to_consume())
+                {
+                    response =
+                        to_response(*Denial::new(DenialCause::Unauthorized, WaitingRead::REVOKED_REMARK.to_owned()));
+                    mark_record_refusal(&mut response);
+                }
+                audit_if_refused(restricted.as_ref(), &mut response);
                 charge_response(charge, response)
             });
-        } else if charge.is_some() || record_audit.is_some() {
+        } else if charge.is_some() || restricted.is_some() {
             reply.filter_response(move |mut response| {
-                audit_if_refused(record_audit.as_ref(), &mut response);
+                audit_if_refused(restricted.as_ref(), &mut response);
                 charge_response(charge, response)
             });
         }
@@ -258,17 +269,24 @@ impl Guard {
 }
 
 /// What the guard keeps of a request that the broker may still refuse because of a stored message.
-struct RecordAudit {
+struct RestrictedRequest {
     guard: Arc<Guard>,
     caller: Caller,
     code: i32,
     source: IpAddr,
 }
 
+impl RestrictedRequest {
+    fn current_rights_to_consume(&self) -> Option<RecordRights> {
+        let broker = self.guard.broker_policy()?;
+        broker.record_rights(&broker.rules(), &self.caller, self.code, RecordActions::to_consume(), self.source)
+    }
+}
+
 /// Counts and audits the response if it refuses a stored message, and returns whether it does.
-fn audit_if_refused(request: Option<&RecordAudit>, response: &mut Command) -> bool {
+fn audit_if_refused(request: Option<&RestrictedRequest>, response: &mut Command) -> bool {
     // If the guard has attached no rights, they are those of a Proxy, which audits the refusal itself.
-    let Some(RecordAudit { guard, caller, code, source }) = request else { return false };
+    let Some(RestrictedRequest { guard, caller, code, source }) = request else { return false };
     let Some(reason) = take_record_refusal(response) else { return false };
     let cause = if caller.is_authenticated() { DenialCause::Unauthorized } else { DenialCause::Unauthenticated };
     guard.refusals_by_cause[cause as usize].fetch_add(1, Ordering::Relaxed);
@@ -294,7 +312,8 @@ fn decide_for_broker(
     let rules = broker.rules();
     let Allowed { caller, rights } = broker.decide(&rules, command, connection.remote().ip())?;
     let is_authorized_by_acl_v2 = rights.is_some();
-    let record_rights = broker.record_rights(&rules, &caller, command, connection.remote().ip());
+    let record_rights = RecordActions::for_request(command)
+        .and_then(|actions| broker.record_rights(&rules, &caller, command.code, actions, connection.remote().ip()));
     if matches!(kind, RequestKind::Poll | RequestKind::ClientRegistration) {
         // With ACL 1.0, the decision does not list the rights, so derive them from the request.
         let rights = match (&rules, &caller) {

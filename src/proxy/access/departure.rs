@@ -8,7 +8,7 @@ use super::decision::{Denial, Users, decide, record_rights};
 use super::requester::ClientRequester;
 use super::{Access, Requester, users_of, users_unavailable};
 use crate::auth::{
-    Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, record_refusal_reason, require_topic_match,
+    Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, WaitingRead, record_refusal_reason, require_topic_match,
     take_record_refusal,
 };
 use crate::dispatch::access::{BrokerPolicy, LocalBroker, PendingCharge};
@@ -105,8 +105,40 @@ impl Access {
 
     /// Attaches the client's rights to an allowed request, if `master` must apply them to the messages that it finds.
     pub(in crate::proxy) fn attach_record_rights(&self, requester: &Requester, master: &Master, command: &mut Command) {
-        let Requester::Client(client) = requester else { return };
-        let Some(actions) = RecordActions::for_request(command) else { return };
+        let actions = RecordActions::for_request(command);
+        if let Some(rights) = actions.and_then(|actions| self.record_rights(requester, master, actions)) {
+            rights.attach_to(command);
+        }
+    }
+
+    /// Notes the client's rights before a poll of `topic` at `master`, for [`Access::check_waiting_read`].
+    pub(in crate::proxy) fn waiting_read(
+        &self,
+        requester: &Requester,
+        master: &Master,
+        topic: &str,
+    ) -> Option<WaitingRead> {
+        WaitingRead::new(topic, || self.record_rights(requester, master, RecordActions::to_consume()))
+    }
+
+    /// Refuses the response to a poll if the client has meanwhile lost the right on one of its messages.
+    pub(in crate::proxy) fn check_waiting_read(
+        &self,
+        requester: &Requester,
+        master: &Master,
+        read: Option<&WaitingRead>,
+        response: &Command,
+    ) -> Result<(), Error> {
+        let rights = || self.record_rights(requester, master, RecordActions::to_consume());
+        if read.is_some_and(|read| read.is_revoked(response, rights)) {
+            return Err(self.refuse_record(requester, Code::Unauthorized, WaitingRead::REVOKED_REMARK.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Returns the client's rights on the messages of `master`, or `None` if they are unrestricted.
+    fn record_rights(&self, requester: &Requester, master: &Master, actions: RecordActions) -> Option<RecordRights> {
+        let Requester::Client(client) = requester else { return None };
         let local_broker = self.local_broker(master);
         let broker_users = || self.broker_users(client, master, local_broker.as_deref());
         let rights_under = |settings, users: Option<Users>| match users {
@@ -118,9 +150,7 @@ impl Access {
         if rights.is_none() && self.requires_credentials() {
             rights = rights_under(&self.settings, self.proxy_acl_v1_users().or_else(broker_users));
         }
-        if let Some(rights) = rights {
-            rights.attach_to(command);
-        }
+        rights
     }
 
     /// Counts and audits a broker's response if it refuses a stored message under the rights that the Proxy attached.

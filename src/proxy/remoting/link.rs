@@ -186,6 +186,8 @@ impl Link {
             }
         }
         let poll_time = destination::poll_time(&command);
+        let waiting_read =
+            poll_time.and_then(|_| shared.access.waiting_read(&requester, &master, command.ext.get("topic")?));
         let permit = match poll_time {
             Some(_) => None,
             None => Arc::clone(&self.call_permits).acquire_owned().await.ok(),
@@ -208,6 +210,10 @@ impl Link {
                         Ok(response) => check_access(shared, &requester, &master).await.map(|()| response),
                         refused => refused,
                     };
+                    let outcome = outcome.and_then(|response| {
+                        shared.access.check_waiting_read(&requester, &master, waiting_read.as_ref(), &response)?;
+                        Ok(response)
+                    });
                     outcome.unwrap_or_else(|error| access::refusal(shared, &error))
                 }
                 None => {

@@ -19,6 +19,7 @@ use super::{
     checked_invisible_millis, filter, lite, no_queue_error_with_java_prefix, pop_response, required_group,
     required_topic,
 };
+use crate::auth::WaitingRead;
 use crate::config::Proxy as Options;
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::{request, response};
@@ -76,6 +77,8 @@ struct ReceivePoll<'a> {
     /// The topic's other masters, which a simple consumer's poll also checks. Empty for a push consumer, which polls
     /// each master separately, and for a consumer of lite topics.
     other_masters: Vec<Master>,
+    /// Set if the topic is a retry topic. Only a poll of `master` waits.
+    waiting_read: Option<WaitingRead>,
     /// Set once the call has ended early (see `abandon`), after which no further pop is started.
     is_abandoned: AtomicBool,
     poll_time: Duration,
@@ -174,6 +177,7 @@ impl<'a> ReceivePoll<'a> {
         let others = if is_lite || request.auto_renew { Vec::new() } else { others.cloned().collect() };
         // A push consumer specifies no invisible time, and gets the `consumeTimeoutMinute` of its group.
         let invisible_time = requested_invisible_millis.unwrap_or(group.consume_timeout_millis());
+        let waiting_read = shared.access.waiting_read(&caller.requester, master, topic);
         let (topic, master) = (resource.unwrap_or_default(), master.clone());
         let ReceiveMessageRequest { batch_size, auto_renew, attempt_id, .. } = request;
         Ok(Box::new(ReceivePoll {
@@ -187,6 +191,7 @@ impl<'a> ReceivePoll<'a> {
             group,
             master,
             other_masters: others,
+            waiting_read,
             is_abandoned: AtomicBool::new(false),
             poll_time,
             invisible_time,
@@ -398,7 +403,10 @@ impl<'a> ReceivePoll<'a> {
             Err(error) => return respond_with_error(shared, responses, error).await,
         };
         // An access right may have been revoked just before the messages arrived.
-        if let Err(refusal) = shared.access.check(&self.caller.requester, response.0).await {
+        let requester = &self.caller.requester;
+        let waiting_read = self.waiting_read.as_ref().filter(|_| response.0.name == self.master.name);
+        let check_messages = |()| shared.access.check_waiting_read(requester, response.0, waiting_read, &response.1);
+        if let Err(refusal) = shared.access.check(requester, response.0).await.and_then(check_messages) {
             self.release_messages(&deliveries).await;
             return respond_with_error(shared, responses, refusal).await;
         }

@@ -6,6 +6,7 @@
 use std::fs;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use mqcontainer::protocol::codes::{request::*, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
@@ -374,4 +375,40 @@ async fn a_refusal_of_a_stored_message_behind_a_proxy_is_counted_once() {
     let forward = dead_letter_request(&format!("0 1 1000 0 0 b0 0 0 {foreign}"));
     assert_ne!(client.call_for_code("ForwardMessageToDeadLetterQueue", &forward).await, Code::Ok);
     assert_eq!(refusals().await, 2.0);
+}
+
+#[tokio::test]
+async fn a_waiting_poll_of_a_retry_topic_delivers_no_retry_of_a_topic_that_was_revoked() {
+    let tenancy = Tenancy::start().await;
+    tenancy.store(OWN_RETRIES, "first", &[("RETRY_TOPIC", TOPIC)]).await;
+    tenancy.offsets_in(OWN_RETRIES, 1).await;
+    let waiting = || tenancy.cluster.metric(&["mqcontainer_lane_requests", "fetch"]);
+    let polls_at = |offset| {
+        join_all(
+            tenancy.routes().map(|route| tenancy.as_tenant(route, light_queues::long_poll(OWN_RETRIES, GROUP, offset))),
+        )
+    };
+    let change_rights = async {
+        until("the polls wait", || async { waiting().await == 3.0 }).await;
+        tenancy.allow("Topic:unrelated").await;
+        tenancy.store(OWN_RETRIES, "second", &[("RETRY_TOPIC", TOPIC)]).await;
+    };
+    let (responses, ()) = tokio::join!(polls_at(1), change_rights);
+    responses.iter().for_each(|response| assert_eq!(bodies(response), ["second"]));
+
+    until("no poll waits", || async { waiting().await == 0.0 }).await;
+    let revoke = async {
+        until("the polls wait", || async { waiting().await == 3.0 }).await;
+        tenancy.cluster.revoke("tenant").await;
+        let is_refused = || async {
+            let pull = light_queues::pull(TOPIC, GROUP, 0);
+            tenancy.as_tenant(tenancy.routes()[2], pull).await.code == response::NO_PERMISSION
+        };
+        until("the other Proxy knows of the revocation", is_refused).await;
+        tenancy.store(OWN_RETRIES, "third", &[("RETRY_TOPIC", TOPIC)]).await;
+    };
+    let (responses, ()) = tokio::join!(polls_at(2), revoke);
+    for (route, response) in tenancy.routes().iter().zip(responses) {
+        assert_eq!((response.code, response.body.len()), (response::NO_PERMISSION, 0), "{route}");
+    }
 }
