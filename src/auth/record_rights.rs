@@ -51,6 +51,9 @@ impl RecordActions {
             RESUME_CHECK_HALF_MESSAGE => (Action::Update.into(), consume),
             VIEW_MESSAGE_BY_ID => (Action::Get.into(), query),
             CONSUMER_SEND_MSG_BACK | CONSUME_MESSAGE_DIRECTLY => (consume, consume),
+            UPDATE_AND_CREATE_TOPIC if names_shared_topic() => (Action::Create.into(), Action::Create.into()),
+            UPDATE_AND_CREATE_TOPIC_LIST => (Action::Create.into(), Action::Create.into()),
+            DELETE_TOPIC_IN_BROKER if names_shared_topic() => (Action::Delete.into(), Action::Delete.into()),
             QUERY_MESSAGE if names_shared_topic() => (query, query),
             PULL_MESSAGE
             | LITE_PULL_MESSAGE

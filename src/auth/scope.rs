@@ -255,7 +255,9 @@ impl RecordScope {
         })
     }
 
-    fn allows_group(&self, group: &str) -> bool {
+    /// Returns whether the caller has the right on a group.
+    #[must_use]
+    pub fn allows_group(&self, group: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.allows(ResourceKind::Group, group))
     }
 

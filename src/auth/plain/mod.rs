@@ -225,7 +225,10 @@ impl PlainAcl {
         let mut rights = RecordRights::default();
         let Some(account) = self.accounts.get(access_key) else { return Some(rights) };
         let is_view = actions.on_topic == Actions::from(Action::Get);
-        if account.is_unrestricted() || is_view && account.is_admin || actions.on_topic.contains(Action::Update) {
+        // ACL 1.0 does not restrict these actions to certain topics or groups.
+        let is_management =
+            actions.on_topic.iter().any(|action| matches!(action, Action::Create | Action::Update | Action::Delete));
+        if account.is_unrestricted() || is_view && account.is_admin || is_management {
             return None;
         }
         for ((kind, needed), grants) in actions.by_kind().into_iter().zip([&account.topics, &account.groups]) {

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::auth::{RecordScope, Selection};
+use crate::auth::{RecordScope, Selection, possible_group_topic_pairs};
 use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
@@ -228,6 +228,22 @@ pub(crate) fn check_may_store(metadata: &Metadata, scope: &RecordScope, message:
         return Ok(());
     }
     let reason = "the retry was not stored, because it needs Sub on its group and on its original topic".to_owned();
+    Err(Error::MessageForbidden { reason })
+}
+
+/// Refuses to change or delete a retry topic if it may hold the POP retries of a group on which the caller lacks that
+/// right. Access control has checked only the group that the topic is named after.
+pub(crate) fn check_may_manage(offsets: &ConsumerOffsets, scope: &RecordScope, retry_topic: &str) -> Result<(), Error> {
+    let is_foreign_consumer = |(group, topic): (&str, &str)| {
+        !scope.allows_group(group) && offsets.contains(&TopicGroup { topic: topic.into(), group: group.into() })
+    };
+    if !possible_group_topic_pairs(retry_topic).any(is_foreign_consumer) {
+        return Ok(());
+    }
+    let reason = format!(
+        "{retry_topic} was not changed, because it is also the POP retry topic of another group; the request needs its \
+         right on that group too"
+    );
     Err(Error::MessageForbidden { reason })
 }
 

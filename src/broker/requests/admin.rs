@@ -88,8 +88,12 @@ impl Core {
         // `schedule` holds the state of delayed messages and timer messages.
         let Core { context, metadata, clients, consumer_state, schedule, stats, .. } = self;
         Ok(match command.code {
-            request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(metadata, context, command)?.into(),
-            request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(metadata, context, command)?.into(),
+            request::UPDATE_AND_CREATE_TOPIC => {
+                topics::update_topic(metadata, &consumer_state.offsets, context, command)?.into()
+            }
+            request::UPDATE_AND_CREATE_TOPIC_LIST => {
+                topics::update_topics(metadata, &consumer_state.offsets, context, command)?.into()
+            }
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => groups::update_group(metadata, context, command)?.into(),
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
                 groups::update_groups(metadata, context, command)?.into()

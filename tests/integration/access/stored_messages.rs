@@ -15,12 +15,12 @@ use mqcontainer::protocol::{message_id, properties, topic_name};
 use mqcontainer::proxy::api::Code;
 use serde_json::json;
 
-use super::proxy_cluster::{ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, Proxy, credentials};
+use super::proxy_cluster::{self, ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, Proxy, credentials};
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, password};
 use crate::container::proxy::client::dead_letter_request;
 use crate::container::proxy::{GROUP, TOPIC};
 use crate::support::light_queues::{self, command, with_fields};
-use crate::support::{TestClient, TestResult, send_command, until};
+use crate::support::{TestClient, TestResult, create_topic_command, send_command, until};
 
 /// The group that pops [`FOREIGN_TOPIC`].
 pub const FOREIGN_GROUP: &str = "payroll";
@@ -411,4 +411,28 @@ async fn a_waiting_poll_of_a_retry_topic_delivers_no_retry_of_a_topic_that_was_r
     for (route, response) in tenancy.routes().iter().zip(responses) {
         assert_eq!((response.code, response.body.len()), (response::NO_PERMISSION, 0), "{route}");
     }
+}
+
+#[tokio::test]
+async fn changing_or_deleting_a_shared_retry_topic_needs_the_right_on_its_pop_group() {
+    let tenancy = Tenancy::start().await;
+    tenancy.store(FOREIGN_TOPIC, "foreign", &[]).await;
+    tenancy.cause_foreign_pop_retry().await;
+    let code_of = async |request| tenancy.as_tenant(tenancy.routes()[0], request).await.code;
+    let close = |topic| with_fields(create_topic_command(topic, "NORMAL", 1), &[("perm", "0"), ("attributes", "")]);
+    let list = json!({ "topicConfigList": [{ "topicName": SHARED_RETRIES, "perm": 0 }] });
+    let delete = || command(DELETE_TOPIC_IN_BROKER, &[("topic", SHARED_RETRIES)]);
+    for request in [delete(), close(SHARED_RETRIES), proxy_cluster::command(UPDATE_AND_CREATE_TOPIC_LIST, &[], &list)] {
+        let code = request.code;
+        assert_eq!(code_of(request).await, response::NO_PERMISSION, "request {code}");
+    }
+    assert_eq!(code_of(close(OWN_RETRIES)).await, response::SUCCESS);
+    // `mqadmin deleteSubGroup` sends these two requests.
+    for request in [command(DELETE_SUBSCRIPTIONGROUP, &[("groupName", NAMESAKE)]), delete()] {
+        assert_eq!(code_of(request).await, response::SUCCESS);
+    }
+    assert_eq!(bodies(&tenancy.as_admin(pop(FOREIGN_TOPIC, FOREIGN_GROUP)).await), ["foreign"]);
+
+    tenancy.allow(&format!("Group:{FOREIGN_GROUP}")).await;
+    assert_eq!(code_of(delete()).await, response::SUCCESS);
 }

@@ -7,17 +7,20 @@
 
 use std::sync::Arc;
 
+use crate::auth::RecordScope;
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
+use crate::broker::filter::retry::{check_may_manage, may_hold_pull_retries};
 use crate::broker::lite;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::handler::tombstone;
 use crate::broker::metadata::snapshot::Page;
 use crate::broker::metadata::topics::{TOPICS_MAX, TopicsFile};
+use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pull::handler::not_found_response;
 use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
@@ -69,6 +72,10 @@ impl Core {
         }
         check_not_system_topic(&self.metadata, name)?;
         self.metadata.check_not_being_deleted(&self.context, name)?;
+        // A shared retry topic that has a pull group loses only that group's retries, which needs no further right.
+        if !may_hold_pull_retries(&self.metadata, &self.consumer_state.offsets, &name.into()) {
+            check_may_manage(&self.consumer_state.offsets, &RecordScope::of(command), name)?;
+        }
         self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
         lite::handler::admin::delete_lite_topics_of(self, name, actions);
         // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
@@ -143,6 +150,7 @@ fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &
 /// UPDATE_AND_CREATE_TOPIC.
 pub(crate) fn update_topic(
     metadata: &mut Metadata,
+    offsets: &ConsumerOffsets,
     context: &BrokerContext,
     command: &Command,
 ) -> Result<GatedResponse, Error> {
@@ -162,6 +170,7 @@ pub(crate) fn update_topic(
         write_queue_nums: header.write_queue_nums,
     };
     let topic = validate_topic(metadata, context, requested)?;
+    check_may_manage(offsets, &RecordScope::of(command), &topic.topic_name)?;
     check_topic_capacity(metadata, [&topic])?;
     metadata.topics.put(context.time.wall, topic);
     Ok(GatedResponse::after_metadata_change(MetadataFile::Topics, ok()))
@@ -171,6 +180,7 @@ pub(crate) fn update_topic(
 /// exists with the same settings, Java reports success without applying any.)
 pub(crate) fn update_topics(
     metadata: &mut Metadata,
+    offsets: &ConsumerOffsets,
     context: &BrokerContext,
     command: &Command,
 ) -> Result<GatedResponse, Error> {
@@ -178,6 +188,8 @@ pub(crate) fn update_topics(
     let topics: Result<Vec<_>, Error> =
         list.topic_config_list.into_iter().map(|topic| validate_topic(metadata, context, topic)).collect();
     let topics = topics?;
+    let scope = RecordScope::of(command);
+    topics.iter().try_for_each(|topic| check_may_manage(offsets, &scope, &topic.topic_name))?;
     check_topic_capacity(metadata, &topics)?;
     for topic in topics {
         metadata.topics.put(context.time.wall, topic);
