@@ -13,7 +13,6 @@ use std::time::Duration;
 use crate::config::Broker;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::command::Command;
-use crate::protocol::headers::send::SendBackResponse;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::topic_name;
@@ -65,11 +64,11 @@ use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pop;
 use crate::broker::pop::PopState;
 use crate::broker::pull::handler::{on_empty_pull, read_again};
+use crate::broker::responses::PendingResponses;
 use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::responses::slave_sync_waiters::SlaveSyncWaiters;
 use crate::broker::responses::waiters::DurabilityWaiters;
-use crate::broker::responses::{GatedResponse, PendingResponses, ResponseGate};
-use crate::broker::retry::handler::send_back::warn_dead_letter_failed;
+use crate::broker::retry::handler::send_back::{stored_response, warn_dead_letter_failed};
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::{count_delivery, on_escaped};
 use crate::broker::scheduled::delay::levels::Delays;
@@ -340,17 +339,10 @@ impl Core {
             AfterAppend::SendBack { to, group, topic, is_dead_letter, durability } => match result {
                 Ok(appended) => {
                     self.stats.record_send_back(self.context.time.steady, &topic, &group, is_dead_letter);
-                    let gate = match durability.is_immediate() {
-                        true => ResponseGate::Immediate,
-                        false => ResponseGate::Stored { durability, end: appended.end },
-                    };
-                    if gate == ResponseGate::Immediate {
+                    if durability.is_immediate() {
                         self.stats.record_put_latency(elapsed);
                     }
-                    let stored_bytes = appended.physical_offsets.first().map_or(0, |start| appended.end - *start);
-                    let mut response = ok();
-                    SendBackResponse { stored_bytes }.encode(&mut response.ext);
-                    self.respond(to, GatedResponse { response, gate }, actions);
+                    self.respond(to, stored_response(&appended, durability), actions);
                 }
                 Err(error) => {
                     if is_dead_letter {

@@ -26,19 +26,21 @@ use crate::broker::filter::retry::check_may_store;
 use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::pop::inflight::LeaseTable;
+use crate::broker::responses::waiters::Durability;
+use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::retry::origin::set_origin;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::escape_action;
 use crate::broker::send::handler::apply_delay_level;
 use crate::broker::send::property_limit;
 use crate::protocol::command::Command;
-use crate::protocol::headers::send::SendBackRequest;
+use crate::protocol::headers::send::{SendBackRequest, SendBackResponse};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sys_flag::{self, perm};
 use crate::protocol::topic_name;
-use crate::store::{Append, MessageLookup, NewMessage};
+use crate::store::{Append, Appended, MessageLookup, NewMessage};
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::lookup::TOPICS_FULL;
@@ -288,6 +290,18 @@ fn on_send_back_record(
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())
+}
+
+/// Returns the response to a send-back whose copy has been appended.
+pub(in crate::broker) fn stored_response(appended: &Appended, durability: Durability) -> GatedResponse {
+    let gate = match durability.is_immediate() {
+        true => ResponseGate::Immediate,
+        false => ResponseGate::Stored { durability, end: appended.end },
+    };
+    let stored_bytes = appended.physical_offsets.first().map_or(0, |start| appended.end - *start);
+    let mut response = crate::broker::engine::request::ok();
+    SendBackResponse { stored_bytes }.encode(&mut response.ext);
+    GatedResponse { response, gate }
 }
 
 /// Logs that a dead letter could not be stored. Clients retry silently, so only the broker can alert the operator.
