@@ -6,11 +6,11 @@ use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Machine};
 use mqcontainer::protocol::command::Command;
 
-use super::{FAULTS_FROM, FAULTS_UNTIL, RECOVERY_DEADLINE, World};
+use super::{FAULTS_FROM, FAULTS_UNTIL, RECOVERY_DEADLINE, Scenario, World};
 use crate::brokers::older_tables::{
     CALL_TIMEOUT_MILLIS, ConfigDir, OlderTables, ReplicaGroup, ResponseSlot, STEP_MILLIS, run_seeds,
 };
-use crate::disk::Crash;
+use crate::disk::{Crash, SimRng};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 8;
@@ -80,7 +80,9 @@ impl ReplicaGroup for World {
 }
 
 fn run(seed: u64) -> Result<u64, String> {
-    let mut world = World::new(seed, None, std::env::var("SIM_SEED").is_ok());
+    let mut rng = SimRng::new(seed);
+    let scenario = Scenario::new(&mut rng);
+    let mut world = World::with_scenario(rng, scenario, None, std::env::var("SIM_SEED").is_ok());
     world.copies_tables = true;
     world.schedule(FAULTS_FROM, World::inject_faults);
     world.schedule(FAULTS_FROM, World::produce);

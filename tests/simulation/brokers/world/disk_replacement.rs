@@ -21,7 +21,7 @@ const REPLACEMENTS_MAX: usize = 6;
 /// The state of the simulated operator who replaces disks.
 pub(super) struct DiskReplacement {
     rng: SimRng,
-    is_enabled: bool,
+    pub(super) is_enabled: bool,
     /// Number of disks replaced so far.
     replaced: usize,
     /// For each member, whether it has a new disk and has not been ready since.
