@@ -70,7 +70,11 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
 #[test]
 fn a_single_voter_goes_through_every_step_to_leader() {
     let (log, effect_names) = single_voter_leader(Moment(1_000_000));
-    assert_eq!(effect_names.join(" "), "Follow Save Elected Save MembershipChanged AppendMarker BecameLeader Commit");
+    // The last save counts this start in the member's mark.
+    assert_eq!(
+        effect_names.join(" "),
+        "Follow Save Elected Save MembershipChanged Save AppendMarker BecameLeader Commit"
+    );
     assert!(log.raft_member.is_some_and(|member| member.has_leader_lease()));
     assert_eq!(log.epoch_log.epochs().list().len(), 1);
 }
