@@ -7,18 +7,19 @@
 //! | The newcomer finds | Result |
 //! |---|---|
 //! | The holder has certainly ended | It is admitted. |
-//! | The holder responds after the newcomer has started | It is a copy, and must apply for a new id. |
+//! | The holder responds after the newcomer has started | It is a copy, and must apply for a new id. A copy with the holder's address waits instead. |
 //! | The holder's heartbeats have timed out | It is admitted, but in doubt until it has caught up in a new epoch. |
+//! | The same, but the holder is alone in the SyncStateSet and the newcomer's store is older | It waits for the holder or an operator. |
 //!
 //! The new epoch shuts out a holder that is only cut off from the Controllers. Such a holder could otherwise keep
-//! acknowledging messages in the name of the newcomer, which lacks them.
+//! acknowledging messages in the name of the newcomer, which lacks them. Nothing shuts out a master without slaves.
 //!
 //! A newcomer is also in doubt if the holder never opened its store, or if its log ends before the data that the
 //! replica is known to have had. Its files then come from a backup or a snapshot.
 
 use super::election::Election;
 use super::error::Error;
-use super::groups::Incarnation;
+use super::groups::{Incarnation, Replica};
 use super::liveness::Heartbeat;
 use crate::protocol::headers::incarnation::IncarnationReport;
 
@@ -47,8 +48,10 @@ impl Election<'_> {
             return Ok(());
         }
         let address = replica.address.clone();
+        // With a new id, such a copy would still register the address of its original with the NameServers.
+        let shares_address = self.liveness.newcomers.get(&id).is_none_or(|newcomer| newcomer.address == address);
         let holder_report = self.liveness.heartbeats.get(&id).and_then(|holder| holder.incarnation_report.as_ref());
-        Err(match holder_report.is_some_and(|holder| holder.rival == Some(life)) {
+        Err(match !shares_address && holder_report.is_some_and(|holder| holder.rival == Some(life)) {
             true => Error::DuplicateId { id, address },
             false => Error::IdInUse { id, address },
         })
@@ -99,9 +102,11 @@ impl Election<'_> {
         let has_holder_ended = replica.incarnation.is_none_or(|holder| {
             let is_successor = is_successor(newcomer, holder);
             // Two processes cannot listen on one address. A copy may still advertise the address of its original, so a
-            // newcomer that is no successor must wait while the holder is connected.
-            let is_restart = newcomer.address == replica.address
-                && (is_successor != Some(false) || !holder_heartbeat.is_some_and(|holder| holder.is_connected(now)));
+            // newcomer must wait while the holder is connected. A broker that restarts within its container may keep
+            // its connection.
+            let is_holder_connected = holder_heartbeat
+                .is_some_and(|holder| holder.is_connected(now) && holder.connection_state != newcomer.connection_state);
+            let is_restart = newcomer.address == replica.address && (is_successor.is_none() || !is_holder_connected);
             // A successor that already has an assignment was admitted before these Controllers lost that record.
             let was_admitted = holder_heartbeat.is_none()
                 && is_successor == Some(true)
@@ -109,7 +114,10 @@ impl Election<'_> {
             holder.has_ended || is_restart || was_admitted || newcomer.incarnation() == Some(holder.life)
         });
         let holder_deadline = holder_heartbeat.map_or(self.context.first_heartbeat_deadline, Heartbeat::expires_at);
-        if (has_holder_ended || now >= holder_deadline)
+        // A master without slaves writes without a lease. Restored Controllers do not know whether it is alone.
+        let may_write_alone = self.group.in_sync == [id] && !self.group.is_in_sync_unknown;
+        let must_wait = now < holder_deadline || may_write_alone && is_older_copy(newcomer, replica);
+        if (has_holder_ended || !must_wait)
             && let Some(newcomer) = self.liveness.newcomers.remove(&id)
         {
             self.admit(id, newcomer, has_holder_ended);
@@ -160,6 +168,13 @@ impl Election<'_> {
             self.on_unknown_log_epoch(log_epoch);
         }
     }
+}
+
+/// Returns whether the newcomer's store lacks a start or data of the replica that no power failure explains.
+fn is_older_copy(newcomer: &Heartbeat, replica: &Replica) -> bool {
+    let lacks_data = Some(newcomer.log_end) < replica.confirmed && !newcomer.report_satisfies(|report| report.in_doubt);
+    let is_successor = replica.incarnation.and_then(|holder| is_successor(newcomer, holder));
+    is_successor.is_some_and(|is_successor| !is_successor || lacks_data)
 }
 
 /// Returns whether the holder has opened the newcomer's store, or `None` if one of them does not record its starts.

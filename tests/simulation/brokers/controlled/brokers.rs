@@ -37,6 +37,8 @@ pub struct Broker {
     pub hangs_until: i64,
     /// Whether data that was not fsynced may be missing at the next start.
     pub may_have_lost_data: bool,
+    /// The port that the broker advertises instead of its own, as a copy with its original's configuration does.
+    pub advertised_port: Option<u16>,
     /// The backups of the store, oldest first.
     pub backups: Vec<Backup>,
     pub running: Option<RunningBroker>,
@@ -96,6 +98,7 @@ impl Broker {
                 disk,
                 hangs_until: 0,
                 may_have_lost_data: false,
+                advertised_port: None,
                 backups: Vec::new(),
                 running: None,
             }
@@ -151,8 +154,8 @@ impl World {
         let (now, seed) = (self.clock(process), self.rng.next());
         let port_offset = if self.scenario.changes_address { self.processes[process].incarnation } else { 0 };
         let broker = &mut self.brokers[process];
-        Arc::make_mut(&mut broker.config).ports.main =
-            u16::try_from(10_000 + 1_000 * process as u64 + port_offset).unwrap();
+        let own_port = u16::try_from(10_000 + 1_000 * process as u64 + port_offset).unwrap();
+        Arc::make_mut(&mut broker.config).ports.main = broker.advertised_port.unwrap_or(own_port);
         self.processes[process].address = broker.config.client_endpoint();
         // Cancel any disk faults that are still pending from before the restart.
         broker.disk.fail_syncs(0);

@@ -127,7 +127,9 @@ impl Scenario {
 
     /// Returns this scenario with restored, copied and unreachable brokers in addition to its other faults.
     pub fn with_restores(mut self, rng: &mut SimRng) -> Scenario {
-        let added = [Fault::Restore, Fault::Restore, Fault::StartCopy, Fault::Unreachable];
+        // A sole master that is restored at another address may need an operator.
+        let restore = if self.changes_address { Fault::StartCopy } else { Fault::Restore };
+        let added = [restore, restore, Fault::StartCopy, Fault::Unreachable];
         let count = self.faults.len() + 2;
         self.faults.extend((0..count).map(|_| pick(rng, &added)));
         Scenario { has_spare_broker: true, rebalances: rng.percent(30), max_fault_interval_millis: 2_000, ..self }

@@ -3,9 +3,11 @@
 //!
 //! `SIM_SEED=1` prints the trace.
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::controller::CleanBrokerDataRequest;
 
-use super::{Scenario, World};
+use super::{Scenario, World, controllers};
 use crate::disk::{Crash, SimRng};
 
 /// A time that is longer than every wait of a Controller.
@@ -235,6 +237,57 @@ fn a_new_epoch_shuts_out_an_original_that_lost_its_id_while_it_was_cut_off_from_
     assert_eq!((world.master(), world.epoch()), (master, epoch + 1));
     world.assert_recovers();
     assert_eq!(world.id(original), 4);
+}
+
+#[test]
+fn a_copy_that_advertises_the_address_of_its_running_original_gets_no_role() {
+    for role in [0, 1] {
+        let mut world = World::calm(Scenario::calm(&[3]));
+        let original = world.roles()[role];
+        world.settle();
+        let (before, backup) = ((world.id(original), world.epoch()), world.back_up(original).unwrap());
+        world.brokers[3].advertised_port = Some(world.brokers[original].config.ports.main);
+        let copy = world.start_copy(original, &backup);
+        world.advance(LONG_MILLIS);
+        world.send(3);
+        assert_eq!((world.id(original), world.epoch()), before, "the copy disturbed the group");
+        assert_eq!(world.running_broker(copy).replica().term().0, 0);
+        world.stop([copy]);
+        world.assert_recovers();
+    }
+}
+
+/// Cuts a master without slaves off from the Controller and starts an older copy of it, which must not be elected.
+/// Returns the world, in which the master is broker 0, and the copy.
+fn start_copy_of_silent_sole_master() -> (World, usize) {
+    let mut world = World::calm(Scenario::calm(&[1]));
+    let backup = world.back_up(0).unwrap();
+    world.send(3);
+    world.advance(SAVE_MILLIS);
+    world.partition(0, world.controller_processes(), (true, true), 2 * LONG_MILLIS);
+    let copy = world.start_copy(0, &backup);
+    world.advance(LONG_MILLIS);
+    assert_eq!(world.masters(0), [0]);
+    world.send(3);
+    (world, copy)
+}
+
+#[test]
+fn an_older_copy_does_not_replace_a_sole_master_that_may_still_be_running() {
+    let (mut world, copy) = start_copy_of_silent_sole_master();
+    world.assert_recovers();
+    assert_eq!((world.id(0), world.id(copy)), (1, 2));
+}
+
+#[test]
+fn an_operator_lets_an_older_copy_replace_a_sole_master_that_is_gone() {
+    let (mut world, copy) = start_copy_of_silent_sole_master();
+    world.stop([0]);
+    let mut command = Command { code: request::CLEAN_BROKER_DATA, ..Command::default() };
+    CleanBrokerDataRequest { broker_name: "g0", broker_ids: Some("1"), ..Default::default() }.encode(&mut command.ext);
+    world.notify(copy, &controllers::address(0), command);
+    world.assert_recovers();
+    assert_eq!(world.master(), copy);
 }
 
 /// Both logs begin with epoch 1 at offset 0, so their epochs do not show that they differ.
