@@ -30,6 +30,7 @@ impl Election<'_> {
         self.liveness.heartbeats.retain(|_, heartbeat| !heartbeat.has_other_origin(origin));
         self.liveness.newcomers.retain(|_, newcomer| newcomer.is_connected(now) && !newcomer.has_other_origin(origin));
         self.adopt_newer_assignment();
+        self.trust_set_of_running_master();
         for id in self.group.ids().collect::<Vec<_>>() {
             self.review_holder(id);
             self.review_newcomer(id);

@@ -289,7 +289,7 @@ impl Election<'_> {
         let peers = peers.filter_map(|(_, peer)| Some(format!("{}@{}", peer.incarnation()?, peer.address)));
         IncarnationResponse {
             log_origin: self.group.log_origin,
-            in_doubt: self.group.is_in_doubt(id),
+            in_doubt: self.group.is_in_doubt(id) || self.group.is_in_sync_unknown && self.group.master.is_none(),
             rival: self.liveness.newcomers.get(&id).and_then(Heartbeat::incarnation),
             peers: Some(&peers.collect::<Vec<_>>().join(";")),
         }

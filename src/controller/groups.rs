@@ -48,7 +48,7 @@ pub(super) struct Group {
     pub(super) in_sync: Vec<i64>,
     /// The epoch of the SyncStateSet, which increases with each change of the set and with each election of a master.
     pub(super) in_sync_epoch: i32,
-    /// Whether `in_sync` is known to be outdated, so that any replica may have the newest data.
+    /// Whether `in_sync` may be outdated, so that any replica may have the newest data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_in_sync_unknown: bool,
     /// The lowest epoch that the next election may assign. While it is set, the master must hand over.

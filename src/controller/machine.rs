@@ -14,6 +14,7 @@ use super::error::{Error, OpenError};
 use super::groups::Group;
 use super::liveness::{ConnectionState, Liveness};
 use super::log::Log;
+use super::outdated_state::distrust_sync_state_sets;
 use super::peer::PeerMessage;
 use super::requests::LeaderHandler;
 use super::status::{GroupStatus, Status};
@@ -162,6 +163,8 @@ pub struct Machine<R> {
     is_scan_pending: bool,
     /// When the masters' confirmed offsets may next be copied into the replicated state.
     next_confirmed_save_at: Moment,
+    /// Whether this Controller started with a state that may be restored, and has not replaced it with a leader's.
+    may_be_restored: bool,
 }
 
 impl<R> Machine<R> {
@@ -171,8 +174,10 @@ impl<R> Machine<R> {
     /// # Errors
     /// Fails if the file is corrupt or was written by a Controller group whose members differ from the configured ones.
     pub fn open(config: config::Controller, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<Self, OpenError> {
+        let log = Log::open(&config, file, now, seed)?;
         Ok(Machine {
-            log: Log::open(&config, file, now, seed)?,
+            may_be_restored: log.member().raft().suspected_log_loss().is_some(),
+            log,
             config,
             liveness: Liveness::default(),
             peers: BTreeMap::new(),
@@ -397,6 +402,10 @@ impl<R> Machine<R> {
     /// Detects that this Controller has gained or lost the leadership, or leads in a new term. The requests that were
     /// waiting in the old term are rejected.
     fn update_leadership(&mut self, outputs: &mut Vec<Output<R>>) {
+        let raft = self.log.member().raft();
+        if raft.suspected_log_loss().is_none() && raft.leader().is_some_and(|leader| leader.0 != self.config.me) {
+            self.may_be_restored = false;
+        }
         if self.log.leader_term() == self.leadership.map(|(term, _)| term) {
             return;
         }
@@ -428,6 +437,9 @@ impl<R> Machine<R> {
     /// precedence over an automatic election. Heartbeats come last, so that the roles and leases in their responses
     /// reflect every election.
     fn run_leader_turn(&mut self, context: ElectionContext, outputs: &mut Vec<Output<R>>) {
+        if std::mem::take(&mut self.may_be_restored) {
+            self.has_changes |= distrust_sync_state_sets(&mut self.log.groups);
+        }
         let is_heartbeat = |(command, _): &(Command, R)| command.code == request::BROKER_HEARTBEAT;
         let (heartbeats, others): (Vec<_>, Vec<_>) = self.leader_requests.drain(..).partition(is_heartbeat);
         for (command, reply) in others {

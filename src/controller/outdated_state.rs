@@ -3,10 +3,11 @@
 //! Such Controllers would use a master epoch twice, or elect a replica that has left the SyncStateSet since. A running
 //! replica reports the newest assignment (master and SyncStateSet) that it has received, and the Controllers adopt it.
 //! A replica that has restarted knows only the epochs in its log. If one of those is new to the Controllers, they
-//! cannot know the SyncStateSet, and compare the logs of all replicas instead.
+//! cannot know the SyncStateSet, and compare the logs of all replicas instead. They do the same if their own
+//! directories show that they are copies (`storage.rs`), unless the master is still running.
 
 use super::election::{EPOCH_SAFETY_MARGIN, Election};
-use super::groups::{LEASE_MILLIS_MAX, Master, REPLICA_IDS};
+use super::groups::{Groups, LEASE_MILLIS_MAX, Master, REPLICA_IDS};
 use super::liveness::Heartbeat;
 use crate::protocol::headers::incarnation::KnownAssignment;
 
@@ -50,14 +51,25 @@ impl Election<'_> {
         group.last_id = group.in_sync.iter().copied().fold(group.last_id, i64::max);
     }
 
+    /// Trusts the SyncStateSet again if its master is still running. Only that master can have changed the set, and
+    /// `adopt_newer_assignment` has taken over what it knows.
+    pub(super) fn trust_set_of_running_master(&mut self) {
+        if self.has_running_master() {
+            self.group.is_in_sync_unknown = false;
+        }
+    }
+
+    fn has_running_master(&self) -> bool {
+        self.group.master.is_some_and(|master| {
+            let heartbeat = self.liveness.live_heartbeat(master.id, self.context.now);
+            heartbeat.is_some_and(|heartbeat| heartbeat.incarnation() == master.incarnation)
+        })
+    }
+
     /// Handles a restarted replica whose log has an epoch that these Controllers do not know. A master that runs with
     /// their lease keeps its role, because it may have acknowledged messages since.
     pub(super) fn on_unknown_log_epoch(&mut self, log_epoch: i32) {
-        let has_running_master = self.group.master.is_some_and(|master| {
-            let heartbeat = self.liveness.live_heartbeat(master.id, self.context.now);
-            heartbeat.is_some_and(|heartbeat| heartbeat.incarnation() == master.incarnation)
-        });
-        if has_running_master || self.group.in_sync.is_empty() {
+        if self.has_running_master() || self.group.in_sync.is_empty() {
             return;
         }
         tracing::warn!(
@@ -72,6 +84,22 @@ impl Election<'_> {
         self.group.next_epoch_min = self.group.next_epoch_min.max(Some(log_epoch.saturating_add(EPOCH_SAFETY_MARGIN)));
         self.group.is_in_sync_unknown = true;
     }
+}
+
+/// Marks the SyncStateSets of a state that may come from a backup as unknown, and returns whether there were any. A
+/// group without a log origin has had only Java or 0.1.0 masters, which do not report their set.
+pub(super) fn distrust_sync_state_sets(groups: &mut Groups) -> bool {
+    let mut has_changed = false;
+    for group in groups.values_mut().filter(|group| group.log_origin.is_some() && !group.in_sync.is_empty()) {
+        (group.is_in_sync_unknown, has_changed) = (true, true);
+    }
+    if has_changed {
+        tracing::warn!(
+            "the Controllers' state may come from a backup; a broker name whose master is not running waits for all of \
+             its replicas, unless you choose one with mqadmin electMaster"
+        );
+    }
+    has_changed
 }
 
 /// Returns the assignment in a heartbeat and its master epoch, if a Controller can have made that assignment.

@@ -369,6 +369,8 @@ pub fn open(
     if config.dledger.is_some() {
         discard_log_if_pending(&**disk, &raft_state_file(config), config)?;
         suspect_loss_if_copied(&**disk, &raft_state_file(config), config)?;
+    } else if let Some(mode) = &config.controller_mode {
+        controller_mode::forget_starts_if_copied(&**disk, config, mode)?;
     }
     let options = store::Options {
         commit_offset_source,

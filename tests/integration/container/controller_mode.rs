@@ -527,6 +527,36 @@ async fn a_master_without_a_controller_accepts_sends_until_it_loses_its_slave() 
     Ok(())
 }
 
+/// The copy has the replica's last start and all data that the Controller knows of, so only its inodes reveal it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_in_a_copied_directory_waits_for_the_other_member() -> TestResult<()> {
+    let (dir, port) = (tempfile::tempdir()?, free_port());
+    let [first, second] = [0, 1].map(|number| {
+        let mode = format!("enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{port}\"\n");
+        replica_table(dir.path(), number, &(mode + "allAckInSyncStateSet = true\n"))
+    });
+    let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
+    let running = start(dir, |_| format!("{first}{second}")).await?;
+    send(&running, "kept").await;
+    until_all_replicas_have(&running, &["kept"]).await;
+    until_ready(&running).await;
+    // Without a Controller, both replicas stay in the SyncStateSet when they stop.
+    let controller_dir = controller.stop().await;
+    let dir = running.stop().await;
+    let (store, original) = (dir.path().join("g-0"), dir.path().join("original"));
+    std::fs::rename(&store, &original)?;
+    assert!(std::process::Command::new("cp").arg("-a").args([&original, &store]).status()?.success());
+
+    let controller = start(controller_dir, |dir| controller_table(dir, port)).await?;
+    let running = TestContainer::start_in(dir, &first, |env| env).await?;
+    find_replica(&running, |(.., status)| status.in_doubt && status.master.is_none()).await;
+    let running = start(running.stop().await, |_| format!("{first}{second}")).await?;
+    until_all_replicas_have(&running, &["kept"]).await;
+    running.stop().await;
+    controller.stop().await;
+    Ok(())
+}
+
 /// Converts the group that `tables` configures to controller mode, replicates to an additional empty replica, changes
 /// the master, and converts the group back to its original mode. Unless `keeps_epochs` is set, the epoch files are
 /// deleted before the conversion.

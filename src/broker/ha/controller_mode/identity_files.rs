@@ -10,6 +10,7 @@ use crate::env::Disk;
 use crate::protocol::headers::FieldValue;
 use crate::protocol::headers::incarnation::IdList;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset};
+use crate::store::owner;
 
 /// How many starts a store remembers. After more starts in a row that reach no Controller, the store looks restored.
 const STARTS_MAX: usize = 8;
@@ -90,6 +91,10 @@ impl History {
         format!("starts={}\n{origin}", self.lives)
     }
 
+    fn read(disk: &dyn Disk, path: &Path) -> History {
+        History::from_file_content(&String::from_utf8_lossy(&disk.read(path).unwrap_or_default()))
+    }
+
     /// Ignores what is malformed, because the Controller then only doubts the store.
     fn from_file_content(text: &str) -> History {
         let value = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
@@ -114,6 +119,24 @@ pub struct SavedState {
     /// The id of the starting incarnation, which `history` already lists.
     pub(super) incarnation: i64,
     pub(super) history: History,
+}
+
+/// Forgets the recorded starts if the store is a copy, whose age is unknown, so that the Controller doubts it. Must be
+/// called before the store is opened, which erases the evidence. Blocks on disk I/O.
+///
+/// # Errors
+/// Fails if the history file cannot be written.
+pub fn forget_starts_if_copied(disk: &dyn Disk, config: &Broker, mode: &ControllerMode) -> Result<(), StateFileError> {
+    let path = ReplicaFile::History.path(&config.store.root, mode);
+    let history = History::read(disk, &path);
+    if history.lives.is_empty() || !owner::is_copy(disk, &config.store) {
+        return Ok(());
+    }
+    tracing::warn!(broker = %config.log_label(), "this store was copied or restored; the replica is not elected until it \
+         has caught up with a master or the other replicas are back");
+    let content = History { lives: IdList::default(), ..history }.to_file_content();
+    disk.replace(&path, content.as_bytes(), None)
+        .map_err(|error| StateFileError::Io { path, reason: error.to_string() })
 }
 
 /// Loads a replica's files and records this start, which `seed` distinguishes from others. Blocks on disk I/O.
@@ -156,7 +179,7 @@ pub fn load_state(
 /// Adds a start to the history file, and returns the new history. A failure does not prevent the start, because a
 /// broker with a full disk must still serve its consumers.
 fn record_start(disk: &dyn Disk, path: &Path, life: i64, log_end: PhysicalOffset) -> History {
-    let mut history = History::from_file_content(&String::from_utf8_lossy(&disk.read(path).unwrap_or_default()));
+    let mut history = History::read(disk, path);
     history.add_start(life);
     // An empty log can continue with any group's messages.
     history.log_origin.take_if(|_| log_end.0 == 0);

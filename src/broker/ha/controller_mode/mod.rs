@@ -48,7 +48,7 @@ use crate::protocol::ids::{BrokerId, Moment};
 use crate::protocol::raft::Term;
 
 pub use identity_files::ReplicaFile;
-pub(crate) use identity_files::load_state;
+pub(crate) use identity_files::{forget_starts_if_copied, load_state};
 pub use replica::Replica;
 pub use status::{ReplicaRole, ReplicaStatus};
 

@@ -6,6 +6,7 @@
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::CleanBrokerDataRequest;
+use mqcontainer::raft::HardState;
 
 use super::{Scenario, World, controllers};
 use crate::disk::{Crash, SimRng};
@@ -344,6 +345,40 @@ fn restored_controllers_compare_all_logs_when_a_restarted_replica_has_an_unknown
     world.stop([slave, other]);
     world.restore_controllers(state_files);
     world.assert_waits_for(master, &[slave, other]);
+}
+
+/// Returns state files as Controllers rewrite them when they find that their directories are copies.
+fn recognized_as_copies(state_files: Vec<Option<Vec<u8>>>) -> Vec<Option<Vec<u8>>> {
+    let mark = |file: Vec<u8>| {
+        let text = String::from_utf8(file).unwrap();
+        let (hard_state, entry) = text.split_once("\n\n").unwrap();
+        let mut hard_state = HardState::from_file(hard_state).unwrap();
+        hard_state.suspect_loss_of_any_data();
+        format!("{}\n{entry}", hard_state.to_file()).into_bytes()
+    };
+    state_files.into_iter().map(|file| file.map(mark)).collect()
+}
+
+#[test]
+fn controllers_in_copied_directories_wait_for_all_replicas_unless_the_master_runs() {
+    for controllers in [1, 3] {
+        let mut world = World::calm(Scenario { controllers, ..Scenario::calm(&[3]) });
+        let [master, behind, other] = world.roles();
+        world.advance(SAVE_MILLIS);
+        let state_files = world.back_up_controllers();
+        world.stop([behind]);
+        world.send(3);
+        world.stop([master, other]);
+        world.restore_controllers(recognized_as_copies(state_files));
+        world.assert_waits_for(behind, &[master, other]);
+
+        world.advance(SAVE_MILLIS);
+        let state_files = world.back_up_controllers();
+        world.restore_controllers(recognized_as_copies(state_files));
+        world.advance(LONG_MILLIS);
+        world.stop([world.master()]);
+        world.assert_recovers();
+    }
 }
 
 /// Restarts a replica that nobody can connect to afterwards, although it reaches all others.
