@@ -112,6 +112,30 @@ impl Election<'_> {
         (self.context.now < deadline).then_some(deadline)
     }
 
+    /// Returns whether these Controllers may have been restored without any replica being able to tell them: one has not
+    /// reported since their start, and either it is a member of the SyncStateSet or `successor` has restarted too.
+    pub(super) fn may_be_outdated(&self, successor: &Heartbeat) -> bool {
+        let has_unheard_member = self.group.in_sync.iter().any(|id| !self.liveness.heartbeats.contains_key(id));
+        successor.incarnation_report.is_some()
+            && !self.group.in_sync.is_empty()
+            && (has_unheard_member || successor.has_never_synced() && self.has_unheard_replica())
+    }
+
+    /// Returns whether nobody can rule out that replica `id` lacks acknowledged messages that another store has.
+    pub(super) fn is_unverified(&self, id: i64, heartbeat: &Heartbeat) -> bool {
+        let in_sync = &self.group.in_sync;
+        let is_absent = |id: i64| self.liveness.live_heartbeat(id, self.context.now).is_none();
+        if self.group.is_in_sync_unknown {
+            return self.group.ids().any(is_absent);
+        }
+        // A restarted replica may run on a recent snapshot, which only the other members can reveal.
+        let lacks_witness = in_sync.len() == 1 || in_sync.iter().copied().any(is_absent);
+        !in_sync.is_empty()
+            && (!in_sync.contains(&id)
+                || self.may_be_outdated(heartbeat)
+                || heartbeat.has_never_synced() && lacks_witness)
+    }
+
     /// Returns whether a replica has sent no heartbeat since this Controller started.
     pub(super) fn has_unheard_replica(&self) -> bool {
         self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id))

@@ -290,6 +290,7 @@ impl Election<'_> {
         IncarnationResponse {
             log_origin: self.group.log_origin,
             in_doubt: self.group.is_in_doubt(id) || self.group.is_in_sync_unknown && self.group.master.is_none(),
+            unverified_epoch: self.group.unverified_epoch,
             rival: self.liveness.newcomers.get(&id).and_then(Heartbeat::incarnation),
             peers: Some(&peers.collect::<Vec<_>>().join(";")),
         }
@@ -344,13 +345,17 @@ impl Election<'_> {
             heartbeat.has_never_synced()
                 && self.group.replicas.iter().any(|replica| replica.confirmed > Some(heartbeat.log_end))
         });
+        let is_unverified = heartbeat.is_some_and(|heartbeat| self.is_unverified(id, heartbeat));
         if is_log_short {
             tracing::warn!(broker = self.group.name, id, "the new master lacks messages that were confirmed");
-        } else if !was_in_sync && !self.group.in_sync.is_empty() {
+        } else if !was_in_sync && is_unverified {
             tracing::warn!(broker = self.group.name, id, "the new master was not in sync: messages may be lost");
         }
         self.group.record_confirmed(self.liveness.confirmed_by_master(self.group));
         self.group.master_epoch = self.next_epoch(id);
+        if is_unverified || is_log_short {
+            self.group.unverified_epoch = Some(self.group.master_epoch);
+        }
         (self.group.next_epoch_min, self.group.is_in_sync_unknown) = (None, false);
         self.group.master = Some(Master { id, incarnation, lease_millis });
         // If the new master is an in-sync mqcontainer broker, the SyncStateSet stays as it is. That master later asks
@@ -379,17 +384,22 @@ impl Election<'_> {
         let highest_used = heartbeats
             .map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.epoch, |report| report.spent_epoch))
             .max();
-        // If both the Controller and the successor have restarted, nothing shows whether the Controller was restored.
-        // A replica that is still down may then have used the epochs that follow.
-        let may_be_outdated = !self.group.in_sync.is_empty()
-            && self.has_unheard_replica()
-            && self.liveness.heartbeats.get(&successor).is_some_and(Heartbeat::has_never_synced);
+        // If the Controllers were restored, a replica that is still down may have used the epochs that follow.
+        let successor = self.liveness.heartbeats.get(&successor);
+        let may_be_outdated = successor.is_some_and(|successor| self.may_be_outdated(successor));
         let current = self.group.master_epoch;
         let next = match highest_used.filter(|highest_used| *highest_used > current) {
             Some(highest_used) => highest_used.saturating_add(EPOCH_SAFETY_MARGIN),
             None => current.saturating_add(if may_be_outdated { EPOCH_SAFETY_MARGIN } else { 1 }),
         };
-        self.group.next_epoch_min.map_or(next, |min| next.max(min))
+        let next = self.group.next_epoch_min.map_or(next, |min| next.max(min));
+        // The Controllers may have skipped the same epochs before they were restored. Two different logs with one epoch
+        // would pass as equal, so the successor's random incarnation varies the distance.
+        let random =
+            successor.filter(|successor| successor.incarnation_report.is_some()).and_then(Heartbeat::incarnation);
+        let extra =
+            random.filter(|_| next > current.saturating_add(1)).unwrap_or(0).rem_euclid(EPOCH_SAFETY_MARGIN.into());
+        next.saturating_add(i32::try_from(extra).unwrap_or(0))
     }
 
     fn reset_master_state(&mut self) {

@@ -54,6 +54,9 @@ pub(super) struct Group {
     /// The lowest epoch that the next election may assign. While it is set, the master must hand over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) next_epoch_min: Option<i32>,
+    /// The newest epoch whose master may have lacked acknowledged messages that an absent replica has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unverified_epoch: Option<i32>,
     /// The random number that identifies the group's commit log since its first message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) log_origin: Option<i64>,

@@ -102,6 +102,9 @@ header! {
         log_origin: Option<i64> => "logOrigin",
         /// Whether the Controller suspects that the recipient lacks data that it has acknowledged.
         in_doubt: bool => "inDoubt" or false,
+        /// The newest epoch whose master may have lacked acknowledged messages. What a log of an earlier epoch has in
+        /// addition to the master's may therefore have been acknowledged.
+        unverified_epoch: Option<i32> => "unverifiedEpoch",
         /// Another incarnation that claims the recipient's id.
         rival: Option<i64> => "rivalLife",
         /// The replicas that the recipient must ping, such as `17@10.0.0.1:10911;-4@10.0.0.2:10911`. The number is the

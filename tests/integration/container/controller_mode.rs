@@ -548,7 +548,7 @@ async fn a_replica_in_a_copied_directory_waits_for_the_other_member() -> TestRes
     assert!(std::process::Command::new("cp").arg("-a").args([&original, &store]).status()?.success());
 
     let controller = start(controller_dir, |dir| controller_table(dir, port)).await?;
-    let running = TestContainer::start_in(dir, &first, |env| env).await?;
+    let running = TestContainer::start_without_waiting(dir, &first, |env| env).await?;
     find_replica(&running, |(.., status)| status.in_doubt && status.master.is_none()).await;
     let running = start(running.stop().await, |_| format!("{first}{second}")).await?;
     until_all_replicas_have(&running, &["kept"]).await;

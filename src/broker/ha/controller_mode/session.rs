@@ -62,6 +62,8 @@ pub(super) struct Assignment {
     pub log_origin: Option<i64>,
     /// Whether the Controller suspects that this replica lacks data that it has acknowledged.
     pub in_doubt: bool,
+    /// The newest epoch whose master may have lacked acknowledged messages.
+    pub unverified_epoch: Option<Term>,
     /// Another incarnation that claims this replica's id.
     pub rival: Option<i64>,
     /// The replicas to ping.
@@ -397,6 +399,7 @@ impl ControllerSession {
                 .map(|ids| ids.split(';').filter_map(|id| id.parse().ok()).map(BrokerId).collect()),
             log_origin: incarnation.log_origin,
             in_doubt: incarnation.in_doubt,
+            unverified_epoch: incarnation.unverified_epoch.map(Term),
             rival: incarnation.rival,
             peers: incarnation.peers.unwrap_or_default().to_owned(),
         }))

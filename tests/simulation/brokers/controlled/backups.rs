@@ -58,7 +58,9 @@ impl World {
 
     /// Restores a broker. Often all other processes fail at the same time, so that it may be the first to return.
     pub fn inject_restore(&mut self, broker: usize) {
-        let Some(backup) = self.outdated_backup(broker) else { return self.inject_backup(broker) };
+        let Some(backup) = self.outdated_backup(broker).or_else(|| self.recent_backup(broker)) else {
+            return self.inject_backup(broker);
+        };
         self.record_coverage("replicas restored from a backup");
         let is_site_down = self.rng.percent(50);
         for process in (0..self.processes.len()).filter(|process| is_site_down || *process == broker) {
@@ -80,9 +82,19 @@ impl World {
         }
     }
 
+    /// Sometimes returns the newest backup although the Controllers may not recognize it as old.
+    fn recent_backup(&mut self, broker: usize) -> Option<Backup> {
+        let id = self.running_broker(broker).replica().id()?;
+        let backup = self.brokers[broker].backups.last().filter(|backup| backup.id == id).cloned()?;
+        self.rng.percent(40).then(|| {
+            self.record_coverage("replicas restored from a recent snapshot");
+            self.oracle.allows_displacement = true;
+            backup
+        })
+    }
+
     /// Returns the newest backup that the Controllers can recognize as old: all of them have saved a later start or a
-    /// higher confirmed offset of the replica. A newer snapshot looks like a killed process, and the manual promises
-    /// nothing for it.
+    /// higher confirmed offset of the replica. A newer snapshot looks like a killed process.
     fn outdated_backup(&self, broker: usize) -> Option<Backup> {
         let broker = &self.brokers[broker];
         let id = broker.running.as_ref()?.replica().id()?;

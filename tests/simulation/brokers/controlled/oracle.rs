@@ -4,6 +4,8 @@
 //!   the same time.
 //! - With `allAckInSyncStateSet`, every master has each message that got SEND_OK, as long as one replica that
 //!   acknowledged the message still has it.
+//! - After a restore that the Controllers cannot recognize, a master may lack such a message. The message is then
+//!   *displaced*, and each replica that had it keeps it in its log or in quarantine.
 //! - With SYNC_FLUSH in addition, no message that was visible to consumers disappears, unless stores are restored.
 //! - Two brokers never act under one id, except that a copy may take over the id while its original is down or cut off.
 //!   The data of the two then no longer counts, and one that is master without slaves may keep writing.
@@ -23,7 +25,7 @@ use mqcontainer::protocol::raft::Term;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::store::{ReadMode, View};
 
-use super::brokers::RunningBroker;
+use super::brokers::{Broker, RunningBroker};
 use super::{ProcessRef, World};
 use crate::brokers::load::TOPIC;
 use crate::light_queues;
@@ -42,6 +44,8 @@ pub struct Oracle {
     pub twins: Option<[usize; 2]>,
     /// Whether the copy has been given a role under the id of its original.
     has_copy_taken_over: bool,
+    /// Whether a restore has happened that the Controllers may not recognize.
+    pub allows_displacement: bool,
 }
 
 impl Oracle {
@@ -67,9 +71,29 @@ struct AcknowledgedMessage {
     body: Bytes,
     /// Brokers that acknowledged the message and have not lost it in a power failure.
     holders: Vec<usize>,
+    /// Whether a master was elected that lacks the message.
+    is_displaced: bool,
 }
 
 impl AcknowledgedMessage {
+    /// Returns the name of the broker's quarantine directory that holds this message, if any.
+    fn quarantine_dir_on(&self, broker: &Broker) -> Option<String> {
+        let quarantine = broker.config.store.root.join("set-aside");
+        broker.disk.snapshot(&quarantine).iter().find_map(|(path, content)| {
+            let file_start: i64 = path.file_name()?.to_str()?.parse().ok()?;
+            let bytes = content.get(usize::try_from(self.physical_offset.0 - file_start).ok()?..)?;
+            RecordView::parse(bytes, BodyCrc::Trust).ok().filter(|record| record.body == self.body)?;
+            let dir = path.strip_prefix(&quarantine).ok()?.iter().next()?.to_str()?;
+            (dir != "unfinished").then(|| dir.to_owned())
+        })
+    }
+
+    /// Returns whether a running broker has this message in its log or, if it is displaced, in quarantine.
+    fn is_kept_by(&self, broker: &Broker) -> bool {
+        self.is_stored_in(&broker.running.as_ref().unwrap().machine.store.view())
+            || self.is_displaced && self.quarantine_dir_on(broker).is_some()
+    }
+
     fn is_stored_in(&self, view: &View) -> bool {
         // 400 bytes are enough for the parts of the record other than its body.
         let bytes = view
@@ -148,6 +172,7 @@ impl World {
                 queue_offset: header.queue_offset,
                 body,
                 holders: Vec::new(),
+                is_displaced: false,
             };
             // The store of a stopped broker cannot be checked, so that broker counts as a holder if it is in the
             // master's SyncStateSet. That is valid only while the master still leads: one that stepped down in the same
@@ -174,13 +199,10 @@ impl World {
     /// Checks that a restarted broker still has the messages that it acknowledged, unless a power failure excuses the
     /// loss.
     pub fn check_losses_after_restart(&mut self, broker: usize) {
-        let (view, may_have_lost) = (
-            self.running_broker(broker).machine.store.view(),
-            std::mem::take(&mut self.brokers[broker].may_have_lost_data),
-        );
+        let may_have_lost = std::mem::take(&mut self.brokers[broker].may_have_lost_data);
         let mut has_lost = false;
         for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders.contains(&broker)) {
-            if !message.is_stored_in(&view) {
+            if !message.is_kept_by(&self.brokers[broker]) {
                 assert!(
                     may_have_lost,
                     "broker {broker} has lost the message at {}, which it has acknowledged",
@@ -239,6 +261,7 @@ impl World {
                 } else {
                     "masters"
                 });
+                self.note_displaced_messages(group, status.epoch, &view);
                 // A master that was suspended may open its epoch after a later epoch has begun. It is fenced (accepts
                 // no writes) in that case, so it needs only the messages up to its own epoch.
                 for message in self.surviving_messages(group).filter(|message| message.epoch <= status.epoch.0) {
@@ -252,6 +275,20 @@ impl World {
             }
             None => {}
         }
+    }
+
+    /// Marks the messages that the new master of `epoch` lacks as displaced, if a restore excuses that.
+    fn note_displaced_messages(&mut self, group: usize, epoch: Term, master_log: &View) {
+        let Oracle { acknowledged, allows_displacement: true, .. } = &mut self.oracle else { return };
+        for message in acknowledged.iter_mut().filter(|message| message.group == group && message.epoch <= epoch.0) {
+            message.is_displaced |= !message.is_stored_in(master_log);
+        }
+    }
+
+    /// Returns, for each displaced message, the name of the directory in which `broker` has quarantined it.
+    pub fn quarantine_dirs_of_displaced(&self, broker: usize) -> Vec<Option<String>> {
+        let displaced = self.oracle.acknowledged.iter().filter(|message| message.is_displaced);
+        displaced.map(|message| message.quarantine_dir_on(&self.brokers[broker])).collect()
     }
 
     /// Checks that no other broker has the id of this one. A copied or restored store may hold the id of another
@@ -271,9 +308,12 @@ impl World {
         }
     }
 
-    /// Returns the group's acknowledged messages that at least one broker must still have.
+    /// Returns the group's acknowledged messages that at least one broker must still have in its log.
     fn surviving_messages(&self, group: usize) -> impl Iterator<Item = &AcknowledgedMessage> {
-        self.oracle.acknowledged.iter().filter(move |message| message.group == group && !message.holders.is_empty())
+        self.oracle
+            .acknowledged
+            .iter()
+            .filter(move |message| message.group == group && !message.holders.is_empty() && !message.is_displaced)
     }
 
     /// Describes a broker that has not recovered yet, or returns `None` if all have recovered.
@@ -299,6 +339,14 @@ impl World {
 
     /// Checks that the brokers of each group have identical logs and queues, which hold every surviving message.
     pub fn compare_logs(&self) {
+        for message in self.oracle.acknowledged.iter().filter(|message| message.is_displaced) {
+            let holders = message.holders.iter().map(|holder| &self.brokers[*holder]);
+            assert!(
+                holders.filter(|holder| holder.running.is_some()).all(|holder| message.is_kept_by(holder)),
+                "the displaced message at {} is not quarantined",
+                message.physical_offset
+            );
+        }
         for group in 0..self.scenario.groups.len() {
             let views: Vec<View> =
                 self.running_brokers(group).map(|(_, running)| running.machine.store.view()).collect();

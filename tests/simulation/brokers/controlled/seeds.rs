@@ -23,11 +23,12 @@ const BUGS: [(Bug, &str); 7] = [
 /// A run of at least this many seeds must cover every situation in `REQUIRED_COVERAGE`.
 const FULL_COVERAGE_SEEDS: u64 = 500;
 /// Names of situations that the simulation counts.
-const REQUIRED_COVERAGE: [&str; 14] = [
+const REQUIRED_COVERAGE: [&str; 15] = [
     "brokers reachable in one direction only",
     "copies of a replica started",
     "ids taken over by a copy",
     "replicas restored from a backup",
+    "replicas restored from a recent snapshot",
     "crashes during log truncation",
     "process exits confirmed by a probe",
     "exits caused by disk errors",

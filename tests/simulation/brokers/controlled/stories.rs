@@ -119,6 +119,19 @@ impl World {
         self.compare_logs();
     }
 
+    /// Starts `stale` alone and lets it take messages. Then starts `newer`, and checks that it quarantines the
+    /// acknowledged messages that `stale` lacks in a directory that only an operator deletes.
+    fn assert_quarantines(&mut self, stale: usize, newer: usize) {
+        self.oracle.allows_displacement = true;
+        self.release(stale);
+        self.send(10);
+        self.release(newer);
+        self.assert_recovers();
+        let dirs = self.quarantine_dirs_of_displaced(newer);
+        let is_kept = |dir: &Option<String>| dir.as_ref().is_some_and(|dir| !dir.ends_with("-tail"));
+        assert!(!dirs.is_empty() && dirs.iter().all(is_kept), "{dirs:?}");
+    }
+
     /// Runs `mqadmin electMaster` and returns the response code.
     fn elect(&mut self, broker: usize) -> i32 {
         let code = std::rc::Rc::new(std::cell::Cell::new(None));
@@ -197,6 +210,53 @@ fn a_snapshot_that_is_newer_than_the_saved_confirmed_offset_loses_to_a_replica_t
     world.release(slave);
     world.assert_recovers();
     assert_eq!(world.master(), slave);
+}
+
+/// The slave loses power, so it has not saved that the messages were confirmed.
+#[test]
+fn a_replica_that_returns_after_a_recent_snapshot_was_elected_keeps_its_messages() {
+    let mut world = World::calm(Scenario::calm(&[2]));
+    let (master, slave) = (world.master(), 1 - world.master());
+    world.stop(world.controller_processes());
+    let backup = world.back_up(master).unwrap();
+    world.send(3);
+    world.crash_process(slave, Crash::Power);
+    world.site_fails(&[master, slave]);
+    world.restore(master, &backup);
+    world.assert_quarantines(master, slave);
+}
+
+#[test]
+fn a_sole_master_that_returns_after_a_copy_took_its_id_keeps_its_messages() {
+    let mut world = World::calm(Scenario::calm(&[1]));
+    let backup = world.back_up(0).unwrap();
+    world.send(3);
+    world.stop([0]);
+    world.advance(SAVE_MILLIS);
+    let copy = world.start_copy(0, &backup);
+    world.assert_quarantines(copy, 0);
+}
+
+/// The Controller elects one replica, forgets that, and elects the other at the same offset. With the same epoch too,
+/// the two logs would pass as equal.
+#[test]
+fn a_snapshot_of_the_controller_repeats_no_epoch_and_the_replica_that_returns_keeps_its_messages() {
+    for restarts_before in [false, true] {
+        let mut world = World::calm(Scenario::calm(&[2]));
+        let (stale, newer) = (world.master(), 1 - world.master());
+        world.advance(SAVE_MILLIS);
+        let state_files = world.back_up_controllers();
+        if restarts_before {
+            world.site_fails(&[stale, newer]);
+            world.release(newer);
+        } else {
+            world.stop([stale]);
+        }
+        world.send(3);
+        world.stop([newer]);
+        world.restore_controllers(state_files);
+        world.assert_quarantines(stale, newer);
+    }
 }
 
 #[test]

@@ -48,6 +48,11 @@ impl Replica {
         })
     }
 
+    /// Returns whether a master that may have lacked acknowledged messages was elected after `epoch`.
+    pub(in crate::broker) fn has_unverified_election_after(&self, epoch: Term) -> bool {
+        self.assignment.as_ref().is_some_and(|assignment| assignment.unverified_epoch > Some(epoch))
+    }
+
     /// Returns the master epoch of the latest assignment.
     #[must_use]
     pub fn term(&self) -> Term {

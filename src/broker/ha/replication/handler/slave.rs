@@ -147,8 +147,10 @@ impl Core {
             ReplicationRequest::Truncate { to }
                 if self.ha.controller_replica().is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
             {
-                let master_is_java =
-                    self.ha.controller_replica().is_some_and(|replica| replica.replication_state().master_is_java);
+                let may_be_acknowledged = self.ha.controller_replica().is_some_and(|replica| {
+                    replica.replication_state().master_is_java
+                        || replica.has_unverified_election_after(self.ha.newest_epoch())
+                });
                 match local.truncated_time_range {
                     // The truncation would remove the whole log, which spans more time than a power failure can lose.
                     // This happens if an empty replica was elected while this one, which has the group's history, was
@@ -158,7 +160,7 @@ impl Core {
                     {
                         ReplicationDecision::Diverge
                     }
-                    _ if master_is_java => ReplicationDecision::Quarantine(QuarantineKind::Confirmed),
+                    _ if may_be_acknowledged => ReplicationDecision::Quarantine(QuarantineKind::Confirmed),
                     _ => ReplicationDecision::Quarantine(local.kind_of_data_at(to)),
                 }
             }
@@ -333,9 +335,15 @@ fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) ->
         ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
         ReplicationDecision::Quarantine(kind) => store.quarantine_and_truncate(to, kind, now.wall).map(|dir| {
             let dir = dir.display();
-            tracing::warn!(broker = %core.context.label, %to, %end, %dir,
-                "the master has different data at the end of the commit log; quarantined the part that only this \
-                 replica has, and replication continues");
+            match kind {
+                QuarantineKind::Tail => tracing::warn!(broker = %core.context.label, %to, %end, %dir,
+                    "the master has different data at the end of the commit log; quarantined the part that only this \
+                     replica has, and replication continues"),
+                QuarantineKind::Confirmed => tracing::error!(broker = %core.context.label, %to, %end, %dir,
+                    "the master lacks messages that may have been acknowledged; quarantined the part that only this \
+                     replica has, and replication continues. Consumers do not receive those messages unless you read \
+                     them from this directory and send them again"),
+            }
         }),
         ReplicationDecision::Diverge => {
             let reason = core.ha.describe_divergence(&core.context, to, &local);
