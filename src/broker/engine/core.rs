@@ -51,14 +51,11 @@ use crate::broker::ha::replication::queue_ends::QueueEndsFetcher;
 use crate::broker::lite::Lite;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::broker_config_file::BrokerConfWrites;
-use crate::broker::metadata::creation_latency::CreationLatency;
-use crate::broker::metadata::destination::PendingTombstones;
 use crate::broker::metadata::groups::Groups;
 use crate::broker::metadata::handler::{record_creation_latency, tombstone};
 use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
 use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::metadata::topics::Topics;
-use crate::broker::metadata::uncommitted::UncommittedChanges;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pop;
@@ -204,14 +201,7 @@ impl Core {
         };
         Ok(Core {
             context: BrokerContext::new(config, view, time),
-            metadata: Metadata {
-                topics,
-                groups,
-                uncommitted: UncommittedChanges::default(),
-                creation_latency: CreationLatency::default(),
-                pending_tombstones: PendingTombstones::default(),
-                next_offer_at: None,
-            },
+            metadata: Metadata::new(topics, groups),
             clients: Clients::default(),
             pop: PopState::new(loaded.order_info.clone()),
             consumer_state: ConsumerState { offsets, ..ConsumerState::default() },

@@ -73,6 +73,21 @@ pub struct Metadata {
     pub next_offer_at: Option<Moment>,
 }
 
+impl Metadata {
+    /// Creates the state of a starting broker from its loaded tables.
+    #[must_use]
+    pub fn new(topics: Topics, groups: Groups) -> Metadata {
+        Metadata {
+            topics,
+            groups,
+            uncommitted: UncommittedChanges::default(),
+            creation_latency: CreationLatency::default(),
+            pending_tombstones: PendingTombstones::default(),
+            next_offer_at: None,
+        }
+    }
+}
+
 /// An action for the broker to perform. `persistence.rs` and `broker_config_file.rs` return these, because they do no
 /// I/O themselves.
 #[derive(Debug)]
