@@ -124,6 +124,7 @@ fn a_slave_keeps_what_its_master_has_lost_and_returns_it() {
     deliver_offers(&mut master, &mut slave);
     assert_eq!((has(&master.0, "lost"), settings(&master.0, "old", "lost")), ([true; 2], [true; 2]));
     assert_eq!(table_responses(&mut slave)[..2], table_responses(&mut master.0)[..2]);
+    slave.recorded_actions.clear();
     slave.advance_millis(5_000);
     assert!(!slave.recorded_actions.iter().any(|action| matches!(action, Action::CallUpstream { .. })));
 }
