@@ -123,6 +123,10 @@ impl Disk for FaultyDisk {
         SystemDisk.remove(path)
     }
 
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        SystemDisk.rename(from, to)
+    }
+
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         SystemDisk.remove_dir(path)
     }
