@@ -65,7 +65,8 @@ fn neither_heartbeats_nor_elections_make_the_log_grow() {
         let fields = format!("brokerId={} designateElect=true", 2 - round % 2);
         assert_eq!(world.call_leader(request::CONTROLLER_ELECT_MASTER, &fields, "").code, 0);
     }
-    assert!(world.nodes[0].file.as_ref().unwrap().len() < before.len() + 20);
+    // The numbers have more digits, and one field records the last unclean election.
+    assert!(world.nodes[0].file.as_ref().unwrap().len() < before.len() + 50);
     world.start(0);
     world.advance(100);
     assert_eq!(
