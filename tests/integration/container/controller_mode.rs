@@ -557,6 +557,35 @@ async fn a_replica_in_a_copied_directory_waits_for_the_other_member() -> TestRes
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sole_master_that_an_older_copy_has_replaced_logs_an_error_when_it_returns() -> TestResult<()> {
+    let (port, copy_dir) = (free_port(), tempfile::tempdir()?);
+    let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
+    let run_and_send = async |dir: TempDir, body: &str| {
+        let running = start(dir, |dir| replica_tables(dir, port, 1, "")).await.unwrap();
+        send(&running, body).await;
+        running
+    };
+    let dir = run_and_send(tempfile::tempdir()?, "in both").await.stop().await;
+    let copied =
+        std::process::Command::new("cp").arg("-a").arg(dir.path().join("g-0")).arg(copy_dir.path()).status()?;
+    assert!(copied.success());
+    let dir = run_and_send(dir, "only in the original").await.stop().await;
+    let copy = run_and_send(copy_dir, "only in the copy").await;
+
+    let (log, tables) = (dir.path().join("log"), replica_tables(dir.path(), port, 1, ""));
+    let original = Child::start_with(&format!("{tables}[container.log]\nfile = {log:?}\n"))?;
+    until("the original reports the messages that the copy lacks", || async {
+        let log = std::fs::read_to_string(&log).unwrap_or_default();
+        log.lines().any(|line| line.contains("ERROR") && line.contains("may have been acknowledged"))
+    })
+    .await;
+    assert!(original.stop()?.success());
+    copy.stop().await;
+    controller.stop().await;
+    Ok(())
+}
+
 /// Converts the group that `tables` configures to controller mode, replicates to an additional empty replica, changes
 /// the master, and converts the group back to its original mode. Unless `keeps_epochs` is set, the epoch files are
 /// deleted before the conversion.
