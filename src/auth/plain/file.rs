@@ -150,9 +150,9 @@ impl FileReader<'_> {
         };
         if self.acl.accounts.contains_key(&access_key) {
             self.warn(node.line, &format!("account {access_key:?} is defined again; only its first definition counts"));
-        } else {
-            self.acl.accounts.insert(access_key, Account { secret, whitelisted_addresses, is_admin, topics, groups });
+            return Ok(());
         }
+        self.acl.accounts.insert(access_key, Account { secret, whitelisted_addresses, is_admin, topics, groups });
         Ok(())
     }
 

@@ -173,8 +173,8 @@ impl TransportActor {
                 }
                 &self.counters.delivered
             }
-            NextHop::Stream(stream) => match self.streams.get(&stream).map(|queue| queue.try_send(envelope)) {
-                Some(Ok(())) => &self.counters.sent,
+            NextHop::Stream(stream) => match self.streams.get(&stream).map(|queue| queue.try_send(envelope).is_ok()) {
+                Some(true) => &self.counters.sent,
                 _ => &self.counters.dropped,
             },
             NextHop::Local | NextHop::None => &self.counters.dropped,

@@ -72,7 +72,7 @@ pub(super) struct Assignment {
 
 /// The consequence of a Controller's response for the replica's role.
 pub(super) enum SessionUpdate {
-    Assigned(Assignment),
+    Assigned(Box<Assignment>),
     /// The Controller does not know this replica or does not admit it, so earlier assignments are void.
     Rejected,
 }
@@ -385,7 +385,7 @@ impl ControllerSession {
         let incarnation = IncarnationResponse::decode(&response.ext).unwrap_or_default();
         (self.leader, self.last_error) = (Some(controller_index), None);
         self.last_judged_heartbeat_at = self.last_judged_heartbeat_at.max(sent_at);
-        Some(SessionUpdate::Assigned(Assignment {
+        Some(SessionUpdate::Assigned(Box::new(Assignment {
             epoch: Term(header.master_epoch),
             master: header.master_id.zip(header.master_address.map(Arc::from)),
             // The header calls an incarnation a "life".
@@ -402,7 +402,7 @@ impl ControllerSession {
             unverified_epoch: incarnation.unverified_epoch.map(Term),
             rival: incarnation.rival,
             peers: incarnation.peers.unwrap_or_default().to_owned(),
-        }))
+        })))
     }
 
     /// Handles the leader's refusal to let this process act as the replica. The heartbeats continue, because the cause
@@ -503,14 +503,14 @@ impl ControllerSession {
             (code::CONTROLLER_GET_REPLICA_INFO, response::SUCCESS, _) => {
                 let header = MasterInfo::decode(&response.ext).map_err(|error| error.to_string())?;
                 self.last_error = None;
-                return Ok(Some(SessionUpdate::Assigned(Assignment {
+                return Ok(Some(SessionUpdate::Assigned(Box::new(Assignment {
                     epoch: Term(header.master_epoch.unwrap_or(0)),
                     master: header.master_id.zip(header.master_address.map(Arc::from)),
                     sync_state_set: json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?,
                     lease: (sent_at, self.heartbeat_timeout_millis),
                     allows_unclean_election: self.allows_unclean_election == Some(true),
                     ..Assignment::default()
-                })));
+                }))));
             }
             (_, error_code, _) => {
                 return Err(format!("code {error_code}, {}", response.remark.as_deref().unwrap_or("no remark")));

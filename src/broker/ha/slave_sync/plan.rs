@@ -234,7 +234,7 @@ impl SyncPlan {
                 progress.due =
                     now + if self.watch.is_active() { POLL_INTERVAL_MAX } else { poll_interval(pages.bytes) };
                 self.watch.record_fetched(table);
-                fetched.map_or(Outcome::Continue, Outcome::Fetched)
+                fetched.map_or(Outcome::Continue, |table| Outcome::Fetched(*table))
             }
             Err(reason) => {
                 let backoff = POLL_INTERVAL.saturating_mul(1 << progress.failures.min(8)).min(BACKOFF_MAX);
@@ -251,7 +251,7 @@ enum PageResult {
     /// There are more pages.
     More,
     /// The table is complete. `None` means that it has not changed since the last fetch.
-    Complete(Option<FetchedTable>),
+    Complete(Option<Box<FetchedTable>>),
 }
 
 impl TableProgress {
@@ -278,9 +278,9 @@ impl TableProgress {
             Table::ConsumerOffsets => {
                 let mut offsets = ConsumerOffsets::from_json(&body).map_err(|error| error.to_string())?;
                 offsets.origin = OffsetsOrigin::decode(&response.ext).ok();
-                Ok(PageResult::Complete(Some(FetchedTable::ConsumerOffsets(Box::new(offsets)))))
+                Ok(PageResult::Complete(Some(Box::new(FetchedTable::ConsumerOffsets(Box::new(offsets))))))
             }
-            Table::DelayOffsets => Ok(PageResult::Complete(Some(FetchedTable::DelayOffsets(body.to_vec())))),
+            Table::DelayOffsets => Ok(PageResult::Complete(Some(Box::new(FetchedTable::DelayOffsets(body.to_vec()))))),
         }
     }
 
@@ -316,10 +316,10 @@ impl TableProgress {
             return Ok(PageResult::More);
         }
         self.version = Some(version);
-        Ok(PageResult::Complete(Some(match table {
+        Ok(PageResult::Complete(Some(Box::new(match table {
             Table::Topics => FetchedTable::Topics(std::mem::take(&mut self.pages.topics)),
             _ => FetchedTable::Groups(std::mem::take(&mut self.pages.groups)),
-        })))
+        }))))
     }
 }
 

@@ -332,7 +332,7 @@ impl Replica {
         };
         match update {
             Some(SessionUpdate::Assigned(assignment)) if assignment.epoch >= self.term() => {
-                self.apply_assignment(assignment, effects)
+                self.apply_assignment(*assignment, effects)
             }
             Some(SessionUpdate::Rejected) if self.assignment.is_some() => {
                 self.enter_role(RoleState::Waiting, effects);
