@@ -281,6 +281,7 @@ impl Machine {
             store::Event::TimersDue(due) => self.core.on_timers_due(now, due, actions),
             store::Event::Truncated(to) => {
                 tracing::warn!(broker = %self.core.context.label, %to, "truncated the commit log to match the leader");
+                self.core.metadata.pending_tombstones.truncate(to);
                 self.core.handle(now, Event::Replication(LinkEvent::Truncate { to, term: None }), actions);
             }
             store::Event::QuarantineFailed(error) => {

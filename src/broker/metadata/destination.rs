@@ -32,6 +32,11 @@ impl PendingTombstones {
         self.ends.insert(topic, Some(end));
     }
 
+    /// Forgets the tombstones that a truncation of the log to `log_end` has removed.
+    pub(in crate::broker) fn truncate(&mut self, log_end: PhysicalOffset) {
+        self.ends.retain(|_, end| end.is_none_or(|end| end <= log_end));
+    }
+
     /// Returns the commit log offset at which the newest tombstone ends.
     #[must_use]
     pub fn latest_end(&self) -> PhysicalOffset {
@@ -39,8 +44,8 @@ impl PendingTombstones {
     }
 
     /// Returns whether an undispatched tombstone of `topic` follows the commit log offset `position`. A tombstone whose
-    /// append is still in progress counts too. The tombstone's end offset is capped at the end of the log. Otherwise a
-    /// tombstone that was truncated away would stay pending.
+    /// append is still in progress counts too. The tombstone's end offset is capped at the end of the log, so that a
+    /// tombstone does not count while a truncation is removing it.
     fn has_pending_after(&self, context: &BrokerContext, topic: &str, position: PhysicalOffset) -> bool {
         let is_undispatched_and_later =
             |end: PhysicalOffset| position.max(context.view.dispatched()) < end.min(context.view.log_range().1);
@@ -49,6 +54,13 @@ impl PendingTombstones {
 }
 
 impl Metadata {
+    /// Returns whether this broker is in Controller mode and has written a tombstone of `topic` that is not yet
+    /// confirmed and dispatched. A failover may discard such a tombstone.
+    pub(in crate::broker) fn has_unconfirmed_tombstone(&self, context: &BrokerContext, topic: &str) -> bool {
+        context.config.controller_mode.is_some()
+            && self.pending_tombstones.has_pending_after(context, topic, PhysicalOffset(0))
+    }
+
     /// Returns the destination queue for a message that was sent to `queue` of `topic` and is stored at `position` in
     /// the commit log. Returns `None` if the topic was deleted since then, even if it has been recreated.
     ///

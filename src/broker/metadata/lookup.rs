@@ -141,13 +141,13 @@ impl Metadata {
         }
     }
 
-    /// Returns whether a deletion of the topic is in progress. In a DLedger group, a deletion is a commit log record,
-    /// and is in progress until that record has been dispatched.
+    /// Returns whether a deletion of the topic is in progress. In DLedger and Controller mode, a deletion is in
+    /// progress until its commit log record has been dispatched.
     #[must_use]
     pub fn is_being_deleted(&self, context: &BrokerContext, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;
-        !being_deleted.is_empty()
-            && being_deleted.get(topic).is_some_and(|record_end| context.view.dispatched() < *record_end)
+        being_deleted.get(topic).is_some_and(|record_end| context.view.dispatched() < *record_end)
+            || self.has_unconfirmed_tombstone(context, topic)
     }
 
     /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).

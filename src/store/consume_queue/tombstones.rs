@@ -8,7 +8,7 @@
 //!
 //! A replica also deletes the topic's queues when it dispatches the tombstone (processes it to build the consume
 //! queues). It cannot rely on its copy of the topic table to notice the deletion: a topic that is deleted and recreated
-//! between two metadata syncs never disappears from that table.
+//! between two metadata syncs never disappears from that table. In Controller mode, the master does the same.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,9 +45,10 @@ pub(crate) fn remove_topic_queues(
     offset_source: OffsetSource,
 ) -> Option<(String, usize)> {
     // If this store wrote the tombstone (`OffsetSource::Local`), it deleted the queues at that time. Any queues that it
-    // has now belong to a recreated topic.
-    let topic = deleted_topic(tombstone)
-        .filter(|topic| offset_source != OffsetSource::Local && shared.queues.has_topic(topic))?;
+    // has now belong to a recreated topic. The exception is Controller mode (`may_truncate_committed`), where the master
+    // keeps the queues until now, because a failover may discard an unconfirmed tombstone.
+    let is_already_applied = offset_source == OffsetSource::Local && !shared.options.may_truncate_committed;
+    let topic = deleted_topic(tombstone).filter(|topic| !is_already_applied && shared.queues.has_topic(topic))?;
     Some((topic.to_owned(), shared.queues.remove_during_dispatch(topic, offset_source)))
 }
 

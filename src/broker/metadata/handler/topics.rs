@@ -84,11 +84,12 @@ impl Core {
         let topics = RetryTopics::new(self).prepare_topics_to_delete(&name.into());
         let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
         let needs_tombstone = self.ha.dledger_member().is_none() && !requested_topics.is_empty();
+        let append = needs_tombstone
+            .then(|| tombstone::append_action(&mut self.metadata, &self.context, Some(request_id), name))
+            .flatten();
         remove_topics(self, now, requested_topics, actions);
         remove_retry_topics(self, now, retry_topics, actions);
-        if needs_tombstone
-            && let Some(append) = tombstone::append_action(&mut self.metadata, &self.context, Some(request_id), name)
-        {
+        if let Some(append) = append {
             actions.push(append);
             return Ok(Outcome::Deferred);
         }
@@ -96,11 +97,14 @@ impl Core {
     }
 
     /// Deletes a topic's queues and consumer offsets, and clears its state with `clear_topic_state`. The caller is
-    /// responsible for the entry in the topic table and for the tombstone.
+    /// responsible for the entry in the topic table and for the tombstone. If a failover can still discard that
+    /// tombstone, the queues stay until the store dispatches it.
     pub(in crate::broker) fn purge_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
         self.consumer_state.offsets.remove_topic(now, &topic);
         self.clear_topic_state(&topic, None, actions);
-        actions.push(Action::DeleteTopic { topic });
+        if !self.metadata.has_unconfirmed_tombstone(&self.context, &topic) {
+            actions.push(Action::DeleteTopic { topic });
+        }
     }
 
     /// Clears a topic's stats and its transaction, POP and lite state, and ends its long polls. Keeps its queues and
@@ -126,15 +130,15 @@ pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<
     let needs_tombstone =
         |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
     let topics_needing_tombstone: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
+    let appends: Vec<_> = topics_needing_tombstone
+        .iter()
+        .filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.context, None, topic))
+        .collect();
     remove_topics(core, now, topics, actions);
-    actions.extend(
-        topics_needing_tombstone
-            .iter()
-            .filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.context, None, topic)),
-    );
+    actions.extend(appends);
 }
 
-/// Deletes topics with their queues and offsets.
+/// Deletes topics with their queues and offsets. Their tombstones must already be registered as pending.
 fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     for topic in topics {
         core.metadata.topics.remove(now, &topic);

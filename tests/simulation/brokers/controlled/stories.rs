@@ -6,9 +6,11 @@
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::CleanBrokerDataRequest;
+use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::raft::HardState;
 
 use super::{Scenario, World, controllers};
+use crate::brokers::load::TOPIC;
 use crate::disk::{Crash, SimRng};
 
 /// A time that is longer than every wait of a Controller.
@@ -477,4 +479,56 @@ fn neither_an_operator_nor_a_stopping_master_hands_over_to_an_unreachable_replic
     world.shut_down(master);
     world.wait_until("another replica is master", |world| world.masters(0).iter().any(|other| *other != master));
     assert_eq!(world.master(), reachable);
+}
+
+impl World {
+    /// Cuts the master off from its slaves for `millis`, and asks it to delete the topic of the messages.
+    fn delete_topic_while_cut_off(&mut self, millis: i64) {
+        let [master, slaves @ ..] = self.roles();
+        self.settle();
+        for slave in slaves {
+            self.partition(master, slave..slave + 1, (true, true), millis);
+        }
+        let mut command = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
+        command.ext.set("topic", TOPIC);
+        self.request_broker(master, command, Box::new(|_, _| {}));
+        self.advance(100);
+    }
+
+    /// Returns the max offset of the topic's queue on each broker of a group of three.
+    fn max_offsets(&mut self) -> [i64; 3] {
+        [0, 1, 2].map(|broker| self.running_broker(broker).machine.store.view().queue_range(TOPIC, QueueId(0)).max.0)
+    }
+}
+
+#[test]
+fn a_master_keeps_the_messages_of_a_topic_whose_deletion_a_failover_undoes() {
+    for restarts in [false, true] {
+        let mut world = World::calm(Scenario::calm(&[3]));
+        let master = world.master();
+        world.delete_topic_while_cut_off(LONG_MILLIS);
+        if restarts {
+            world.stop([master]);
+        } else {
+            world.partition(master, world.controller_processes(), (true, true), LONG_MILLIS);
+        }
+        world.wait_until("another replica is master", |world| world.masters(0).iter().any(|other| *other != master));
+        if restarts {
+            world.release(master);
+        }
+        world.advance(LONG_MILLIS);
+        world.assert_recovers();
+    }
+}
+
+#[test]
+fn a_deleted_topic_takes_no_messages_until_the_deletion_is_confirmed_and_then_starts_empty() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let master = world.master();
+    world.delete_topic_while_cut_off(500);
+    world.send_message(master);
+    world.advance(100);
+    assert!(world.max_offsets().iter().all(|max| *max >= 3), "{:?}", world.max_offsets());
+    world.advance(LONG_MILLIS);
+    assert_eq!(world.max_offsets(), [0; 3]);
 }
