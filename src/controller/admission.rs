@@ -38,8 +38,14 @@ impl Election<'_> {
         self.choose_log_origin();
     }
 
-    /// Returns why the incarnation `life`, which sent a heartbeat, may not act as replica `id`.
-    pub(super) fn check_admitted(&self, id: i64, life: i64, report: Option<&IncarnationReport>) -> Result<(), Error> {
+    /// Returns why the incarnation `life`, which sent a heartbeat, may not act as replica `id`. A copy that is
+    /// told to apply for a new id loses its claim on this one, so that it is not admitted when the holder stops.
+    pub(super) fn check_admitted(
+        &mut self,
+        id: i64,
+        life: i64,
+        report: Option<&IncarnationReport>,
+    ) -> Result<(), Error> {
         let origins = report.and_then(|report| report.log_origin).zip(self.group.log_origin);
         if origins.is_some_and(|(own, group)| own != group) {
             return Err(Error::UnrelatedLog(self.group.name.clone()));
@@ -52,10 +58,11 @@ impl Election<'_> {
         // With a new id, such a copy would still register the address of its original with the NameServers.
         let shares_address = self.liveness.newcomers.get(&id).is_none_or(|newcomer| newcomer.address == address);
         let holder_report = self.liveness.heartbeats.get(&id).and_then(|holder| holder.incarnation_report.as_ref());
-        Err(match !shares_address && holder_report.is_some_and(|holder| holder.rival == Some(life)) {
-            true => Error::DuplicateId { id, address },
-            false => Error::IdInUse { id, address },
-        })
+        if shares_address || holder_report.is_none_or(|holder| holder.rival != Some(life)) {
+            return Err(Error::IdInUse { id, address });
+        }
+        self.liveness.newcomers.remove(&id);
+        Err(Error::DuplicateId { id, address })
     }
 
     /// Gives the group's log an origin if it has none. An origin that the replicas already know is kept, because

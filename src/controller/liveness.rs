@@ -214,6 +214,12 @@ impl Liveness {
             return Ok(name);
         }
         let liveness = self.groups.entry(name.clone()).or_default();
+        // A copy that has received a new id no longer claims the old one. Only the leader has seen its refusal.
+        liveness.newcomers.retain(|claimed_id, newcomer| {
+            *claimed_id == id
+                || newcomer.incarnation() != heartbeat.incarnation()
+                || newcomer.address != heartbeat.address
+        });
         let holder = group.and_then(|group| group.replica(id)?.incarnation);
         let heartbeats = if holder.zip(heartbeat.incarnation()).is_some_and(|(holder, life)| holder.life != life) {
             &mut liveness.newcomers

@@ -285,6 +285,29 @@ fn a_copy_of_a_running_replica_joins_under_a_new_id() {
     }
 }
 
+/// The copy's last heartbeat with the original's id has not timed out when the original stops.
+#[test]
+fn a_copy_with_a_new_id_does_not_take_the_old_one_when_its_original_stops() {
+    for (controllers, delay_millis) in [(1, 0), (1, 1_000), (3, 0), (3, 1_000)] {
+        let mut world = World::calm(Scenario { controllers, ..Scenario::calm(&[3]) });
+        let original = world.master();
+        let (id, backup) = (world.id(original), world.back_up(original).unwrap());
+        let copy = world.start_copy(original, &backup);
+        world.wait_until("the copy has a new id", |world| {
+            let new_id = world.brokers[copy].running.as_ref().and_then(|running| running.replica().id());
+            new_id.is_some_and(|new_id| new_id.0 != id)
+        });
+        world.advance(delay_millis);
+        world.stop([original]);
+        world.send(1);
+        let epoch = world.epoch();
+        world.release(original);
+        world.advance(LONG_MILLIS);
+        world.assert_recovers();
+        assert_eq!((world.id(original), world.epoch()), (id, epoch), "the original returned as a suspected copy");
+    }
+}
+
 /// The original still reaches the master, and could acknowledge messages that the copy lacks.
 #[test]
 fn a_new_epoch_shuts_out_an_original_that_lost_its_id_while_it_was_cut_off_from_the_controller() {
