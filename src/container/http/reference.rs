@@ -67,7 +67,8 @@ const ROUTES: &[Route] = &[
         ),
         purpose: "The readiness probe. `/readyz?broker=NAME` checks only the brokers of one name, or one broker such \
                   as `DefaultCluster_broker-a_1`, and ignores the Controller. Neither the Proxy nor an unreachable \
-                  NameServer affects the status.",
+                  NameServer affects the status. In a master/slave group, a slave whose master is unknown or \
+                  unreachable counts as caught up.",
         statuses: &[
             (200, "Every broker is serving, every replica has caught up, and any Controller in the process is ready."),
             (404, "No broker matches the `broker` parameter."),
