@@ -12,6 +12,8 @@
 //!   afterwards as above, with an epoch before each offset:
 //!   slave  -> master   epoch i32 | offset i64
 //!   master -> slave    epoch i32 | offset i64 | length i32 | bytes
+//! A static master that was restored from a copy ends its list of epochs with an entry that 0.1.0 skips:
+//!   master -> slave    .. | -1 i32 | end of the restored log i64
 //! In a DLedger group the handshakes have version 2 and more fields (the leader's precede its list of epochs):
 //!   follower -> leader   .. | term i32
 //!   leader -> follower   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
@@ -43,6 +45,9 @@ pub const VERSION_OF_LEARNER: u16 = VERSION_WITH_TERM | 0x8000;
 
 /// Value of the epoch field that marks a frame as carrying the confirm offset.
 const CONFIRM_OFFSET_MARKER: i32 = -1;
+
+/// The number of the entry in a master's list of epochs that carries the end of its restored log.
+const RESTORED_END_MARKER: i32 = -1;
 
 /// Size of a slave's handshake in bytes, without the term.
 pub const HELLO_BYTES: usize = 24;
@@ -250,6 +255,17 @@ impl Hello {
 }
 
 impl Welcome {
+    /// Announces that the master was restored from a copy, and began to lead when its log ended at `end`. The entry is
+    /// not an epoch: its number does not increase, so every release skips it when it builds the master's epochs.
+    pub(crate) fn announce_restored_end(&mut self, end: PhysicalOffset) {
+        self.epochs.push(Epoch { number: RESTORED_END_MARKER, start: end });
+    }
+
+    /// Returns the offset that was passed to [`Welcome::announce_restored_end`].
+    pub(crate) fn restored_end(&self) -> Option<PhysicalOffset> {
+        self.epochs.last().filter(|entry| entry.number == RESTORED_END_MARKER).map(|entry| entry.start)
+    }
+
     /// Encodes the handshake with the newest [`EPOCHS_MAX`] epochs.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

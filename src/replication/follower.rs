@@ -199,6 +199,11 @@ impl Follower {
             // The logs have nothing in common. The broker decides whether the local log is discarded.
             None => log.min_offset,
         };
+        // Logs that differ only after the end of the restored log have matched since the restore, so the restore is not
+        // the cause.
+        if consistent_point < log.end && welcome.restored_end().is_some_and(|end| consistent_point <= end) {
+            return Err(LinkCloseReason::LeaderRestored { from: consistent_point });
+        }
         self.next_frame_offset = Some(consistent_point);
         Ok(HandshakeResult { truncate_to: (consistent_point < log.end).then_some(consistent_point) })
     }
@@ -360,12 +365,28 @@ mod tests {
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new(epochs(list))),
             epochs_saved: true,
+            restored_end: None,
             rejected_writes: 0,
             leader_contact_count: None,
             accepts_followers: true,
             term: None,
             controller_mode: None,
         }
+    }
+
+    #[test]
+    fn a_follower_truncates_only_what_a_restored_master_lost_after_the_restore() {
+        let truncation = |end: i64, own: &[(i32, i64)], leader: &[(i32, i64)]| {
+            let log = log(end, end, own);
+            let mut welcome = Welcome { end: PhysicalOffset(300), epochs: epochs(leader), reign: None };
+            welcome.announce_restored_end(PhysicalOffset(100));
+            assert_eq!(Epochs::new(welcome.epochs.clone()).list(), epochs(leader));
+            follower(&log).on_welcome(Moment(0), &welcome, &log).map(|result| result.truncate_to)
+        };
+        let refusal = Err(LinkCloseReason::LeaderRestored { from: PhysicalOffset(100) });
+        assert_eq!(truncation(150, &[(1, 0), (2, 100)], &[(1, 0), (3, 100)]), refusal);
+        assert_eq!(truncation(100, &[(1, 0)], &[(1, 0), (3, 100)]), Ok(None));
+        assert_eq!(truncation(250, &[(1, 0), (3, 100)], &[(1, 0), (3, 100), (4, 200)]), Ok(Some(PhysicalOffset(200))));
     }
 
     /// Returns a follower that has connected and sent its hello.

@@ -151,6 +151,9 @@ impl<T> FollowerTask<T> {
                 DisconnectReason::Closed(LinkCloseReason::LeaderLogShorter { .. }) => {
                     self.notify_broker(LinkEvent::Truncate { to: state.min_offset, term: None }).await?;
                 }
+                DisconnectReason::Closed(LinkCloseReason::LeaderRestored { from }) => {
+                    self.notify_broker(LinkEvent::LeaderRestored { from: *from }).await?;
+                }
                 DisconnectReason::Closed(LinkCloseReason::FollowerMustResync { first, .. }) => {
                     if let Some(term) = leader.term {
                         self.notify_broker(LinkEvent::LogGap { term, leader_start: *first }).await?;

@@ -354,7 +354,11 @@ impl LeaderTask {
         }
         let leader_info = hello.term.map(|term| LeaderInfo { term, requests: self.request_address });
         // `reign` tells the follower this leader's term and request address.
-        Ok(Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info })
+        let mut welcome = Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info };
+        if let Some(end) = log.restored_end.filter(|_| log.term.is_none()) {
+            welcome.announce_restored_end(end);
+        }
+        Ok(welcome)
     }
 
     /// Replicates to one follower until the link closes, and then logs the reason and notifies the broker.

@@ -109,6 +109,11 @@ pub enum LinkEvent {
         /// Where the leader's log begins.
         leader_start: PhysicalOffset,
     },
+    /// A static master was restored from a copy that lacks a part of this slave's log. The slave keeps that part.
+    LeaderRestored {
+        /// The offset up to which both logs are identical.
+        from: PhysicalOffset,
+    },
     /// The follower has compared its log with the leader's and truncated any divergent tail. Only links with a term
     /// report this.
     LogsCompared {

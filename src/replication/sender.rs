@@ -56,6 +56,8 @@ pub struct LogState {
     pub epochs: Arc<Epochs>,
     /// Whether the epochs are on disk.
     pub epochs_saved: bool,
+    /// For a static master that was restored from a copy, where its log ended when it began to lead.
+    pub restored_end: Option<PhysicalOffset>,
     /// Total number of appends and truncations that this broker's store has rejected while it followed a leader.
     pub rejected_writes: u64,
     /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader or does
@@ -145,6 +147,12 @@ pub enum LinkCloseReason {
         at: PhysicalOffset,
         /// The end of this log.
         expected: PhysicalOffset,
+    },
+    /// A static master was restored from a copy that lacks a part of this follower's log.
+    #[error("the master was restored from a copy that lacks this log from offset {from} on")]
+    LeaderRestored {
+        /// The offset up to which both logs are identical.
+        from: PhysicalOffset,
     },
     /// A Java leader has no data at an offset that this follower's log contains.
     #[error("the leader has no data at offset {at}, where this log has data")]
@@ -421,6 +429,7 @@ mod tests {
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new([epoch(1, 0), epoch(3, 2_150)])),
             epochs_saved: true,
+            restored_end: None,
             rejected_writes: 0,
             leader_contact_count: None,
             accepts_followers: true,

@@ -42,7 +42,7 @@ use crate::broker::engine::machine::Machine;
 use crate::broker::ha::acting_master::always_starts_pre_online;
 use crate::broker::ha::acting_master::escape::EscapeRequest;
 use crate::broker::ha::acting_master::handler::clamp_offsets_after_power_loss;
-use crate::broker::ha::acting_master::known_slaves::SlavesFile;
+use crate::broker::ha::acting_master::known_slaves::{Restore, SlavesFile};
 use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::Replica;
 use crate::broker::ha::dledger::handler::metadata::replay_metadata;
@@ -396,9 +396,8 @@ pub fn open(
     let loaded = LoadedMetadata { epochs, slaves, awaited_slaves, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable_error(&config_dir, file, &error))?;
-    if is_epoch_unsaved {
-        core.ha.log.epoch_log.begin_next_epoch(store.written());
-        store.reject_appends_until_epoch_saved();
+    if starts_as_master {
+        start_leading(&mut core, &mut store, is_epoch_unsaved);
     }
     warn_if_stored_timers_are_disabled(config, &store);
     restore_lost_tables(&mut core.metadata, &mut core.consumer_state, &core.context, now.wall, &lost_tables);
@@ -431,6 +430,15 @@ pub fn open(
         core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), saved, now.steady)));
     }
     Ok((store, core))
+}
+
+/// Prepares a master that leads from its start, without waiting for any slave.
+fn start_leading(core: &mut Core, store: &mut Store, is_epoch_unsaved: bool) {
+    core.ha.group.slaves.complete_restore(store.written());
+    if is_epoch_unsaved {
+        core.ha.log.epoch_log.begin_next_epoch(store.written());
+        store.reject_appends_until_epoch_saved();
+    }
 }
 
 fn warn_if_stored_timers_are_disabled(config: &Broker, store: &Store) {
@@ -510,12 +518,17 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
     // The marker file requests a new resync. Record the request in the `slaves` file, and forget the slave that an
     // earlier resync copied from.
     if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.resync_source.is_none()) {
-        (slaves.needs_resync, slaves.resync_source) = (true, None);
+        slaves = SlavesFile { ids: slaves.ids, needs_resync: true, ..SlavesFile::default() };
         // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
+    if !slaves.needs_resync && !config.uses_elections() && store::owner::is_copy(disk, store) {
+        slaves.restore = Some(Restore::Pending);
+        // Save this before the store is opened, after which it is no longer recognized as a copy.
+        disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
+    }
     let may_be_behind =
-        always_starts_pre_online(config) || disk.exists(&store.abort()) || store::owner::is_copy(disk, store);
+        always_starts_pre_online(config) || disk.exists(&store.abort()) || slaves.restore == Some(Restore::Pending);
     let must_wait = slaves.needs_resync || !slaves.ids.is_empty() && may_be_behind;
     let awaited = must_wait.then(|| slaves.clone());
     Ok((slaves, awaited))

@@ -46,6 +46,16 @@ impl ColocatedPair {
         Ok(())
     }
 
+    /// Writes a configuration file with which the slave can be added again, and returns its path.
+    fn write_slave_conf(&self) -> TestResult<std::path::PathBuf> {
+        let conf = self.running.file("a-1.conf");
+        let port = self.slave.trim_start_matches("127.0.0.1:").parse()?;
+        let text = java_conf("a", port, &self.running.file("a-1"));
+        let text = text.replace("brokerId=0", "brokerId=1").replace("ASYNC_MASTER", "SLAVE");
+        fs::write(&conf, text + "slaveReadEnable=true\n")?;
+        Ok(conf)
+    }
+
     async fn remove_master(&self) -> TestResult<()> {
         let removed = self.peer.remove_broker(&self.running.admin, "a").await?;
         assert_eq!(removed.code, 0, "{:?}", removed.remark);
@@ -211,10 +221,7 @@ async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> Tes
     let pair = ColocatedPair::start().await?;
     pair.send_and_replicate(0..10).await?;
     let slave_store = pair.running.file("a-1");
-    let conf = pair.running.file("a-1.conf");
-    let port = pair.slave.trim_start_matches("127.0.0.1:").parse()?;
-    let text = java_conf("a", port, &slave_store).replace("brokerId=0", "brokerId=1").replace("ASYNC_MASTER", "SLAVE");
-    fs::write(&conf, text + "slaveReadEnable=true\n")?;
+    let conf = pair.write_slave_conf()?;
     pair.remove_master().await?;
     pair.peer.remove_broker_id(&pair.running.admin, "a", 1).await?;
     for store in [&pair.store, &slave_store] {
@@ -274,6 +281,58 @@ async fn check_older_master_catches_up(change: impl FnOnce(&Path) -> std::io::Re
         slave_store.is_dir() && !slave_store.join("set-aside").exists(),
         "the slave must not have discarded its store"
     );
+    pair.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_slave_keeps_the_messages_that_a_restored_master_lacks() -> TestResult<()> {
+    check_late_slave_keeps_its_log(async |_| Ok(())).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_slave_keeps_its_log_after_a_restored_master_accepted_a_message_and_restarted() -> TestResult<()> {
+    check_late_slave_keeps_its_log(async |pair| {
+        pair.peer.send(&pair.master, "T", "only on the restored master").await?;
+        pair.remove_master().await?;
+        pair.add_master().await
+    })
+    .await
+}
+
+/// Restores the master while its slave is down, and starts the slave after the master has stopped waiting for it and
+/// `meanwhile` has run.
+async fn check_late_slave_keeps_its_log(
+    meanwhile: impl AsyncFnOnce(&ColocatedPair) -> TestResult<()>,
+) -> TestResult<()> {
+    let pair = ColocatedPair::start().await?;
+    pair.send_and_replicate(0..10).await?;
+    pair.remove_master().await?;
+    let backup = pair.running.file("backup");
+    copy_dir(&pair.store, &backup)?;
+    pair.add_master().await?;
+    pair.send_and_replicate(10..20).await?;
+    pair.remove_master().await?;
+    pair.peer.remove_broker_id(&pair.running.admin, "a", 1).await?;
+    pair.peer.disconnect(&pair.slave);
+    fs::remove_dir_all(&pair.store)?;
+    fs::rename(&backup, &pair.store)?;
+    pair.add_master().await?;
+    pair.until_has_messages(&pair.master, 10).await;
+    meanwhile(&pair).await?;
+    assert_eq!(pair.peer.add_broker(&pair.running.admin, &pair.write_slave_conf()?).await?.code, 0);
+    pair.until_readyz(503, "The master was restored from a copy").await;
+    pair.until_readyz(503, "broker 1 does not replicate from this master").await;
+    pair.until_has_messages(&pair.slave, 20).await;
+    assert!(!pair.running.file("a-1").join("set-aside").exists());
+
+    // The operator keeps the slave's data.
+    pair.remove_master().await?;
+    fs::write(pair.store.join("give-way"), "")?;
+    pair.add_master().await?;
+    pair.until_has_messages(&pair.master, 20).await;
+    pair.until_readyz(200, "a_1 serving").await;
+    pair.send_and_replicate(20..22).await?;
     pair.running.stop().await;
     Ok(())
 }

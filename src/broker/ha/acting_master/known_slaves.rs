@@ -5,15 +5,31 @@
 //! resync by creating the file `give-way` in the store. The master then discards its log, and must copy one slave's
 //! complete log before it accepts writes. Any slave with a log can be the source. A line such as `*1` means that the
 //! master has begun to copy from broker 1 and must finish with that slave.
+//!
+//! The line `restored` means that the store is a copy, and that the master has not led since. When it begins to lead,
+//! it appends the end of its log, as in `restored 4231`. Release 0.1.0 ignores this line.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use crate::protocol::ids::{BrokerId, Moment};
+use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::quorum::save_tracker::SaveTracker;
 
 /// The line of the `slaves` file that marks a pending resync.
 const RESYNC_MARKER: &str = "*";
+
+/// The start of the line of the `slaves` file that records a [`Restore`].
+const RESTORE_MARKER: &str = "restored";
+
+/// The last time that a master started from a copy of a store, such as a backup. A copy can lack any number of
+/// acknowledged messages, so slaves must not truncate their logs to match it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restore {
+    /// The master has not led since, and may still fetch messages from its slaves.
+    Pending,
+    /// The master began to lead when its log ended at this offset.
+    At(PhysicalOffset),
+}
 
 /// The content of the `slaves` file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +40,8 @@ pub struct SlavesFile {
     pub needs_resync: bool,
     /// The slave that the master resyncs from, once part of that slave's log has arrived.
     pub resync_source: Option<BrokerId>,
+    /// Set if the master's log comes from a copy of a store.
+    pub restore: Option<Restore>,
 }
 
 impl SlavesFile {
@@ -34,7 +52,10 @@ impl SlavesFile {
         let ids = text.lines().filter_map(|line| line.trim().parse().ok().map(BrokerId)).collect();
         let needs_resync = text.lines().any(|line| line == RESYNC_MARKER);
         let source = text.lines().find_map(|line| line.strip_prefix(RESYNC_MARKER)?.parse().ok().map(BrokerId));
-        SlavesFile { ids, needs_resync, resync_source: source.filter(|_| needs_resync) }
+        let restore = text.lines().find_map(|line| line.strip_prefix(RESTORE_MARKER));
+        let restore =
+            restore.map(|end| end.trim().parse().map_or(Restore::Pending, |end| Restore::At(PhysicalOffset(end))));
+        SlavesFile { ids, needs_resync, resync_source: source.filter(|_| needs_resync), restore }
     }
 
     /// Returns the text of the file.
@@ -43,6 +64,11 @@ impl SlavesFile {
         let mut text = if self.needs_resync { format!("{RESYNC_MARKER}\n") } else { String::new() };
         if let Some(source) = self.resync_source {
             text += &format!("{RESYNC_MARKER}{source}\n");
+        }
+        match self.restore {
+            Some(Restore::Pending) => text += &format!("{RESTORE_MARKER}\n"),
+            Some(Restore::At(end)) => text += &format!("{RESTORE_MARKER} {}\n", end.0),
+            None => {}
         }
         for id in &self.ids {
             // Writing to a string does not fail.
@@ -78,7 +104,22 @@ impl KnownSlaves {
     /// master starts its new epoch. From then on it writes new messages, so it can no longer recover lost ones from the
     /// slaves that it did not compare with.
     pub(in crate::broker) fn keep_only_compared(&mut self, compared: &BTreeSet<BrokerId>) {
-        self.current = SlavesFile { ids: compared.clone(), ..SlavesFile::default() };
+        self.current = SlavesFile { ids: compared.clone(), restore: self.current.restore, ..SlavesFile::default() };
+    }
+
+    /// Completes a pending restore, because the master begins to lead with a log that ends at `end`.
+    pub(in crate::broker) fn complete_restore(&mut self, end: PhysicalOffset) {
+        if self.current.restore == Some(Restore::Pending) {
+            self.current.restore = Some(Restore::At(end));
+        }
+    }
+
+    /// Returns where the log ended when the master began to lead after its last restore.
+    pub(in crate::broker) fn restored_end(&self) -> Option<PhysicalOffset> {
+        match self.current.restore? {
+            Restore::Pending => None,
+            Restore::At(end) => Some(end),
+        }
     }
 
     /// Records that a resyncing master has received part of this slave's log. The master then needs the rest from the
@@ -115,11 +156,14 @@ mod tests {
             assert_eq!(slaves.to_file(), file);
             assert_eq!(SlavesFile::from_file(file.as_bytes()), slaves);
         };
-        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: None }, "*\n1\n12\n");
+        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: None, restore: None }, "*\n1\n12\n");
         check(
-            SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: Some(BrokerId(12)) },
+            SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: Some(BrokerId(12)), restore: None },
             "*\n*12\n1\n12\n",
         );
+        let restored = |restore| SlavesFile { ids: ids(&[1]), restore: Some(restore), ..SlavesFile::default() };
+        check(restored(Restore::Pending), "restored\n1\n");
+        check(restored(Restore::At(PhysicalOffset(70))), "restored 70\n1\n");
         assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
     }
 

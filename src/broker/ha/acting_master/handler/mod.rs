@@ -158,6 +158,7 @@ impl HaState {
         if let Some(pre_online) = &self.group.pre_online {
             self.group.slaves.keep_only_compared(pre_online.compared_slaves());
         }
+        self.group.slaves.complete_restore(end);
         self.log.epoch_log.begin_next_epoch(end);
     }
 
@@ -288,7 +289,7 @@ impl HaState {
         };
         if common_end != Some(end) || member_end <= end {
             tracing::warn!(broker = %context.label, member = cache.broker_id, %end, %member_end,
-                "the commit log of a slave has diverged from this master's; the slave's log will be truncated");
+                "the commit log of a slave has diverged from this master's; the slave will quarantine the difference or report divergence");
             return Ok(None);
         }
         tracing::warn!(broker = %context.label, member = cache.broker_id, %end, %member_end,

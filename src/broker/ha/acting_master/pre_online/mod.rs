@@ -468,7 +468,7 @@ impl PreOnline {
             return Step::Online;
         }
         if self.new_epoch == NewEpoch::NotStarted {
-            let SlavesFile { ids, needs_resync, resync_source } = &self.awaited.slaves;
+            let SlavesFile { ids, needs_resync, resync_source, .. } = &self.awaited.slaves;
             match resync_source {
                 None if *needs_resync => return self.wait_step(None, "a slave to resync the commit log from"),
                 Some(source) if !self.compared_members.contains(source) => {

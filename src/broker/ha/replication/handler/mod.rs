@@ -105,6 +105,7 @@ impl Core {
             LinkEvent::LogGap { term, leader_start } => {
                 self.handle_raft_event(now, raft::Event::LogGap { term, leader_start }, actions);
             }
+            LinkEvent::LeaderRestored { from } => self.ha.on_master_restored(&self.context, from),
             LinkEvent::LogsCompared { term, leader_end } => self.on_log_compared(now, term, leader_end, actions),
             // A master accepts a slave's epochs only while it is pre-online and catches up from that slave.
             LinkEvent::AdoptEpochs { .. } => {
@@ -269,6 +270,7 @@ impl HaState {
             segment_bytes: context.view.segment_bytes(),
             epochs: Arc::clone(self.log.epoch_log.epochs()),
             epochs_saved: self.log.epoch_log.is_saved(),
+            restored_end: self.group.slaves.restored_end(),
             rejected_writes,
             leader_contact_count: self
                 .links

@@ -13,13 +13,16 @@
 //!   span more than a minute, the log is kept: this replica has diverged from its leader.
 //! - In master-slave mode, the data is quarantined and truncated only if the master can have lost it in a power
 //!   failure. If the data spans more than a minute or is the whole log, it is kept: this replica has diverged from its
-//!   leader. This rule also applies in Controller mode if the local log has a later epoch than the master's.
+//!   leader. This rule also applies in Controller mode if the local log has a later epoch than the master's. If the
+//!   master announces that it was restored from a copy, the link requests no truncation, and the replica has diverged.
 //!
-//! A slave cannot tell whether its leader has lost its disk, was restored from an old backup or was started with the
-//! wrong directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from
-//! that leader, and waits for an operator to decide which data to keep.
+//! A slave cannot tell whether its leader has lost its disk, was restored on purpose or was started with the wrong
+//! directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from that
+//! leader, and waits for an operator to decide which data to keep.
 //!
 //! `Core` is the state of the whole broker. An epoch is the part of the log that one leader wrote.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -39,6 +42,9 @@ use crate::broker::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 /// ASYNC_FLUSH the master flushes every 10 s, and the kernel writes back pages that are 30 s old, so a power failure
 /// should lose less than this.
 pub const POWER_FAILURE_LOSS_MILLIS_MAX: i64 = 60_000;
+
+/// The cause of divergence that a slave reports unless its master has announced a restore.
+const TOO_MUCH_LOST: &str = "A power failure cannot explain that much";
 
 /// A change of the local log that the replication link requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,7 +196,14 @@ impl HaState {
         }
     }
 
-    fn describe_divergence(&self, context: &BrokerContext, to: PhysicalOffset, local: &LocalLog) -> String {
+    /// Marks the log as diverged, because the master was restored from a copy that lacks it from `from` on.
+    pub(super) fn on_master_restored(&mut self, context: &BrokerContext, from: PhysicalOffset) {
+        let cause = "The master was restored from a copy";
+        self.mark_diverged(context, self.describe_divergence(context, from..context.view.log_range().1, cause));
+    }
+
+    fn describe_divergence(&self, context: &BrokerContext, missing: Range<PhysicalOffset>, cause: &str) -> String {
+        let Range { start: to, end } = missing;
         let marker_path = context.config.store.resync_marker();
         let remedy = match self.controller_replica() {
             Some(_) => {
@@ -199,11 +212,10 @@ impl HaState {
             None => "stop the master, touch give-way in its storePathRootDir, and start it",
         };
         format!(
-            "diverged: the master lacks the commit log from {to} on, but this replica's continues to {end}. A power \
-             failure cannot explain that much, so this replica keeps its data, serves reads and stops replicating. \
+            "diverged: the master lacks the commit log from {to} on, but this replica's continues to {end}. \
+             {cause}, so this replica keeps its data, serves reads and stops replicating. \
              If the master's disk or path is wrong, correct it. To keep the master's data: touch {marker_path}, and \
              restart this broker. To keep this replica's data: {remedy}",
-            end = local.end,
             marker_path = marker_path.display(),
         )
     }
@@ -280,7 +292,10 @@ pub fn apply_replication(
                 return Err(ReplicationError::Retryable);
             }
             let Some((at, bytes)) = strip_overlap(store, at, bytes) else {
-                core.ha.mark_diverged(&core.context, core.ha.describe_divergence(&core.context, at, &local));
+                core.ha.mark_diverged(
+                    &core.context,
+                    core.ha.describe_divergence(&core.context, at..local.end, TOO_MUCH_LOST),
+                );
                 return Err(ReplicationError::Retryable);
             };
             if let Err(error) = store.append_replicated(at, bytes, now.wall) {
@@ -346,7 +361,7 @@ fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) ->
             }
         }),
         ReplicationDecision::Diverge => {
-            let reason = core.ha.describe_divergence(&core.context, to, &local);
+            let reason = core.ha.describe_divergence(&core.context, to..end, TOO_MUCH_LOST);
             core.ha.mark_diverged(&core.context, reason);
             return Err(ReplicationError::Retryable);
         }
