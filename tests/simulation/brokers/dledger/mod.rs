@@ -339,8 +339,10 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
     }
 }
 
-fn run(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    run_world(&mut World { uses_light_queues: bug.is_none() && light_queues::are_used(seed), ..new_world(seed, bug) })
+fn run(seed: u64, bug: Option<Bug>, added_faults: &[scenario::Fault]) -> Result<Coverage, String> {
+    let mut world = World { uses_light_queues: bug.is_none() && light_queues::are_used(seed), ..new_world(seed, bug) };
+    world.scenario.faults.extend(added_faults);
+    run_world(&mut world)
 }
 
 fn run_world(world: &mut World) -> Result<Coverage, String> {

@@ -49,7 +49,7 @@ pub enum Fault {
 }
 
 /// The faults from which a run chooses. A fault that is listed twice occurs twice as often.
-const FAULTS: [Fault; 23] = [
+const FAULTS: [Fault; 20] = [
     Fault::KillProcess,
     Fault::KillProcess,
     Fault::PowerLoss,
@@ -70,10 +70,11 @@ const FAULTS: [Fault; 23] = [
     Fault::RunRetention,
     Fault::SwapStoreDir,
     Fault::StepWallClock,
-    Fault::RestoreFromCopy,
-    Fault::StartCopy,
-    Fault::HideAddress,
 ];
+
+/// Faults that only the open-ended search adds. They are not in `FAULTS`, because drawing them would change the scenario
+/// of every seed that is known to expose a bug.
+pub const COPY_AND_ADDRESS_FAULTS: [Fault; 3] = [Fault::RestoreFromCopy, Fault::StartCopy, Fault::HideAddress];
 
 /// Parameters of one run.
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@
 use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::run;
+use super::scenario::{COPY_AND_ADDRESS_FAULTS, Fault};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 40;
@@ -43,8 +44,8 @@ pub(super) fn env_number(name: &str) -> Option<u64> {
 }
 
 /// Runs one seed. A panic also counts as a violation.
-fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    let outcome = std::panic::catch_unwind(|| run(seed, bug));
+fn run_seed(seed: u64, bug: Option<Bug>, added_faults: &[Fault]) -> Result<Coverage, String> {
+    let outcome = std::panic::catch_unwind(|| run(seed, bug, added_faults));
     outcome.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or("a panic".to_owned()))
@@ -62,8 +63,8 @@ fn dledger_injected_bugs_are_caught() {
         let first_exposing =
             FIRST_EXPOSING_SEEDS.iter().find(|(listed_bug, _)| *listed_bug == bug && seeds == BUG_SEEDS);
         let from = env_number("SIM_FROM").unwrap_or(first_exposing.map_or(0, |(_, seed)| *seed));
-        let caught =
-            (from..from + seeds).find_map(|seed| run_seed(seed, Some(bug)).err().map(|violation| (seed, violation)));
+        let caught = (from..from + seeds)
+            .find_map(|seed| run_seed(seed, Some(bug), &[]).err().map(|violation| (seed, violation)));
         match caught {
             Some((seed, violation)) => println!("{bug:?}: seed {seed}: {violation}"),
             None => panic!("{bug:?} is not caught within {seeds} seeds"),
@@ -74,7 +75,7 @@ fn dledger_injected_bugs_are_caught() {
 #[test]
 fn dledger_regression_seeds() {
     for seed in REGRESSION_SEEDS {
-        let outcome = run_seed(seed, None);
+        let outcome = run_seed(seed, None, &[]);
         assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
 }
@@ -91,7 +92,8 @@ fn dledger_seeds() {
     // With `SIM_KEEP_GOING=1`, the remaining seeds still run after a violation.
     let keeps_going = env_number("SIM_KEEP_GOING").is_some();
     for seed in range {
-        match run_seed(seed, None) {
+        let added_faults: &[Fault] = if seed % 3 == 0 { &[] } else { &COPY_AND_ADDRESS_FAULTS };
+        match run_seed(seed, None, added_faults) {
             Ok(coverage) => total_coverage.add(&coverage),
             Err(violation) => {
                 let line = format!(
