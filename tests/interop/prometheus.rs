@@ -368,6 +368,7 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     until_routed(&client, &fleet, "TBW102").await;
     let sends = fleet.bench("send", "orders", &["--rate", "900", "--connections", "2"])?;
     prometheus.until("count(rate(rocketmq_messages_in_total{topic=\"orders\"}[10s]) > 0)", 4.0).await;
+    until_routed(&client, &fleet, "orders").await;
     let billing = fleet.bench("consume", "orders", &["--group", "billing"])?;
     let _shipping = fleet.bench("consume", "orders", &["--group", "shipping"])?;
     // Expect one series for each of the two consumer groups on each of the four masters.
