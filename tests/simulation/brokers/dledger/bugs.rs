@@ -1,6 +1,8 @@
 //! Bugs that the DLedger simulation injects on purpose, to prove that its invariant checks detect them. The simulator
 //! injects them by altering the inputs and outputs of the production code. A member is one broker of the group.
 
+use super::scenario::{Fault, Scenario};
+
 /// A bug to inject into a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -38,6 +40,25 @@ pub enum Bug {
 }
 
 impl Bug {
+    /// Concentrates a scenario on the faults that expose this bug.
+    pub fn favor(self, scenario: &mut Scenario) {
+        match self {
+            // A deposed leader must find sends and the news of its successor in one turn.
+            Bug::AcceptSendBeforeTurn => {
+                scenario.faults =
+                    vec![Fault::Suspend, Fault::PartitionOneWay, Fault::DropRaftMessages, Fault::HealPartitions];
+                scenario.voter_kill_percent = 0;
+                scenario.max_turn_delay_millis = 60;
+            }
+            // The leader must fail while a member with a new disk and a lagging member form a majority.
+            Bug::VoteDespiteLogLoss => {
+                scenario.faults = vec![Fault::KillProcess, Fault::SlowLink, Fault::BreakLink];
+                scenario.leader_fault_percent = 50;
+            }
+            _ => {}
+        }
+    }
+
     pub const ALL: [Bug; 15] = [
         Bug::CommitAll,
         Bug::SkipTruncation,

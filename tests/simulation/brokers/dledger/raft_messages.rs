@@ -63,7 +63,13 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn deliver_raft_message(&mut self, from: usize, to: usize, content: Content) {
+    pub(super) fn deliver_raft_message(&mut self, from: usize, to: usize, mut content: Content) {
+        // The other members' marks would also reveal the loss.
+        if let (Some(super::Bug::VoteDespiteLogLoss), Content::Message { gossip: Some(gossip), .. }) =
+            (self.bug, &mut content)
+        {
+            gossip.marks.clear();
+        }
         for event in raft::Event::received(member_id(from), content) {
             self.push_input(to, Input::Event(Event::Raft(event)));
         }

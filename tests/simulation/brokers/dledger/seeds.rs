@@ -3,8 +3,8 @@
 
 use super::bugs::Bug;
 use super::coverage::Coverage;
-use super::run;
 use super::scenario::{COPY_AND_ADDRESS_FAULTS, Fault};
+use super::{SimRng, World, new_world, run, run_world};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 40;
@@ -15,15 +15,33 @@ const FULL_COVERAGE_SEEDS: u64 = 500;
 /// Number of seeds within which each injected bug must be detected.
 const BUG_SEEDS: u64 = 40;
 
-/// Bugs that only a few seeds expose, each with the first such seed. The search for the bug starts at that seed.
-const FIRST_EXPOSING_SEEDS: [(Bug, u64); 7] = [
-    (Bug::IgnoreDiskFailure, 12),
-    (Bug::RespondBeforeCommit, 21),
-    (Bug::SkipQueueEndsQuery, 126),
-    (Bug::RestartQueueAtZero, 147),
-    (Bug::VoteDespiteLogLoss, 49),
-    (Bug::TrustWallClock, 91),
-    (Bug::AcceptSendBeforeTurn, 104),
+/// A bug that only a few scenarios expose. Its search keeps one of them and varies only the schedule of faults and
+/// delays, so it still succeeds after a change of the broker has shifted the random numbers.
+struct RareBug {
+    bug: Bug,
+    scenario_seed: u64,
+    /// The schedule with which the search starts, because it is known to expose the bug.
+    first_schedule_seed: u64,
+}
+
+impl RareBug {
+    /// Runs the scenario with the faults and delays of `schedule_seed`. `injected` is the bug, or `None` for a control run.
+    fn run(&self, schedule_seed: u64, injected: Option<Bug>) -> Result<Coverage, String> {
+        let mut world = World { rng: SimRng::new(schedule_seed), ..new_world(self.scenario_seed, injected) };
+        self.bug.favor(&mut world.scenario);
+        catch_panic(|| run_world(&mut world))
+    }
+}
+
+const RARE_BUGS: [RareBug; 8] = [
+    RareBug { bug: Bug::IgnoreDiskFailure, scenario_seed: 12, first_schedule_seed: 0 },
+    RareBug { bug: Bug::RespondBeforeCommit, scenario_seed: 21, first_schedule_seed: 2 },
+    RareBug { bug: Bug::SkipQueueEndsQuery, scenario_seed: 126, first_schedule_seed: 12 },
+    RareBug { bug: Bug::RestartQueueAtZero, scenario_seed: 147, first_schedule_seed: 2 },
+    RareBug { bug: Bug::VoteDespiteLogLoss, scenario_seed: 49, first_schedule_seed: 0 },
+    RareBug { bug: Bug::ReadyAtOnce, scenario_seed: 49, first_schedule_seed: 0 },
+    RareBug { bug: Bug::TrustWallClock, scenario_seed: 91, first_schedule_seed: 5 },
+    RareBug { bug: Bug::AcceptSendBeforeTurn, scenario_seed: 104, first_schedule_seed: 9 },
 ];
 
 /// Seeds that exposed bugs that have since been fixed:
@@ -43,9 +61,9 @@ pub(super) fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs one seed. A panic also counts as a violation.
-fn run_seed(seed: u64, bug: Option<Bug>, added_faults: &[Fault]) -> Result<Coverage, String> {
-    let outcome = std::panic::catch_unwind(|| run(seed, bug, added_faults));
+/// Runs one simulation. A panic also counts as a violation.
+fn catch_panic(simulation: impl FnOnce() -> Result<Coverage, String>) -> Result<Coverage, String> {
+    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(simulation));
     outcome.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or("a panic".to_owned()))
@@ -60,14 +78,18 @@ fn dledger_injected_bugs_are_caught() {
         .into_iter()
         .filter(|bug| selected_bug.as_ref().is_none_or(|selected_bug| format!("{bug:?}") == *selected_bug))
     {
-        let first_exposing =
-            FIRST_EXPOSING_SEEDS.iter().find(|(listed_bug, _)| *listed_bug == bug && seeds == BUG_SEEDS);
-        let from = env_number("SIM_FROM").unwrap_or(first_exposing.map_or(0, |(_, seed)| *seed));
-        let caught = (from..from + seeds)
-            .find_map(|seed| run_seed(seed, Some(bug), &[]).err().map(|violation| (seed, violation)));
-        match caught {
-            Some((seed, violation)) => println!("{bug:?}: seed {seed}: {violation}"),
-            None => panic!("{bug:?} is not caught within {seeds} seeds"),
+        let rare_bug = RARE_BUGS.iter().find(|rare_bug| rare_bug.bug == bug);
+        let from = env_number("SIM_FROM").unwrap_or(rare_bug.map_or(0, |rare_bug| rare_bug.first_schedule_seed));
+        let run_with_bug = |seed| match rare_bug {
+            Some(rare_bug) => rare_bug.run(seed, Some(bug)),
+            None => catch_panic(|| run(seed, Some(bug), &[])),
+        };
+        let caught = (from..from + seeds).find_map(|seed| run_with_bug(seed).err().map(|violation| (seed, violation)));
+        let Some((seed, violation)) = caught else { panic!("{bug:?} is not caught within {seeds} seeds") };
+        println!("{bug:?}: seed {seed}: {violation}");
+        // No other test runs these schedules, so the violation could otherwise be a real fault.
+        if let Some(Err(violation)) = rare_bug.map(|rare_bug| rare_bug.run(seed, None)) {
+            panic!("seed {seed} of {bug:?} also fails without the bug: {violation}");
         }
     }
 }
@@ -75,7 +97,7 @@ fn dledger_injected_bugs_are_caught() {
 #[test]
 fn dledger_regression_seeds() {
     for seed in REGRESSION_SEEDS {
-        let outcome = run_seed(seed, None, &[]);
+        let outcome = catch_panic(|| run(seed, None, &[]));
         assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
 }
@@ -93,7 +115,7 @@ fn dledger_seeds() {
     let keeps_going = env_number("SIM_KEEP_GOING").is_some();
     for seed in range {
         let added_faults: &[Fault] = if seed % 3 == 0 { &[] } else { &COPY_AND_ADDRESS_FAULTS };
-        match run_seed(seed, None, added_faults) {
+        match catch_panic(|| run(seed, None, added_faults)) {
             Ok(coverage) => total_coverage.add(&coverage),
             Err(violation) => {
                 let line = format!(
