@@ -50,6 +50,7 @@
 mod access;
 pub mod admin;
 pub mod clients;
+mod deprecated;
 pub mod engine;
 pub mod error;
 pub mod filter;
@@ -71,6 +72,7 @@ mod testing;
 pub mod transactions;
 
 pub use access::{AccessContext, merge_user_ledgers};
+pub use deprecated::*;
 pub use ha::acting_master::escape::EscapeRequest;
 pub use ha::controller_mode::{ReplicaRole, ReplicaStatus};
 pub use ha::dledger::RaftStatus;
@@ -85,19 +87,3 @@ pub use runtime::handle::{Exit, Handle, StartedBroker};
 pub use runtime::readers::{offsets_by_time, read_delayed_entries};
 pub use runtime::replication_tasks::link_options;
 pub use runtime::startup::{NameServers, PeerChannels, StartError, needs_resync, open, start, store_owner};
-
-// Former paths of public modules, kept for existing users of the library. This crate uses the current paths only.
-#[doc(hidden)]
-pub use self::{
-    engine::{action, change_counter as changes, consumption, context as turn, core, event, machine, scan},
-    ha::{
-        self as leadership, acting_master::escape, controller_mode as controlled, dledger as raft,
-        member_group as group, replication::handler::slave as copying, replication::links as replicas,
-    },
-    metadata as catalogue,
-    metrics::{snapshot, stages, stats},
-    responses as answers,
-    runtime::handle,
-    scheduled as schedule,
-    send::unique_ids,
-};

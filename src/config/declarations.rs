@@ -92,13 +92,6 @@ impl Config {
         Config::load(file, &content, host_env).ok().map(|(config, _warnings)| config)
     }
 
-    /// Former name of [`Self::reload`].
-    #[deprecated(note = "renamed to `reload`")]
-    #[must_use]
-    pub fn read_again(&self, host_env: &HostEnv) -> Option<Config> {
-        self.reload(host_env)
-    }
-
     /// Describes for the operator whether a broker that was added at run time survives a restart, and how to make the
     /// addition permanent. `conf` is the broker's configuration file, and `store` is its store directory.
     #[must_use]
@@ -145,13 +138,6 @@ impl Config {
         }
     }
 
-    /// Former name of [`Self::describe_add_persistence`].
-    #[deprecated(note = "renamed to `describe_add_persistence`")]
-    #[must_use]
-    pub fn stays(&self, broker: &BrokerIdentity, conf: &Path, store: &Path) -> String {
-        self.describe_add_persistence(broker, conf, store)
-    }
-
     /// Describes for the operator whether a removed broker, whose store is in `store`, returns after a restart, and how
     /// to make the removal permanent.
     #[must_use]
@@ -173,13 +159,6 @@ impl Config {
              make it permanent, remove {removal} at {location}{}",
             if declarations.is_built_in() { CREATE_FILE_HINT } else { "" }
         )
-    }
-
-    /// Former name of [`Self::describe_remove_persistence`].
-    #[deprecated(note = "renamed to `describe_remove_persistence`")]
-    #[must_use]
-    pub fn stays_away(&self, broker: &BrokerIdentity, store: &Path) -> String {
-        self.describe_remove_persistence(broker, store)
     }
 
     /// Returns the store root of a declared broker, or an empty path if it is not declared.

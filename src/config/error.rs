@@ -14,10 +14,6 @@ pub struct SourceLocation {
     pub line: usize,
 }
 
-/// Former name of [`SourceLocation`].
-#[deprecated(note = "renamed to `SourceLocation`")]
-pub type Place = SourceLocation;
-
 impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file.display(), self.line)

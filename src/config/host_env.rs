@@ -23,10 +23,6 @@ pub struct HostEnv {
     pub cores: usize,
 }
 
-/// Former name of [`HostEnv`].
-#[deprecated(note = "renamed to `HostEnv`")]
-pub type Outside = HostEnv;
-
 impl HostEnv {
     /// Returns HOME, or the working directory if it is not set.
     pub(crate) fn home(&self) -> PathBuf {

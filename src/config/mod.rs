@@ -25,6 +25,7 @@ mod checked;
 mod controller;
 mod data_dirs;
 mod declarations;
+mod deprecated;
 mod encoding;
 mod error;
 mod exposure;
@@ -56,8 +57,6 @@ mod update_request;
 mod values;
 
 pub(crate) use address_updates::contains_address_key;
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use checked::STORE_FILES;
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, Controller, DelayLevels,
     Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, Lite, LogFile, Namesrv, Peer, Pop, Ports, Proxy,
@@ -67,13 +66,10 @@ pub use checked::{
 pub use checked::{BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
 pub(crate) use data_dirs::DefaultDataDir;
-pub use encoding::decode_properties_text as text_of_properties;
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use deprecated::{Outside, Place, STORE_FILES, text_of_properties};
 pub(crate) use encoding::decode_yaml_text;
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use error::Place;
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use host_env::Outside;
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub(crate) use java_server::{JavaOptions, JavaServer, Override};
 pub(crate) use memory_limit::memory_limit;

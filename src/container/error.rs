@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::protocol::ids::BrokerIdentity;
-use crate::{config, dispatch, namesrv, store};
+use crate::{config, namesrv, ports, store};
 
 /// The reason why a container did not start.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +19,7 @@ pub enum StartError {
     /// A port of the container or of an embedded service could not be opened, or TLS or the audit log could not be set
     /// up.
     #[error(transparent)]
-    Port(#[from] dispatch::Error),
+    Port(#[from] ports::Error),
     /// The HTTP endpoint could not bind its address.
     #[error("http cannot listen on {address}: {source}; set listen in [http] to another port")]
     Http {
@@ -78,10 +78,6 @@ pub enum StoreDirError {
         broker: String,
     },
 }
-
-/// Former name of [`StoreDirError`].
-#[deprecated(note = "renamed to `StoreDirError`")]
-pub use self::StoreDirError as FolderError;
 
 /// The reason why an admin request to the container failed. The text becomes the response's remark and uses Java's
 /// wording where Java has one (`BrokerContainerProcessor`).

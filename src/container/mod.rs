@@ -44,6 +44,7 @@
 mod admin;
 mod api;
 mod controller;
+mod deprecated;
 mod dledger;
 mod error;
 mod http;
@@ -80,18 +81,15 @@ pub(crate) use tls::ContainerTls;
 #[doc(hidden)]
 pub use crate::cluster::registration;
 pub use api::{Addresses, Configuration, NotReady};
-pub use error::FolderError;
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use deprecated::{FolderError, check_folders, outside};
 pub use error::{Error, StartError, StoreDirError};
 pub(crate) use process::health::check_health;
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use process::host::outside;
 pub use process::host::{environment, host_env};
 pub(crate) use process::{Announcer, ProcessOptions, run_with_options};
 pub use process::{Exit, Outcome, run, run_to_end};
 pub use supervisor::Supervisor;
 pub use supervisor::status::{BrokerStatus, Serving, State};
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use supervisor::store_dirs::check_folders;
 pub use supervisor::store_dirs::check_store_dirs;
 
 /// The name under which logs and metrics report the container's admin ports.

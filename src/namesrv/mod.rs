@@ -19,6 +19,7 @@
 //! gets exactly one response. This module must not know about the container's brokers or the store.
 
 mod core;
+mod deprecated;
 mod duplicate_master;
 mod error;
 mod files;
@@ -29,9 +30,9 @@ mod service;
 mod settings;
 mod table;
 
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use deprecated::Numbers;
 pub use error::{Error, StartError};
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use service::Numbers;
 pub use service::{Handle, Options, RouteCounts, start, start_with_credentials};
 pub use settings::Settings;
 pub use table::{Limits, Rules};

@@ -107,10 +107,6 @@ pub struct RouteCounts {
     pub topics: usize,
 }
 
-/// Former name of [`RouteCounts`].
-#[deprecated(note = "renamed to `RouteCounts`")]
-pub type Numbers = RouteCounts;
-
 /// The route counts, which the owner task publishes to the handles.
 #[derive(Debug, Default)]
 struct SharedCounts {
@@ -232,13 +228,6 @@ impl Handle {
     /// Returns the configuration in force, as GET_NAMESRV_CONFIG shows it.
     pub(crate) fn effective_config(&self) -> BTreeMap<String, String> {
         self.effective_config.borrow().clone()
-    }
-
-    /// Former name of [`Self::route_counts`].
-    #[deprecated(note = "renamed to `route_counts`")]
-    #[must_use]
-    pub fn numbers(&self) -> RouteCounts {
-        self.route_counts()
     }
 }
 

@@ -31,6 +31,9 @@ macro_rules! codes {
 /// mqcontainer's own request codes. They are far outside the ranges that Java uses, and Java responds to them with
 /// [`response::REQUEST_CODE_NOT_SUPPORTED`].
 pub mod own {
+    #[expect(deprecated, reason = "the former names stay reachable")]
+    pub use crate::protocol::deprecated::STEP_BACK;
+
     /// Long poll in which a slave reports the versions of its metadata tables. The master responds as soon as its own
     /// versions differ from the slave's (headers/slave.rs).
     pub const WATCH_TABLES: i32 = 990_101;
@@ -46,9 +49,6 @@ pub mod own {
     /// (broker/ha/slave_sync/handler/restore.rs).
     pub const RESTORE_ENTRIES: i32 = 990_110;
 
-    /// Former name of [`STEP_DOWN`].
-    #[deprecated(note = "renamed to `STEP_DOWN`")]
-    pub const STEP_BACK: i32 = STEP_DOWN;
     /// A message from one Controller to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;
     /// Query for the reason why a user may or may not do something on a broker (dispatch/access/explain.rs).
@@ -311,12 +311,12 @@ codes! {
 
 /// RocketMQ versions on which behaviour depends, as their ordinals in Java's `MQVersion` enum.
 pub mod version {
+    #[expect(deprecated, reason = "the former names stay reachable")]
+    pub use crate::protocol::deprecated::OURS;
+
     /// The version that mqcontainer announces: 5.5.0.
     pub const CURRENT: i32 = V5_5_0;
 
-    /// Former name of [`CURRENT`].
-    #[deprecated(note = "renamed to `CURRENT`")]
-    pub const OURS: i32 = CURRENT;
     /// First version whose consumers respond to GET_CONSUMER_STATUS_FROM_CLIENT.
     pub const V3_0_7_SNAPSHOT: i32 = 28;
     /// First version whose consumers include `maxReconsumeTimes` when they send a message back for a retry.

@@ -29,6 +29,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use super::ids::{BrokerId, PhysicalOffset};
 use super::raft::Term;
 
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use crate::protocol::deprecated::{Head, WELCOME_TERM_BYTES};
+
 /// The magic number that starts both handshakes. It is negative, so it cannot be the start of the offset that a Java
 /// slave sends first.
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'H', b'A']);
@@ -60,10 +63,6 @@ pub const WELCOME_BYTES: usize = 16;
 
 /// Size of the whole `LeaderInfo` (term, port and IP address) in a master's handshake of version 2.
 pub const LEADER_INFO_BYTES: usize = 22;
-
-/// Former name of [`LEADER_INFO_BYTES`].
-#[deprecated(note = "renamed to `LEADER_INFO_BYTES`")]
-pub const WELCOME_TERM_BYTES: usize = LEADER_INFO_BYTES;
 
 /// Size of one epoch in a handshake.
 pub const EPOCH_BYTES: usize = 12;
@@ -101,13 +100,6 @@ impl Dialect {
             Dialect::Java => 12,
             Dialect::Ours => 16,
         }
-    }
-
-    /// Former name of [`Self::header_bytes`].
-    #[deprecated(note = "renamed to `header_bytes`")]
-    #[must_use]
-    pub fn head_bytes(self) -> usize {
-        self.header_bytes()
     }
 }
 
@@ -178,10 +170,6 @@ pub struct TransferHeader {
     pub length: usize,
 }
 
-/// Former name of [`TransferHeader`].
-#[deprecated(note = "renamed to `TransferHeader`")]
-pub type Head = TransferHeader;
-
 /// An error in decoding a replication frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
@@ -225,13 +213,6 @@ impl Hello {
     #[must_use]
     pub fn is_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
         bytes[4..6] == VERSION_OF_LEARNER.to_be_bytes()
-    }
-
-    /// Former name of [`Self::is_learner`].
-    #[deprecated(note = "renamed to `is_learner`")]
-    #[must_use]
-    pub fn is_of_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
-        Self::is_learner(bytes)
     }
 
     /// Returns whether a term of [`HELLO_TERM_BYTES`] follows `bytes`, which must start with [`GREETING`].
@@ -297,15 +278,6 @@ impl Welcome {
         if count > EPOCHS_MAX { Err(FrameError::Greeting) } else { Ok((count, has_term)) }
     }
 
-    /// Former name of [`Welcome::parse_fixed_part`].
-    ///
-    /// # Errors
-    /// [`FrameError::Version`] or [`FrameError::Greeting`].
-    #[deprecated(note = "renamed to `parse_fixed_part`")]
-    pub fn epochs_in(bytes: &[u8; WELCOME_BYTES]) -> Result<(usize, bool), FrameError> {
-        Welcome::parse_fixed_part(bytes)
-    }
-
     /// Decodes the handshake from its fixed part, the optional leader information and the epochs.
     /// [`Welcome::parse_fixed_part`] returns the number of epochs to read.
     #[must_use]
@@ -369,24 +341,10 @@ impl TransferHeader {
         TransferHeader { epoch: CONFIRM_OFFSET_MARKER, at: end, length: 0 }
     }
 
-    /// Former name of [`TransferHeader::for_confirm_offset`].
-    #[deprecated(note = "renamed to `for_confirm_offset`")]
-    #[must_use]
-    pub fn confirming(end: PhysicalOffset) -> TransferHeader {
-        TransferHeader::for_confirm_offset(end)
-    }
-
     /// Returns the confirm offset if this frame announces one.
     #[must_use]
     pub fn confirm_offset(self) -> Option<PhysicalOffset> {
         (self == TransferHeader::for_confirm_offset(self.at)).then_some(self.at)
-    }
-
-    /// Former name of [`TransferHeader::confirm_offset`].
-    #[deprecated(note = "renamed to `confirm_offset`")]
-    #[must_use]
-    pub fn confirms(self) -> Option<PhysicalOffset> {
-        self.confirm_offset()
     }
 
     /// Appends the encoded header to `out`.

@@ -3,6 +3,9 @@
 //! A lite topic is a lightweight topic under a configured parent topic. It is stored as a light message queue (LMQ),
 //! whose name is called the queue name here.
 
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use crate::protocol::deprecated::topic_of;
+
 const PREFIX: &str = "%LMQ%$";
 
 /// Returns the queue name of a lite topic. With an empty `name`, returns the prefix of all queues of `parent`.
@@ -35,13 +38,6 @@ pub(crate) fn parent_of_prefix(prefix: &str) -> Option<&str> {
 #[must_use]
 pub fn parent_or_self(queue: &str) -> &str {
     split(queue).map_or(queue, |(parent, _)| parent)
-}
-
-/// Former name of [`parent_or_self`].
-#[deprecated(note = "renamed to `parent_or_self`")]
-#[must_use]
-pub fn topic_of(queue: &str) -> &str {
-    parent_or_self(queue)
 }
 
 #[cfg(test)]

@@ -9,6 +9,9 @@
 use super::codes::own;
 use super::codes::request::*;
 
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use crate::protocol::deprecated::{Needs, Terms};
+
 /// The kind of server port on which a request arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -99,10 +102,6 @@ pub enum Requirement {
     Source,
 }
 
-/// Former name of [`Requirement`].
-#[deprecated(note = "renamed to `Requirement`")]
-pub use self::Requirement as Needs;
-
 /// The right that a caller needs if authorization is enabled. Pub, Sub, Create, Update, Delete, Get and List are the
 /// actions of RocketMQ's ACL. Unless a variant says otherwise, the caller needs the action on every topic and group
 /// that the request names; `auth/rights.rs` extracts those names.
@@ -153,10 +152,6 @@ pub struct RequestPolicy {
     pub permission: Permission,
 }
 
-/// Former name of [`RequestPolicy`].
-#[deprecated(note = "renamed to `RequestPolicy`")]
-pub type Terms = RequestPolicy;
-
 /// The default policy also applies to unsupported codes, for which the only work is to send a rejection.
 impl Default for RequestPolicy {
     fn default() -> RequestPolicy {
@@ -177,13 +172,6 @@ impl Port {
             Port::Container => container(code),
             Port::Controller => controller(code),
         }
-    }
-
-    /// Former name of [`Self::policy`].
-    #[deprecated(note = "renamed to `policy`")]
-    #[must_use]
-    pub fn terms(self, code: i32) -> Option<RequestPolicy> {
-        self.policy(code)
     }
 }
 

@@ -47,24 +47,10 @@ impl<'p> Properties<'p> {
         parsed
     }
 
-    /// Former name of [`Self::parse`].
-    #[deprecated(note = "renamed to `parse`")]
-    #[must_use]
-    pub fn of(encoded: &'p [u8]) -> Properties<'p> {
-        Self::parse(encoded)
-    }
-
     /// Returns whether the producer has set a delay or a delivery time.
     #[must_use]
     pub fn has_delivery_time(&self) -> bool {
         self.delay_seconds.or(self.delay_millis).or(self.deliver_at_millis).is_some()
-    }
-
-    /// Former name of [`Self::has_delivery_time`].
-    #[deprecated(note = "renamed to `has_delivery_time`")]
-    #[must_use]
-    pub fn names_time(&self) -> bool {
-        self.has_delivery_time()
     }
 
     /// Returns the requested delivery time of a message stored at `store_time`, or `None` if the property is absent or
@@ -76,13 +62,6 @@ impl<'p> Properties<'p> {
             (None, Some(millis)) => store_time.plus(millis.parse().ok()?),
             (None, None) => Millis(self.deliver_at_millis?.parse().ok()?),
         })
-    }
-
-    /// Former name of [`Self::delivery_time`].
-    #[deprecated(note = "renamed to `delivery_time`")]
-    #[must_use]
-    pub fn time(&self, store_time: Millis) -> Option<Millis> {
-        self.delivery_time(store_time)
     }
 }
 

@@ -61,12 +61,6 @@ impl Membership {
             true => Ok(next),
         }
     }
-
-    /// Former name of [`Self::with_change`].
-    #[deprecated(note = "renamed to `with_change`")]
-    pub fn changed(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
-        self.with_change(change)
-    }
 }
 
 impl Raft {

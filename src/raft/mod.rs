@@ -60,6 +60,7 @@
 
 mod commit;
 mod core;
+mod deprecated;
 mod election;
 mod event;
 mod follower;

@@ -41,6 +41,7 @@ mod client;
 mod command_size;
 mod connection;
 mod counters;
+mod deprecated;
 mod driver;
 mod greeting;
 mod inbound;
@@ -62,16 +63,14 @@ pub use client::Client;
 pub use connection::{Connection, ConnectionId};
 pub(crate) use connection::{OutboundCharge, PushFilter, ReadPermit};
 pub use counters::{CloseReason, Counters};
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use deprecated::{Left, Unbuilt, Unsent};
 pub use greeting::{Greeter, handshake};
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
 pub(crate) use local_ports::PortAlias;
 pub use outgoing::LazyResponse;
-pub use outgoing::Unbuilt;
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use request::Left;
 pub(crate) use request::POLL_OVERHEAD_BYTES;
-pub use request::Unsent;
 pub use request::{Gate, ReplySlot, Request, RequestOutcome, Service, Ticket, UnsentResponse};
 pub(crate) use reservation::LARGE_REQUEST_BYTES;
 pub use reservation::{PendingReservation, Reservation};

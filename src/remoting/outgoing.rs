@@ -17,10 +17,6 @@ pub trait LazyResponse: Debug + Send + Sync {
     fn build(self: Box<Self>) -> Command;
 }
 
-/// Former name of [`LazyResponse`].
-#[deprecated(note = "renamed to `LazyResponse`")]
-pub use self::LazyResponse as Unbuilt;
-
 /// The fields of a response that its request determines.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EchoedFields {

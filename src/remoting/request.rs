@@ -47,7 +47,7 @@ pub struct Request {
     pub connection: Connection,
 }
 
-/// Admission control: counts each request from its admission until it gets a response. `dispatch::Admission` implements
+/// Admission control: counts each request from its admission until it gets a response. `ports::Admission` implements
 /// it.
 pub trait Gate: Send + Sync {
     /// Called when an admitted request gets its response, so that the gate stops counting it.
@@ -79,10 +79,6 @@ pub struct RequestOutcome {
     /// Whether the request was held, as a long poll is; see [`ReplySlot::suspend`].
     pub suspended: bool,
 }
-
-/// Former name of [`RequestOutcome`].
-#[deprecated(note = "renamed to `RequestOutcome`")]
-pub type Left = RequestOutcome;
 
 /// The handle for responding to one request. It responds exactly once: through `respond`, or with SYSTEM_ERROR if it is
 /// dropped first, so that no client waits in vain.
@@ -152,22 +148,10 @@ impl ReplySlot {
         self.finish(response, was_dropped, Writer::ConnectionTask);
     }
 
-    /// Former name of [`Self::respond`].
-    #[deprecated(note = "renamed to `respond`")]
-    pub fn answer(self, response: Command) {
-        self.respond(response)
-    }
-
     /// Like `respond`, but the connection's task builds the response.
     pub fn respond_lazily(mut self, response: Box<dyn LazyResponse>) {
         let was_dropped = false;
         self.deliver(Outgoing::Lazy(self.echo, response), was_dropped, Writer::ConnectionTask);
-    }
-
-    /// Former name of [`Self::respond_lazily`].
-    #[deprecated(note = "renamed to `respond_lazily`")]
-    pub fn answer_unbuilt(self, response: Box<dyn LazyResponse>) {
-        self.respond_lazily(response)
     }
 
     /// Like `respond`, but wakes no task: the response stays queued until the caller calls `send` on the returned value
@@ -181,12 +165,6 @@ impl ReplySlot {
         let was_dropped = false;
         self.finish(response, was_dropped, Writer::Responder);
         connection.map(|connection| UnsentResponse(Some(connection)))
-    }
-
-    /// Former name of [`Self::respond_deferred`].
-    #[deprecated(note = "renamed to `respond_deferred`")]
-    pub fn answer_later(self, response: Command) -> Option<UnsentResponse> {
-        self.respond_deferred(response)
     }
 
     /// Marks the request as held (a long poll), so that its latency is recorded separately (Java:
@@ -230,12 +208,6 @@ impl ReplySlot {
         true
     }
 
-    /// Former name of [`Self::acquire_read_permit`].
-    #[deprecated(note = "renamed to `acquire_read_permit`")]
-    pub async fn may_read(&mut self) -> bool {
-        self.acquire_read_permit().await
-    }
-
     /// Like [`Self::acquire_read_permit`], but returns `false` instead of waiting.
     pub fn try_acquire_read_permit(&mut self) -> bool {
         if let Some(Target::Connection(connection)) = &self.target {
@@ -243,12 +215,6 @@ impl ReplySlot {
             return self.holds_read_permit;
         }
         true
-    }
-
-    /// Former name of [`Self::try_acquire_read_permit`].
-    #[deprecated(note = "renamed to `try_acquire_read_permit`")]
-    pub fn may_read_now(&mut self) -> bool {
-        self.try_acquire_read_permit()
     }
 
     /// Returns the connection that receives the response, if there is one.
@@ -274,24 +240,11 @@ impl ReplySlot {
         self.gate.as_ref().map(|(_, ticket)| ticket.entered)
     }
 
-    /// Former name of [`Self::admitted_at`].
-    #[deprecated(note = "renamed to `admitted_at`")]
-    #[must_use]
-    pub fn entered(&self) -> Option<Duration> {
-        self.admitted_at()
-    }
-
     /// Records that `gate` admitted the request, so that the gate is notified of the response. At most one gate may
     /// admit a request.
     pub fn attach_ticket(&mut self, gate: Arc<dyn Gate>, ticket: Ticket) {
         assert!(self.gate.is_none(), "a request passes one gate");
         self.gate = Some((gate, ticket));
-    }
-
-    /// Former name of [`Self::attach_ticket`].
-    #[deprecated(note = "renamed to `attach_ticket`")]
-    pub fn pass(&mut self, gate: Arc<dyn Gate>, ticket: Ticket) {
-        self.attach_ticket(gate, ticket);
     }
 
     /// Sets a callback that may replace the response before it is sent. The callback runs on the task that responds,
@@ -356,10 +309,6 @@ impl Drop for ReplySlot {
 #[must_use = "dropping it wakes the connection's task to write the response"]
 #[derive(Debug)]
 pub struct UnsentResponse(Option<Connection>);
-
-/// Former name of [`UnsentResponse`].
-#[deprecated(note = "renamed to `UnsentResponse`")]
-pub use self::UnsentResponse as Unsent;
 
 impl UnsentResponse {
     /// Writes the response on this thread if the socket accepts it immediately.

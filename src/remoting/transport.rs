@@ -135,12 +135,6 @@ impl Transport {
         self.lane_count.store(lane_count.max(1), Ordering::SeqCst);
     }
 
-    /// Former name of [`Self::set_lane_count`].
-    #[deprecated(note = "renamed to `set_lane_count`")]
-    pub fn share_out(&self, lane_count: usize) {
-        self.set_lane_count(lane_count)
-    }
-
     /// Returns the bytes of requests that one lane may hold now.
     /// `reserved` bytes count as used in addition to the requests in flight.
     pub(super) fn lane_byte_limit(&self, reserved: usize) -> usize {
@@ -162,12 +156,6 @@ impl Transport {
 
     pub(super) fn server_reserve(&self) -> &Arc<ConnectionLimit> {
         &self.server_reserve
-    }
-
-    /// Former name of [`Self::set_connection_limit`].
-    #[deprecated(note = "renamed to `set_connection_limit`")]
-    pub fn allow(&self, connections: u64) {
-        self.set_connection_limit(connections)
     }
 
     /// Returns the connection limiter. Each open connection holds one of its permits, or one of `server_reserve`.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::source_rules::sources;
 
 /// Directories that connect the features, and may therefore refer to all of them.
-const WIRING: [&str; 3] = ["engine", "requests", "runtime"];
+const WIRING: [&str; 4] = ["deprecated", "engine", "requests", "runtime"];
 
 /// Directories whose subdirectories are features. Their `mod.rs` holds the state of these features together.
 const FEATURE_GROUPS: [&str; 2] = ["ha", "scheduled"];

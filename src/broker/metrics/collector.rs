@@ -94,12 +94,6 @@ impl Handle {
         latest.borrow().snapshot.clone()
     }
 
-    /// Former name of [`Self::metrics`].
-    #[deprecated(note = "renamed to `metrics`")]
-    pub async fn figures(&self, env: &Env) -> Option<Arc<Snapshot>> {
-        self.metrics(env).await
-    }
-
     /// Collects a complete snapshot and publishes it as the latest one.
     async fn collect_and_publish(&self, mut slots: tokio::sync::OwnedMutexGuard<SeriesSlots>) -> Option<Arc<Snapshot>> {
         let snapshot = self.collect(&mut slots).await;

@@ -222,53 +222,6 @@ impl Handle {
         self.rejected_requests.load(Ordering::Relaxed)
     }
 
-    /// Former name of [`Self::deliver_raft_message`].
-    #[deprecated(note = "renamed to `deliver_raft_message`")]
-    pub fn deliver(&self, from: MemberId, message: raft::Message) {
-        self.deliver_raft_message(from, message);
-    }
-
-    /// Former name of [`Self::report_member_exit`].
-    #[deprecated(note = "renamed to `report_member_exit`")]
-    pub fn gone(&self, member: MemberId) {
-        self.report_member_exit(member);
-    }
-
-    /// Former name of [`Self::controller_mode_status`].
-    #[deprecated(note = "renamed to `controller_mode_status`")]
-    #[must_use]
-    pub fn replica(&self) -> Option<ReplicaStatus> {
-        self.controller_mode_status()
-    }
-
-    /// Former name of [`Self::replication_status`].
-    #[deprecated(note = "renamed to `replication_status`")]
-    #[must_use]
-    pub fn copying(&self) -> Option<CatchUpStatus> {
-        self.replication_status()
-    }
-
-    /// Former name of [`Self::stage_metrics`].
-    #[deprecated(note = "renamed to `stage_metrics`")]
-    #[must_use]
-    pub fn stages(&self) -> &StageMetrics {
-        self.stage_metrics()
-    }
-
-    /// Former name of [`Self::queued_requests`].
-    #[deprecated(note = "renamed to `queued_requests`")]
-    #[must_use]
-    pub fn waiting(&self) -> usize {
-        self.queued_requests()
-    }
-
-    /// Former name of [`Self::rejected_requests`].
-    #[deprecated(note = "renamed to `rejected_requests`")]
-    #[must_use]
-    pub fn refused(&self) -> u64 {
-        self.rejected_requests()
-    }
-
     /// Passes a request to the service for users and policies, or else to the actor.
     fn route(&self, request: Request) {
         if UserService::serves(request.command.code) {
@@ -328,22 +281,5 @@ impl Service for Handle {
             // The notification is lost, so this flag makes the actor check which of its connections have closed.
             self.has_missed_closes.store(true, Ordering::Release);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    #[expect(deprecated, reason = "the former names stay reachable")]
-    fn former_method_names_keep_their_signatures() {
-        let _: fn(&Handle, MemberId, raft::Message) = Handle::deliver;
-        let _: fn(&Handle, MemberId) = Handle::gone;
-        let _: fn(&Handle) -> Option<ReplicaStatus> = Handle::replica;
-        let _: fn(&Handle) -> Option<CatchUpStatus> = Handle::copying;
-        let _: fn(&Handle) -> &StageMetrics = Handle::stages;
-        let _: fn(&Handle) -> usize = Handle::waiting;
-        let _: fn(&Handle) -> u64 = Handle::refused;
     }
 }

@@ -95,13 +95,6 @@ impl Broker {
         self.dledger.is_some() || self.controller_mode.is_some()
     }
 
-    /// Former name of [`Self::uses_elections`].
-    #[deprecated(note = "renamed to `uses_elections`")]
-    #[must_use]
-    pub fn is_elected(&self) -> bool {
-        self.uses_elections()
-    }
-
     /// Returns the path of the file that records the commit log's epochs, that is, which master wrote each part of it.
     #[must_use]
     pub fn epoch_file(&self) -> PathBuf {
@@ -155,13 +148,6 @@ impl Broker {
     #[must_use]
     pub fn with_addresses(&self, addresses: Addresses) -> Broker {
         Broker { addresses, ..self.clone() }
-    }
-
-    /// Former name of [`Self::with_addresses`].
-    #[deprecated(note = "renamed to `with_addresses`")]
-    #[must_use]
-    pub fn at(&self, addresses: Addresses) -> Broker {
-        self.with_addresses(addresses)
     }
 
     /// Builds the options. The caller must also check the values with `config::rules` and discard the result on errors.
@@ -429,10 +415,6 @@ pub struct Registration {
 /// Maximum number of files that one store keeps open, if the process's open file limit allows it. With this value, a
 /// container with eight stores stays below the usual limit of 1024.
 pub const STORE_OPEN_FILES_MAX: usize = 96;
-
-/// The former name of [`STORE_OPEN_FILES_MAX`].
-#[deprecated(note = "renamed to `STORE_OPEN_FILES_MAX`")]
-pub const STORE_FILES: usize = STORE_OPEN_FILES_MAX;
 
 /// `[broker.limits]`: one broker's share of the process.
 #[derive(Clone, Debug, PartialEq, Eq)]

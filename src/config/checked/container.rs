@@ -94,13 +94,6 @@ impl ContainerPorts {
     pub fn are_enabled(self) -> bool {
         self.main != 0
     }
-
-    /// Former name of [`Self::are_enabled`].
-    #[deprecated(note = "renamed to `are_enabled`")]
-    #[must_use]
-    pub fn are_open(self) -> bool {
-        self.are_enabled()
-    }
 }
 
 /// `[container.limits]`: resource limits of the whole process.
@@ -226,13 +219,6 @@ impl Controller {
     #[must_use]
     pub fn display_name(&self) -> String {
         format!("{} of {}", self.id_of(self.me), self.group)
-    }
-
-    /// Former name of [`Self::display_name`].
-    #[deprecated(note = "renamed to `display_name`")]
-    #[must_use]
-    pub fn title(&self) -> String {
-        self.display_name()
     }
 
     /// Returns the path of the state file. It includes the member id because Java's stock configurations give all

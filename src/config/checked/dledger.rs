@@ -68,13 +68,6 @@ impl Dledger {
         self.peer(self.me)
     }
 
-    /// Former name of [`Self::local_peer`].
-    #[deprecated(note = "renamed to `local_peer`")]
-    #[must_use]
-    pub fn own(&self) -> Option<&Peer> {
-        self.local_peer()
-    }
-
     /// Returns the peer with the given member number.
     #[must_use]
     pub fn peer(&self, member: u32) -> Option<&Peer> {

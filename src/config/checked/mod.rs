@@ -25,8 +25,6 @@ use super::declarations::BrokerDeclarations;
 use super::raw::RawEntry;
 
 pub use access::{BrokerAccess, Whitelist};
-#[expect(deprecated, reason = "the former name stays reachable")]
-pub use broker::STORE_FILES;
 pub(super) use broker::parse_network_addresses;
 pub use broker::{
     Addresses, Broker, BrokerLimits, DelayLevels, Ports, Registration, Requests, Role, STORE_OPEN_FILES_MAX, Topics,
@@ -96,12 +94,5 @@ impl Config {
             })
         };
         self.container.namesrv_addrs.iter().all(is_embedded)
-    }
-
-    /// Former name of [`Self::uses_only_embedded_namesrv`].
-    #[deprecated(note = "renamed to `uses_only_embedded_namesrv`")]
-    #[must_use]
-    pub fn names_only_itself(&self) -> bool {
-        self.uses_only_embedded_namesrv()
     }
 }

@@ -110,13 +110,6 @@ impl StoreOptions {
         self.root.join("give-way")
     }
 
-    /// Former name of [`Self::resync_marker`].
-    #[deprecated(note = "renamed to `resync_marker`")]
-    #[must_use]
-    pub fn give_way(&self) -> PathBuf {
-        self.resync_marker()
-    }
-
     /// Returns the path `<root>/abort`. That file exists while the broker runs, so finding it at startup indicates a
     /// crash.
     #[must_use]

@@ -111,22 +111,9 @@ impl Section {
         }
     }
 
-    /// Former name of [`Section::fixed_value_keys`].
-    #[deprecated(note = "renamed to `fixed_value_keys`")]
-    #[must_use]
-    pub fn refused(self) -> &'static [Refused] {
-        self.fixed_value_keys()
-    }
-
     /// Returns the keys that Java 5.5.0 accepts and mqcontainer does not implement.
     pub fn unimplemented_java_keys(self) -> impl Iterator<Item = &'static str> {
         java::key_names(self).filter(move |name| self.key(name).is_none())
-    }
-
-    /// Former name of [`Self::unimplemented_java_keys`].
-    #[deprecated(note = "renamed to `unimplemented_java_keys`")]
-    pub fn known_to_java(self) -> impl Iterator<Item = &'static str> {
-        self.unimplemented_java_keys()
     }
 
     /// Returns the keys that RocketMQ 5 does not read but that often appear in published example configurations, each
@@ -137,13 +124,6 @@ impl Section {
             Section::Broker => java::OBSOLETE_KEYS,
             _ => &[],
         }
-    }
-
-    /// Former name of [`Self::obsolete_keys`].
-    #[deprecated(note = "renamed to `obsolete_keys`")]
-    #[must_use]
-    pub fn folklore(self) -> &'static [(&'static str, &'static str)] {
-        self.obsolete_keys()
     }
 
     /// Returns whether `name` is an implemented, fixed-value, obsolete or Java-only key of this section.
@@ -171,13 +151,6 @@ impl Section {
     pub fn other_section_with(self, name: &str) -> Option<&'static str> {
         let mut others = Section::ALL.into_iter().filter(|other| *other != self);
         others.find(|other| other.key(name).is_some()).map(Section::title)
-    }
-
-    /// Former name of [`Self::other_section_with`].
-    #[deprecated(note = "renamed to `other_section_with`")]
-    #[must_use]
-    pub fn elsewhere(self, name: &str) -> Option<&'static str> {
-        self.other_section_with(name)
     }
 
     /// Returns the known key closest to `name`, ignoring case, if at most a third of its characters differ.

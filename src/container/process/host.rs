@@ -23,13 +23,6 @@ pub fn host_env() -> HostEnv {
     }
 }
 
-/// Former name of [`host_env`].
-#[deprecated(note = "renamed to `host_env`")]
-#[must_use]
-pub fn outside() -> HostEnv {
-    host_env()
-}
-
 /// Creates an environment with the system's clock, disk and randomness, and an I/O pool of the configured size.
 ///
 /// # Errors

@@ -144,13 +144,6 @@ impl BrokerStatus {
         self.standing
     }
 
-    /// Former name of [`Self::display_name`].
-    #[deprecated(note = "renamed to `display_name`")]
-    #[must_use]
-    pub fn title(&self) -> String {
-        self.display_name()
-    }
-
     /// Returns the broker id that clients and `mqadmin clusterList` see. In DLedger and Controller mode it depends on
     /// the current role.
     #[must_use]
@@ -217,13 +210,6 @@ impl BrokerStatus {
         }
     }
 
-    /// Former name of [`Self::controller_mode_status`].
-    #[deprecated(note = "renamed to `controller_mode_status`")]
-    #[must_use]
-    pub fn replica(&self) -> Option<ReplicaStatus> {
-        self.controller_mode_status()
-    }
-
     /// Returns the configured role, or `CONTROLLED` while the broker is serving in Controller mode.
     pub(crate) fn configured_role(&self) -> &'static str {
         if self.controller_mode_status().is_some() { "CONTROLLED" } else { self.role.as_str() }
@@ -238,13 +224,6 @@ impl BrokerStatus {
         }
     }
 
-    /// Former name of [`Self::replication_progress`].
-    #[deprecated(note = "renamed to `replication_progress`")]
-    #[must_use]
-    pub fn copying(&self) -> Option<CatchUpStatus> {
-        self.replication_progress()
-    }
-
     /// Returns the replication source, if known: the master's address or the DLedger leader's member name.
     #[must_use]
     pub fn replication_source(&self) -> Option<String> {
@@ -252,13 +231,6 @@ impl BrokerStatus {
             Some(_) => self.standing.as_ref()?.leader.map(|leader| leader.to_string()),
             None => self.upstream.address.clone().or_else(|| self.upstream.ha_address.clone()),
         }
-    }
-
-    /// Former name of [`Self::replication_source`].
-    #[deprecated(note = "renamed to `replication_source`")]
-    #[must_use]
-    pub fn original(&self) -> Option<String> {
-        self.replication_source()
     }
 
     /// Describes a replica's replication problem: its master or leader is unknown or unreachable, or the replica has
@@ -304,10 +276,6 @@ impl State {
     /// All values that [`State::name`] can return.
     pub const NAMES: [&str; 6] = ["starting", "joining", "serving", "failed", "stopping", "stopped"];
 
-    /// Former name of [`Self::NAMES`].
-    #[deprecated(note = "renamed to `NAMES`")]
-    pub const WORDS: [&str; 6] = Self::NAMES;
-
     /// Returns the state's name, a single lower-case word.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -319,13 +287,6 @@ impl State {
             State::Stopping => "stopping",
             State::Stopped => "stopped",
         }
-    }
-
-    /// Former name of [`Self::name`].
-    #[deprecated(note = "renamed to `name`")]
-    #[must_use]
-    pub fn word(&self) -> &'static str {
-        self.name()
     }
 
     /// Returns whether the broker is running and not joining. Unlike `BrokerStatus::is_ready`, this ignores stalls,
@@ -382,24 +343,10 @@ impl State {
         matches!(self, State::Serving(Serving { apart: Some(_), .. }))
     }
 
-    /// Former name of [`Self::has_diverged`].
-    #[deprecated(note = "renamed to `has_diverged`")]
-    #[must_use]
-    pub fn stands_apart(&self) -> bool {
-        self.has_diverged()
-    }
-
     /// Returns whether the broker is running but has stopped handling requests, typically because its disk is blocked.
     #[must_use]
     pub fn is_stalled(&self, now: Duration) -> bool {
         matches!(self, State::Serving(serving) if serving.stall_duration(now).is_some())
-    }
-
-    /// Former name of [`Self::is_stalled`].
-    #[deprecated(note = "renamed to `is_stalled`")]
-    #[must_use]
-    pub fn hangs(&self, now: Duration) -> bool {
-        self.is_stalled(now)
     }
 }
 

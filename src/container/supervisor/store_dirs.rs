@@ -47,13 +47,6 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
     problems
 }
 
-/// Former name of [`check_store_dirs`].
-#[deprecated(note = "renamed to `check_store_dirs`")]
-#[must_use]
-pub fn check_folders(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> {
-    check_store_dirs(config, disk)
-}
-
 /// Returns the store root directory of each broker.
 pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>) -> Vec<PathBuf> {
     brokers.map(|broker| broker.store.root.clone()).collect()

@@ -5,6 +5,9 @@
 use super::header;
 use crate::protocol::ids::BrokerId;
 
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use crate::protocol::deprecated::{AlterFence, ReplicaGreeting};
+
 header! {
     /// The replica's state, added to a heartbeat (904 BROKER_HEARTBEAT). A heartbeat with these fields expects a
     /// response.
@@ -66,10 +69,6 @@ header! {
     }
 }
 
-/// Former name of [`FencingFlag`].
-#[deprecated(note = "renamed to `FencingFlag`")]
-pub type AlterFence = FencingFlag;
-
 header! {
     /// Extra fields of request 906 EXCHANGE_BROKER_HA_INFO and its response, with which two mqcontainer replicas
     /// identify themselves to each other. A master also sends them repeatedly to obtain a peer's promise not to become
@@ -88,7 +87,3 @@ header! {
         releases: bool => "releases" or false,
     }
 }
-
-/// Former name of [`ReplicaExchangeFields`].
-#[deprecated(note = "renamed to `ReplicaExchangeFields`")]
-pub type ReplicaGreeting<'a> = ReplicaExchangeFields<'a>;

@@ -42,13 +42,6 @@ impl Source {
         }
     }
 
-    /// Former name of [`Self::from_topic`].
-    #[deprecated(note = "renamed to `from_topic`")]
-    #[must_use]
-    pub fn of(storage_topic: &str) -> Source {
-        Self::from_topic(storage_topic)
-    }
-
     /// Returns the topic that stores a message which `group` popped from `topic`.
     #[must_use]
     pub fn topic<'t>(self, topic: &'t str, group: &str) -> Cow<'t, str> {
@@ -174,13 +167,6 @@ impl<'a> Handle<'a> {
     pub fn after_visibility_change(self, response: &ChangeInvisibleResponse) -> Handle<'a> {
         let ChangeInvisibleResponse { pop_time, invisible_time, revive_qid } = *response;
         Handle { start: self.offset, pop_time, invisible_time, revive_queue: revive_qid, ..self }
-    }
-
-    /// Former name of [`Self::after_visibility_change`].
-    #[deprecated(note = "renamed to `after_visibility_change`")]
-    #[must_use]
-    pub fn changed(self, response: &ChangeInvisibleResponse) -> Handle<'a> {
-        self.after_visibility_change(response)
     }
 }
 

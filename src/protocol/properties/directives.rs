@@ -27,10 +27,6 @@ impl<'p> Directives<'p> {
     /// Properties that a broker sets or removes on every message, regardless of what the client sent.
     pub const BROKER_PROPERTIES: [&'static str; 4] = [key::POP_CK, key::MSG_REGION, key::TRACE_SWITCH, key::CLUSTER];
 
-    /// Former name of [`Self::BROKER_PROPERTIES`].
-    #[deprecated(note = "renamed to `BROKER_PROPERTIES`")]
-    pub const OF_BROKERS: [&'static str; 4] = Self::BROKER_PROPERTIES;
-
     /// Properties that are added to a message on its way to a consumer. They describe that delivery, and are stale when
     /// the message is sent again.
     pub const DELIVERY_PROPERTIES: [&'static str; 19] = [
@@ -84,13 +80,6 @@ impl<'p> Directives<'p> {
             }
         }
         directives
-    }
-
-    /// Former name of [`Self::parse`].
-    #[deprecated(note = "renamed to `parse`")]
-    #[must_use]
-    pub fn of(properties: &'p str) -> Directives<'p> {
-        Self::parse(properties)
     }
 }
 

@@ -1,6 +1,9 @@
 //! Names of properties with a meaning to brokers and clients (Java 5.5.0's `MessageConst`). Most constants have Java's
 //! names without the prefix `PROPERTY_`.
 
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use crate::protocol::deprecated::GONE_TOPIC;
+
 /// The keys under which the message is indexed, separated by spaces.
 pub const KEYS: &str = "KEYS";
 /// The tag consumers filter by.
@@ -26,9 +29,6 @@ pub const REAL_QUEUE_ID: &str = "REAL_QID";
 /// DLedger group; Java does not have it.
 pub const DELETED_TOPIC: &str = "MQC_GONE_TOPIC";
 
-/// Former name of [`DELETED_TOPIC`].
-#[deprecated(note = "renamed to `DELETED_TOPIC`")]
-pub const GONE_TOPIC: &str = DELETED_TOPIC;
 /// If "true", the message is the half message of a transaction.
 pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
 /// The producer group to contact for a transaction check-back.

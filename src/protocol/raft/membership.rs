@@ -39,13 +39,6 @@ impl Membership {
         Membership { id, voters: voters.into_iter().collect(), learners: BTreeSet::new() }
     }
 
-    /// Former name of [`Self::initial`].
-    #[deprecated(note = "renamed to `initial`")]
-    #[must_use]
-    pub fn first(voters: impl IntoIterator<Item = MemberId>) -> Membership {
-        Self::initial(voters)
-    }
-
     /// Returns the number of voters that form a majority.
     #[must_use]
     pub fn quorum(&self) -> usize {
@@ -64,13 +57,6 @@ impl Membership {
         let mut values: Vec<T> = self.voters.iter().map(|member| value(*member)).collect();
         values.sort_unstable_by(|one, other| other.cmp(one));
         values.into_iter().nth(self.quorum() - 1)
-    }
-
-    /// Former name of [`Self::quorum_value`].
-    #[deprecated(note = "renamed to `quorum_value`")]
-    #[must_use]
-    pub fn reached<T: Ord>(&self, value: impl Fn(MemberId) -> T) -> Option<T> {
-        self.quorum_value(value)
     }
 
     /// Voters and learners.

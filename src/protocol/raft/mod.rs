@@ -31,10 +31,8 @@ use std::fmt;
 
 use super::ids::PhysicalOffset;
 
+pub use super::deprecated::{LETTERS_MAX, Letter, LetterError, Life};
 pub use codec::MessageError;
-// Former names, which earlier releases exported.
-#[doc(hidden)]
-pub use envelopes::{ENVELOPES_MAX as LETTERS_MAX, Envelope as Letter, EnvelopeError as LetterError};
 pub use envelopes::{
     ENVELOPES_MAX, Envelope, EnvelopeError, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, GREETING, GREETING_BYTES,
     GROUP_BYTES_MAX, Greeting, VERSION, decode_frame, encode_frame, frame_length,
@@ -44,8 +42,6 @@ pub use message::Message;
 // Public only for tests; not part of the supported API.
 #[doc(hidden)]
 pub use parcels::{Content, Gossip, HighWaterMark, HighWaterMarks, Parcel};
-// The former name of `Incarnation`.
-pub use roster::Life;
 pub use roster::{Frame, Incarnation, ROSTER_MAX, Roster};
 
 /// A Raft term (`currentTerm`). It is also the number of the [`super::ha::Epoch`], the section of the commit log that

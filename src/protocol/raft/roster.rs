@@ -23,10 +23,6 @@ pub struct Roster(pub BTreeMap<(Arc<str>, MemberId), Incarnation>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incarnation(pub u32);
 
-/// Former name of [`Incarnation`].
-#[deprecated(note = "renamed to `Incarnation`")]
-pub use self::Incarnation as Life;
-
 /// A frame that follows the handshake on a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {

@@ -23,6 +23,9 @@ use super::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use super::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use super::{message_id, properties};
 
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use crate::protocol::deprecated::RecordHead;
+
 /// Magic number of records whose topic length takes one byte. With `autoMessageVersionOnTopicLen` off, Java also uses
 /// it for topics over 127 bytes, and then misreads their length as negative.
 pub const MAGIC_V1: i32 = 0xDAA3_20A7_u32 as i32;
@@ -113,10 +116,6 @@ pub struct RecordHeader {
     pub magic: i32,
 }
 
-/// Former name of [`RecordHeader`].
-#[deprecated(note = "renamed to `RecordHeader`")]
-pub type RecordHead = RecordHeader;
-
 impl RecordHeader {
     /// Parses the record's size and magic number.
     ///
@@ -175,13 +174,6 @@ impl<'a> RecordFrame<'a> {
         let is_v1 = i32_at(MAGIC_AT) == Some(MAGIC_V1);
         let topic_size = if is_v1 { 1 + usize::from(high) } else { 2 + usize::from(u16::from_be_bytes([high, low])) };
         vec![topic_length_at, topic_length_at + topic_size]
-    }
-
-    /// Former name of [`RecordFrame::length_field_offsets`].
-    #[deprecated(note = "renamed to `length_field_offsets`")]
-    #[must_use]
-    pub fn lengths_at(record: &[u8]) -> Vec<usize> {
-        RecordFrame::length_field_offsets(record)
     }
 
     /// Parses `record`, or returns `None` unless it is exactly one well-formed record.

@@ -197,13 +197,6 @@ impl Connection {
         self.shared.transport.lane_byte_limit(0)
     }
 
-    /// Former name of [`Self::lane_byte_limit`].
-    #[deprecated(note = "renamed to `lane_byte_limit`")]
-    #[must_use]
-    pub fn request_share(&self) -> usize {
-        self.lane_byte_limit()
-    }
-
     /// Like `lane_byte_limit`, but memory that is reserved for large requests counts as used.
     pub(crate) fn unreserved_lane_byte_limit(&self) -> usize {
         let transport = &self.shared.transport;

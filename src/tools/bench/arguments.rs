@@ -84,12 +84,6 @@ impl Arguments {
         }
         Ok(())
     }
-
-    /// Former name of [`Self::set_default_namesrv`].
-    #[deprecated(note = "renamed to `set_default_namesrv`")]
-    pub fn ask(&mut self, namesrv: Option<String>) {
-        self.set_default_namesrv(namesrv)
-    }
 }
 
 /// The two kinds of load.

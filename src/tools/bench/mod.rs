@@ -38,6 +38,7 @@ mod completion;
 mod consume;
 #[doc(hidden)]
 pub mod deployment;
+mod deprecated;
 mod interval;
 mod machine;
 mod message;
