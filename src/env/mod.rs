@@ -65,6 +65,8 @@ pub use tasks::{
     Computation, ComputePool, ComputeQueue, EVENT_INTERVAL, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks,
     let_others_run, let_sockets_be_polled,
 };
+#[expect(deprecated, reason = "the former names stay reachable")]
+pub use tls::{Certificate, CertificateError, Tls};
 pub use tls::{
     ClientAuth, HandshakeLimiter, KeyPassword, TLS_FIRST_BYTE, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError,
     TlsFiles, TlsIdentity, TlsMode, TlsServer, TlsServerOptions,

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Connection, Gate, LazyResponse, ReplySlot, RequestOutcome, Ticket, Transport, UnsentResponse};
+use super::{Connection, Gate, LazyResponse, PortTls, ReplySlot, RequestOutcome, Ticket, Transport, UnsentResponse};
+use crate::env::{self, TlsMode, TlsServer};
 use crate::protocol::command::Command;
 
 /// Former name of [`LazyResponse`].
@@ -81,5 +82,12 @@ impl Transport {
     #[deprecated(note = "renamed to `set_connection_limit`")]
     pub fn allow(&self, connections: u64) {
         self.set_connection_limit(connections)
+    }
+}
+
+#[expect(deprecated, reason = "callers of ae101f9 pass this type to `handshake`")]
+impl PortTls for &env::Tls {
+    fn into_mode_and_server(self) -> (TlsMode, TlsServer) {
+        self.mode_and_server()
     }
 }

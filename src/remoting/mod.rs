@@ -65,7 +65,7 @@ pub(crate) use connection::{OutboundCharge, PushFilter, ReadPermit};
 pub use counters::{CloseReason, Counters};
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::{Left, Unbuilt, Unsent};
-pub use greeting::{Greeter, handshake};
+pub use greeting::{Greeter, PortTls, handshake};
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
 pub(crate) use local_ports::PortAlias;

@@ -16,7 +16,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// The contents of all files, read at about the same time.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct TlsFileContents(BTreeMap<PathBuf, Vec<u8>>);
+pub(super) struct TlsFileContents(pub(super) BTreeMap<PathBuf, Vec<u8>>);
 
 impl TlsFileContents {
     fn read(paths: &[PathBuf], disk: &dyn Disk) -> Result<TlsFileContents, TlsError> {

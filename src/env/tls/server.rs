@@ -21,7 +21,7 @@ pub struct TlsServer {
     options: Arc<TlsServerOptions>,
     /// The configuration for new connections. If no TLS files or algorithms are configured, it is `None` until the
     /// first TLS client arrives, so that a process without such clients generates no self-signed certificate.
-    config: Arc<Mutex<Option<Arc<ServerConfig>>>>,
+    pub(super) config: Arc<Mutex<Option<Arc<ServerConfig>>>>,
     files: Arc<TlsFiles>,
     handshakes: Arc<HandshakeLimiter>,
 }
@@ -119,7 +119,10 @@ impl fmt::Debug for TlsServer {
 }
 
 /// Builds the rustls configuration from the `contents` of the certificate, key and trust files.
-fn build_config(options: &TlsServerOptions, contents: &TlsFileContents) -> Result<Arc<ServerConfig>, TlsError> {
+pub(super) fn build_config(
+    options: &TlsServerOptions,
+    contents: &TlsFileContents,
+) -> Result<Arc<ServerConfig>, TlsError> {
     let provider = options.algorithms.provider()?;
     let key = match &options.identity {
         Some(identity) => pem::certified_key(identity, contents, &provider)?,

@@ -4,6 +4,7 @@
 //! - `hostile`: malformed input closes only the sender's connection.
 //! - `backpressure`: limits pause reading, reject requests or close connections.
 //! - `calls`: requests from the server to a client, and outgoing connections.
+//! - `handshake`: the library function accepts the arguments of every release.
 //! - `lifecycle`: opening and closing ports and connections.
 //! - `local`: the same behaviour for in-process connections, which use no socket.
 //! - `tolerance`: an unreadable header fails at most its own request, and old clients get headers they can parse.
@@ -11,6 +12,7 @@
 mod backpressure;
 mod calls;
 mod frames;
+mod handshake;
 mod harness;
 mod hostile;
 mod lifecycle;
