@@ -84,6 +84,5 @@ pub use ha::upstream::MasterAddresses;
 pub use metrics::snapshot::Snapshot;
 pub use runtime::actor::LocalLinks;
 pub use runtime::handle::{Exit, Handle, StartedBroker};
-pub use runtime::readers::{offsets_by_time, read_delayed_entries};
 pub use runtime::replication_tasks::link_options;
 pub use runtime::startup::{NameServers, PeerChannels, StartError, needs_resync, open, start, store_owner};

@@ -37,7 +37,6 @@ use crate::broker::send::handler::reply::PendingReply;
 
 pub use super::request::RequestId;
 pub use crate::broker::metadata::persistence::MetadataFile;
-pub use crate::broker::offsets::reset_plan::ResetLookup;
 
 /// A side effect. `Machine` carries out those that change the store, and the broker's actor task all others.
 #[derive(Debug)]
@@ -91,29 +90,9 @@ pub enum Action {
         /// The parameters that determine the client's queues.
         assignment: crate::broker::pop::handler::assignment::AssignmentPlan,
     },
-    /// Reads the message at an offset that a request names. The result is `Event::RecordRead`.
-    ReadRecord {
-        /// The record's commit log offset.
-        at: PhysicalOffset,
-        /// The operation that needs the record.
-        then: AfterRecordRead,
-    },
-    /// Reads the next entries of a delay level's queue. The result is `Event::DelayQueueRead`.
-    ReadDelayed {
-        /// Delay level, from 1.
-        level: usize,
-        /// The first queue offset to read.
-        from: QueueOffset,
-    },
     /// Runs a scan: a store read that a feature, such as POP, defines for its own use. The result is the event that the
     /// scan returns.
     Scan(Arc<dyn Scan>),
-    /// Looks up a timestamp's offset in several queues, for a consumer offset reset. The result is
-    /// `Event::OffsetsFound`.
-    FindResetOffsets {
-        /// The offset reset, with the queues and the timestamp to look up.
-        lookup: Box<ResetLookup>,
-    },
     /// Sends a one-way request to a client.
     NotifyClient {
         /// The client's connection.
@@ -476,22 +455,6 @@ pub enum AfterEscape {
         topic: Arc<str>,
         /// Whether it goes to the dead letter queue.
         is_dead_letter: bool,
-    },
-}
-
-/// The operation for which a record was read.
-#[derive(Debug)]
-pub enum AfterRecordRead {
-    /// CONSUMER_SEND_MSG_BACK.
-    SendBack(Box<crate::broker::retry::handler::send_back::SendBack>),
-    /// CONSUME_MESSAGE_DIRECTLY: the record becomes the body of a request to a client.
-    ConsumeDirectly {
-        /// The request to respond to.
-        to: RequestId,
-        /// The client.
-        client: ConnectionId,
-        /// The request to forward, without its body.
-        command: Box<Command>,
     },
 }
 

@@ -21,15 +21,14 @@ use crate::quorum::epoch_log::EpochLog;
 use crate::raft;
 use crate::remoting::ConnectionId;
 use crate::replication::epochs::{EpochSeed, Epochs};
-use crate::store::{AppendError, Appended, Arrival, MessageLookup, View};
+use crate::store::{AppendError, Appended, Arrival, View};
 
-use super::action::{Action, AfterAppend, AfterCall, AfterRecordRead};
+use super::action::{Action, AfterAppend, AfterCall};
 use super::consumption::ConsumerState;
 use super::context::BrokerContext;
 use super::event::{Event, PullCompleted};
 use super::turn_budget::TurnBudget;
 use crate::broker::clients::Clients;
-use crate::broker::clients::handler::broker_to_client::on_consume_directly_record;
 use crate::broker::clients::handler::lock;
 use crate::broker::clients::handler::{heartbeat, notify_changed_groups};
 use crate::broker::engine::request::ok;
@@ -69,6 +68,7 @@ use crate::broker::retry::handler::send_back::{stored_response, warn_dead_letter
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::{count_delivery, on_escaped};
 use crate::broker::scheduled::delay::levels::Delays;
+use crate::broker::scheduled::delay::reader::DelayLevelScan;
 use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_checkpoint_response, on_timer_appended};
 use crate::broker::scheduled::timer::handler::recall;
 use crate::broker::send::handler::reply::on_reply_pushed;
@@ -237,7 +237,8 @@ impl Core {
             Event::PullEmpty { pull, read } => {
                 on_empty_pull(&mut self.consumer_state, &self.ha, &mut self.stats, &self.context, pull, &read, actions)
             }
-            Event::RecordRead { then, record } => self.on_record_read(then, record, actions),
+            Event::SendBackRead { send_back, lookup } => self.on_send_back_read(&send_back, lookup, actions),
+            Event::DirectMessageRead { consumption, record } => consumption.forward(record, actions),
             Event::TransactionsRead(read_result) => transactions::handler::on_read_done(self, *read_result, actions),
             Event::RecallLookedUp { recall, status } => recall::on_lookup_done(self, recall, status, actions),
             Event::LiteRead(read_result) => lite::handler::on_read_result(self, *read_result, actions),
@@ -389,7 +390,8 @@ impl Core {
         if self.ha.may_start_deliveries(&self.context) {
             self.schedule.delays.wake_for_retention(self.context.time, self.context.view.pending_deletion_end());
             let reads = self.schedule.delays.start_due_reads(self.context.time);
-            actions.extend(reads.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
+            actions
+                .extend(reads.into_iter().map(|(level, from)| Action::Scan(Arc::new(DelayLevelScan { level, from }))));
         }
         let (topics, offsets) = (&self.metadata.topics, &self.consumer_state.offsets);
         // The closure tells the statistics whether a topic, or a pair of topic and group, still exists. The name
@@ -478,29 +480,6 @@ impl Core {
         self.stats.delivered.add(now, messages);
         self.stats.pulls_found.add(now, 1);
         self.consumer_state.offsets.record_pull_offset(&pull.topic, &pull.group, pull.queue, pull.next);
-    }
-
-    fn on_record_read(
-        &mut self,
-        then: AfterRecordRead,
-        record: Result<MessageLookup, String>,
-        actions: &mut Vec<Action>,
-    ) {
-        let (to, outcome) = match then {
-            AfterRecordRead::SendBack(send_back) => {
-                let lookup = record.map_err(|reason| Error::Read { reason });
-                (
-                    send_back.request_id(),
-                    lookup.and_then(|lookup| self.on_send_back_lookup(&send_back, lookup, actions)),
-                )
-            }
-            AfterRecordRead::ConsumeDirectly { to, client, command } => {
-                (to, on_consume_directly_record(to, client, *command, record.map(MessageLookup::into_record), actions))
-            }
-        };
-        if let Err(error) = outcome {
-            actions.push(Action::Reply { to, response: error.to_response() });
-        }
     }
 
     /// Handles the result of a request to another broker.

@@ -9,12 +9,13 @@ use bytes::Bytes;
 
 use crate::broker::metadata::snapshot::Differences;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
 use crate::replication::LinkEvent;
 use crate::store::{Arrival, MessageLookup, ReadResult};
 
-use super::action::{AfterCall, AfterEscape, AfterRecordRead};
+use super::action::{AfterCall, AfterEscape};
+use crate::broker::clients::handler::broker_to_client::DirectConsumption;
 use crate::broker::clients::heartbeat::DecodedHeartbeat;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::controller_mode::ReplicaFile;
@@ -22,8 +23,10 @@ use crate::broker::ha::member_group::Members;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::ha::slave_sync::FetchedTable;
 use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::offsets::reset_plan::ResetLookup;
+use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::broker::pull::long_poll::Pull;
+use crate::broker::retry::handler::send_back::SendBack;
+use crate::broker::scheduled::delay::reader::DelayedEntry;
 use crate::broker::send::handler::reply::PendingReply;
 
 /// An input for the core to handle.
@@ -56,12 +59,19 @@ pub enum Event {
         /// The status and offsets that the store returned.
         read: ReadResult,
     },
-    /// A single-record read finished.
-    RecordRead {
-        /// The operation that needs the record.
-        then: AfterRecordRead,
-        /// The record, or why it could not be read.
-        record: Result<MessageLookup, String>,
+    /// The message that a consumer sent back has been read.
+    SendBackRead {
+        /// The request.
+        send_back: Box<SendBack>,
+        /// The message, or why it could not be read.
+        lookup: Result<MessageLookup, String>,
+    },
+    /// The message that an operator wants a client to consume has been read.
+    DirectMessageRead {
+        /// The request.
+        consumption: Box<DirectConsumption>,
+        /// The record if there is one, or why it could not be read.
+        record: Result<Option<Bytes>, String>,
     },
     /// A read of half messages, or of their transaction state in the log, finished.
     TransactionsRead(Box<crate::broker::transactions::TransactionReadResult>),
@@ -183,23 +193,6 @@ pub struct PullCompleted {
     pub messages: usize,
     /// The total size of the messages.
     pub bytes: usize,
-}
-
-/// A message that waits in a delay level.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DelayedEntry {
-    /// The message's offset in the delay level's queue.
-    pub offset: QueueOffset,
-    /// The due time recorded in the consume queue.
-    pub due: Millis,
-    /// The record, or `None` if the commit log no longer has it.
-    pub record: Option<Bytes>,
-    /// Whether the record is missing although it has not expired. Another replica may still have it.
-    pub is_corrupt: bool,
-    /// Whether the message has been copied forward and the copy is on disk. To copy a waiting message forward is to
-    /// append it again as a timer message, so that retention can delete its commit log file. `None` means that the
-    /// reader did not check, because the file was not about to be deleted.
-    pub is_copied_forward: Option<bool>,
 }
 
 impl Event {

@@ -1,4 +1,5 @@
-//! Scans: store reads that a feature (such as POP or transactions) defines for its own use.
+//! Scans: store reads that a feature defines for its own use. Every read whose result returns to the core is a scan,
+//! except for a pull.
 //!
 //! The feature requests one with `Action::Scan`. A reader task tries it from the page cache and, if that would block,
 //! on the I/O pool. The result returns as one `Event` to the core (the broker's state and logic), in a later turn
@@ -6,6 +7,7 @@
 
 use std::fmt::Debug;
 
+use crate::protocol::ids::PhysicalOffset;
 use crate::remoting::ConnectionId;
 use crate::store::{ReadError, ReadMode, View};
 
@@ -20,6 +22,12 @@ pub trait Scan: Debug + Send + Sync {
     /// # Errors
     /// [`ReadError`].
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError>;
+
+    /// Returns the commit log offset of a message that a request names. The read waits briefly for its dispatch,
+    /// because a send can be acknowledged before the message can be looked up.
+    fn message_to_await(&self) -> Option<PhysicalOffset> {
+        None
+    }
 
     /// Returns whether the read evaluates SQL92 expressions. Many such reads may follow one another, so the reader task
     /// yields after each, which lets the runtime poll the sockets.

@@ -50,8 +50,8 @@ use super::offsets::{ConsumerOffsets, InFlight, TopicGroup};
 use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
+use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::broker::offsets::reset_order::RecentOffsetChanges;
-use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
 use crate::protocol::lite;
@@ -226,8 +226,6 @@ pub enum LiteEffect {
     Scan(Arc<dyn Scan>),
     /// Append a record to the journal of lite topics. No request waits for it.
     AppendJournal(Append),
-    /// Look up the offsets for a timestamp in the parent topic's own queues, to finish an offset reset.
-    ResetParentOffsets(Box<ResetLookup>),
     /// Send a one-way request to a client.
     NotifyClient {
         /// The client's connection.

@@ -12,7 +12,7 @@ use super::{Lite, LiteContext, ReadOutcome};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
-use crate::broker::offsets::reset_plan::ResetLookup;
+use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::broker::offsets::{TOPIC_GROUPS_MAX, TopicGroup};
 use crate::protocol::body::lite::{OffsetKind, OffsetOption};
 use crate::protocol::headers::offset::Boundary;
@@ -122,7 +122,8 @@ impl Lite {
                 self.move_offset_to(context, &topic_group(queue), offset);
             }
         }
-        context.effects.push(LiteEffect::ResetParentOffsets(Box::new(lookup)));
+        // The parent topic's own queues are reset last.
+        context.effects.push(LiteEffect::Scan(Arc::new(lookup)));
         Ok(())
     }
 

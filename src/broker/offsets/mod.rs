@@ -15,6 +15,7 @@ mod file;
 pub mod handler;
 mod merge;
 mod pair_table;
+pub mod reset_lookup;
 pub mod reset_order;
 pub mod reset_plan;
 pub mod rewinds;

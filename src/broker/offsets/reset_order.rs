@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::reset_plan::ResetLookup;
+use super::reset_lookup::ResetLookup;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::protocol::ids::QueueId;

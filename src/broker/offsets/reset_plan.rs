@@ -5,13 +5,9 @@
 //! whose offset does not change counts as skipped only if the whole request is a skip: no queue moves backwards, and
 //! either some queue moves forwards or the target is the current end of all queues. For example, a rewind to a past
 //! time leaves an idle queue at its end, but must not discard that queue's retries.
-//!
-//! This module also defines `ResetLookup`, which finds the queue offsets for a reset's target time.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use crate::broker::engine::request::RequestId;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
 /// A target time at most this far in the past counts as "now". This allows for the time that an admin tool needs to
@@ -60,21 +56,6 @@ pub fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -
         }
     }
     ranges
-}
-
-/// A store lookup of the queue offsets that correspond to the timestamp of an offset reset.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ResetLookup {
-    /// The request that waits for the result.
-    pub request_id: RequestId,
-    /// The group whose offsets will be reset.
-    pub group: Arc<str>,
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The queues.
-    pub queues: Vec<QueueId>,
-    /// The store time to reset to; `None` means the end of each queue.
-    pub time: Option<Millis>,
 }
 
 #[cfg(test)]

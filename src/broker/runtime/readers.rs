@@ -19,24 +19,17 @@ use crate::env::mailbox::Sender;
 use crate::env::{Computation, ComputeQueue, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, let_sockets_be_polled};
 use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
-use crate::protocol::ids::{Millis, QueueOffset};
-use crate::protocol::topic_name;
 use crate::remoting::{Connection, ReadPermit, ReplySlot};
 use crate::store::{GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, View};
 
 use super::actor::TaskResult;
 use crate::broker::admin::handler::query_message::Query;
-use crate::broker::engine::action::AfterRecordRead;
-use crate::broker::engine::event::{DelayedEntry, Event, PullCompleted};
+use crate::broker::engine::event::{Event, PullCompleted};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::filter_batch;
-use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::broker::pull::handler;
 use crate::broker::pull::long_poll::Pull;
-use crate::broker::scheduled::delay::copies::find_copied_originals;
-use crate::broker::scheduled::delay::levels::queue_of;
-use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::PhysicalOffset;
 
 /// The maximum number of concurrent disk reads of one broker, per unit of the setting `io_weight`, which is the
@@ -50,9 +43,6 @@ const PULL_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The maximum number of completed pulls buffered for the actor's next turn. Each further pull is sent to the actor
 /// directly, which wakes it.
 const COMPLETED_PULLS_MAX: usize = 1024;
-
-/// The maximum number of entries in one read of a delay level.
-const DELAYED_ENTRIES_MAX: i64 = 64;
 
 /// A pull is read inline, without its own task, only if at most this many messages are left in its queue.
 const INLINE_READ_MESSAGES_MAX: i64 = 4;
@@ -241,17 +231,6 @@ impl Readers {
         });
     }
 
-    /// Reads the record at commit log offset `at` for the Core. `then` says how the Core continues with it.
-    pub(crate) fn read_record(&self, at: PhysicalOffset, then: AfterRecordRead) {
-        let readers = self.clone();
-        self.spawn(async move {
-            readers.wait_for_dispatch(at).await;
-            let record = readers.read(move |view, read_mode| view.message_at(at, read_mode)).await;
-            let record = record.map_err(|error| error.to_string());
-            readers.report(TaskResult::Event(Event::RecordRead { then, record })).await;
-        });
-    }
-
     /// Waits for the dispatch of the message at `at`. A send can be acknowledged before its message has the consume
     /// queue entry that a lookup by offset needs.
     async fn wait_for_dispatch(&self, at: PhysicalOffset) {
@@ -260,16 +239,6 @@ impl Readers {
             tokio::time::sleep(DISPATCH_CHECK_INTERVAL).await;
             waited += DISPATCH_CHECK_INTERVAL;
         }
-    }
-
-    /// Reads the next entries of a delay level and reports them to the Core.
-    pub(crate) fn read_delayed(&self, level: usize, from: QueueOffset) {
-        let readers = self.clone();
-        self.spawn(async move {
-            let entries = readers.read(move |view, read_mode| read_delayed_entries(view, level, from, read_mode)).await;
-            let entries = entries.map_err(|error| error.to_string());
-            readers.report(TaskResult::Event(Event::DelayQueueRead { level, from, entries })).await;
-        });
     }
 
     /// Runs a computation on the compute pool and reports its event.
@@ -326,6 +295,9 @@ impl Readers {
     }
 
     async fn run_scan(&self, scan: Arc<dyn Scan>) -> Event {
+        if let Some(at) = scan.message_to_await() {
+            self.wait_for_dispatch(at).await;
+        }
         let owned_scan = Arc::clone(&scan);
         let event = self.read(move |view, read_mode| owned_scan.read(view, read_mode)).await;
         if scan.is_filtering() {
@@ -341,17 +313,6 @@ impl Readers {
             let permit = connection.acquire_read_permit().await;
             let _send_result =
                 task_result_sender.send(TaskResult::CongestionCleared { connection: connection.id(), permit }).await;
-        });
-    }
-
-    /// Looks up the target offsets of a consumer offset reset and reports them to the Core.
-    pub(super) fn find_reset_offsets(&self, lookup: Box<ResetLookup>) {
-        let readers = self.clone();
-        self.spawn(async move {
-            let owned_lookup = lookup.clone();
-            let offsets = readers.read(move |view, read_mode| offsets_by_time(view, &owned_lookup, read_mode)).await;
-            let offsets = offsets.map_err(|error| error.to_string());
-            readers.report(TaskResult::Event(Event::OffsetsFound { lookup, offsets })).await;
         });
     }
 
@@ -448,66 +409,6 @@ fn read_matching_subscription(view: &View, pull: &Pull, read_mode: ReadMode) -> 
         filter,
     };
     view.read_batch(&request, read_mode)
-}
-
-/// Reads the next entries of a delay level, including those whose record is missing, so that a corrupt record cannot
-/// block the level.
-///
-/// Before retention deletes a commit log file, its undelivered messages are *copied forward*, that is, appended to the
-/// log again. For a message in such a file, the entry says whether that copy exists.
-///
-/// # Errors
-/// [`ReadError`].
-pub fn read_delayed_entries(
-    view: &View,
-    level: usize,
-    from: QueueOffset,
-    read_mode: ReadMode,
-) -> Result<Vec<DelayedEntry>, ReadError> {
-    let queue = queue_of(level);
-    let range = view.queue_range(topic_name::SCHEDULE, queue);
-    let first = from.max(range.min);
-    // Retention is about to delete the commit log before `expiring_before`. `copied_originals` holds the positions of
-    // the messages that were copied forward, and is looked up only when it is first needed.
-    let (mut entries, mut copied_originals, expiring_before) = (Vec::new(), None, view.pending_deletion_end());
-    for index in 0..DELAYED_ENTRIES_MAX.min(range.max - first) {
-        let offset = first + index;
-        let entry = view.queue_entry(topic_name::SCHEDULE, queue, offset, read_mode)?;
-        let record = entry.map(|entry| view.record_at(entry.physical_offset, read_mode)).transpose()?.flatten();
-        let has_expired = || match entry {
-            Some(entry) => entry.physical_offset < view.log_range().0,
-            None => offset < view.queue_range(topic_name::SCHEDULE, queue).min,
-        };
-        let is_corrupt = record.is_none() && !has_expired();
-        // In a delay queue, the tags code holds the due time.
-        let due = Millis(entry.map_or(0, |entry| entry.tags_code));
-        let expiring_position = entry
-            .map(|entry| entry.physical_offset)
-            .filter(|position| expiring_before.is_some_and(|end| *position < end));
-        if let (Some(expiring_position), None) = (expiring_position, &copied_originals) {
-            copied_originals = Some(find_copied_originals(view, level, expiring_position, read_mode)?);
-        }
-        let is_copied_forward =
-            expiring_position.zip(copied_originals.as_ref()).map(|(position, originals)| originals.contains(&position));
-        entries.push(DelayedEntry { offset, due, record, is_corrupt, is_copied_forward });
-    }
-    Ok(entries)
-}
-
-/// Returns the offset in each queue to which an offset reset moves the group.
-///
-/// # Errors
-/// [`ReadError`].
-pub fn offsets_by_time(
-    view: &View,
-    lookup: &ResetLookup,
-    read_mode: ReadMode,
-) -> Result<Vec<(crate::protocol::ids::QueueId, QueueOffset)>, ReadError> {
-    let offset = |queue| match lookup.time {
-        Some(time) => view.offset_by_time(&lookup.topic, queue, time, Boundary::Lower, read_mode),
-        None => Ok(view.queue_range(&lookup.topic, queue).max),
-    };
-    lookup.queues.iter().map(|queue| Ok((*queue, offset(*queue)?))).collect()
 }
 
 #[cfg(test)]

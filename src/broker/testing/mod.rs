@@ -432,20 +432,7 @@ impl TestHost<'_> {
                     bytes,
                 })
             }
-            Action::ReadRecord { at, then } => {
-                let record = view.message_at(at, read_mode).map_err(|error| error.to_string());
-                Event::RecordRead { then, record }
-            }
-            Action::ReadDelayed { level, from } => {
-                let delayed_entries =
-                    readers::read_delayed_entries(view, level, from, read_mode).map_err(|error| error.to_string());
-                Event::DelayQueueRead { level, from, entries: delayed_entries }
-            }
             Action::Scan(scan) => scan.run(view),
-            Action::FindResetOffsets { lookup } => {
-                let offsets = readers::offsets_by_time(view, &lookup, read_mode).map_err(|error| error.to_string());
-                Event::OffsetsFound { lookup, offsets }
-            }
             action => return Err(Box::new(action)),
         })
     }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::MasterAddresses;
-use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId, ResetLookup};
+use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::Core;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, LogWrite, PrePersistHook};
 use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
-use mqcontainer::store::{Job, ReadError, ReadMode, View};
+use mqcontainer::protocol::ids::PhysicalOffset;
+use mqcontainer::store::{Job, View};
 
 use crate::brokers::member::member_at;
 use mqcontainer::env::Computation;
@@ -45,24 +44,6 @@ pub struct Call {
     pub then: AfterCall,
 }
 
-/// Wraps the offset search of an offset reset as a `Scan`, so that every simulation can run it like any other scan.
-pub fn offset_search(search: ResetLookup) -> Arc<dyn Scan> {
-    #[derive(Debug)]
-    struct Search(ResetLookup);
-
-    impl Scan for Search {
-        fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-            let offsets = mqcontainer::broker::offsets_by_time(view, &self.0, read_mode)?;
-            Ok(Event::OffsetsFound { lookup: Box::new(self.0.clone()), offsets: Ok(offsets) })
-        }
-
-        fn failure_event(&self, reason: String) -> Event {
-            Event::OffsetsFound { lookup: Box::new(self.0.clone()), offsets: Err(reason) }
-        }
-    }
-    Arc::new(Search(search))
-}
-
 /// All effects of one turn, for the simulator to execute.
 pub struct TurnEffects {
     view: View,
@@ -73,8 +54,6 @@ pub struct TurnEffects {
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
     pub calls: Vec<Call>,
-    /// Delay levels to read, each with the queue offset to start at.
-    pub delayed_reads: Vec<(usize, QueueOffset)>,
     /// Store reads that the broker's internal tasks have requested.
     pub scans: Vec<Arc<dyn Scan>>,
     /// Bodies of messages that an acting master forwards (escapes) to another master, each with its follow-up action.
@@ -95,7 +74,6 @@ impl TurnEffects {
             jobs: Vec::new(),
             files: Vec::new(),
             calls: Vec::new(),
-            delayed_reads: Vec::new(),
             scans: Vec::new(),
             escapes: Vec::new(),
             new_upstream: None,
@@ -140,9 +118,7 @@ impl Host for TurnEffects {
             Action::CallUpstream { command, then } => {
                 self.calls.push(Call { to: None, command, timeout_millis: 10_000, then });
             }
-            Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
-            Action::FindResetOffsets { lookup } => self.scans.push(offset_search(*lookup)),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
             Action::SetUpstream(upstream) => self.new_upstream = Some(upstream),
             // The simulations do not pull messages or inspect NameServer registrations, so the other actions are

@@ -16,9 +16,11 @@ use bytes::Bytes;
 
 use crate::auth::{ACCESS_KEY_FIELD, CODE_FIELD, RECORD_RIGHTS_FIELD, RecordScope, SIGNATURE_FIELD};
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::{Action, AfterRecordRead};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::context::BrokerContext;
+use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok_json};
+use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::requests::Outcome;
@@ -26,9 +28,11 @@ use crate::protocol::body::progress::ConsumerStatusBody;
 use crate::protocol::codes::{request, response, version};
 use crate::protocol::command::{Body, Command};
 use crate::protocol::headers::client::{ConsumeDirectlyRequest, ConsumerRunningInfoRequest, ConsumerStatusRequest};
+use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json;
 use crate::protocol::message_id;
 use crate::remoting::ConnectionId;
+use crate::store::{ReadError, ReadMode, View};
 
 /// Handles GET_CONSUMER_RUNNING_INFO by forwarding it to the named client.
 pub(crate) fn forward_running_info(
@@ -103,20 +107,48 @@ pub(crate) fn consume_directly(
     if let Some((_, group)) = metadata.groups.get(header.consumer_group) {
         request.ext.set("groupSysFlag", group.group_sys_flag);
     }
-    let then = AfterRecordRead::ConsumeDirectly { to: reply_to, client, command: Box::new(request) };
-    actions.push(Action::ReadRecord { at: physical_offset, then });
+    actions.push(Action::Scan(Arc::new(DirectConsumption { reply_to, client, physical_offset, request })));
     Ok(Outcome::Deferred)
 }
 
-/// Continues CONSUME_MESSAGE_DIRECTLY after the read: forwards the message to the client, or fails if it was not found.
-pub(in crate::broker) fn on_consume_directly_record(
+/// A CONSUME_MESSAGE_DIRECTLY request whose message is being read from the commit log.
+#[derive(Clone, Debug)]
+pub struct DirectConsumption {
     reply_to: RequestId,
     client: ConnectionId,
-    mut command: Command,
-    record: Result<Option<Bytes>, String>,
-    actions: &mut Vec<Action>,
-) -> Result<(), Error> {
-    // A message that the caller may not consume counts as not found.
+    physical_offset: PhysicalOffset,
+    /// The request to forward to the client, without its body.
+    request: Command,
+}
+
+impl Scan for DirectConsumption {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        let record = view.message_at(self.physical_offset, read_mode)?.into_record();
+        Ok(Event::DirectMessageRead { consumption: Box::new(self.clone()), record: Ok(record) })
+    }
+
+    fn message_to_await(&self) -> Option<PhysicalOffset> {
+        Some(self.physical_offset)
+    }
+
+    fn failure_event(&self, reason: String) -> Event {
+        Event::DirectMessageRead { consumption: Box::new(self.clone()), record: Err(reason) }
+    }
+}
+
+impl DirectConsumption {
+    /// Forwards the message that was read to the client, or responds with an error if it was not found.
+    pub(in crate::broker) fn forward(self, record: Result<Option<Bytes>, String>, actions: &mut Vec<Action>) {
+        actions.push(match attach_record(self.request, record) {
+            Ok(command) => Action::CallClient { to: self.client, command, reply_to: self.reply_to },
+            Err(error) => Action::Reply { to: self.reply_to, response: error.to_response() },
+        });
+    }
+}
+
+/// Makes `record` the body of a CONSUME_MESSAGE_DIRECTLY request. A message that the caller may not consume counts as
+/// not found.
+fn attach_record(mut command: Command, record: Result<Option<Bytes>, String>) -> Result<Command, Error> {
     let scope = RecordScope::with_named_topic(&command, ConsumeDirectlyRequest::decode(&command.ext)?.topic);
     command.ext.remove(RECORD_RIGHTS_FIELD);
     let not_found = || {
@@ -127,9 +159,7 @@ pub(in crate::broker) fn on_consume_directly_record(
     if !scope.contains_record(&record) {
         return Err(not_found().concealing_message());
     }
-    let command = Command { body: record.into(), ..command };
-    actions.push(Action::CallClient { to: client, command, reply_to });
-    Ok(())
+    Ok(Command { body: record.into(), ..command })
 }
 
 fn find_member_connection(clients: &Clients, group: &str, client_id: &str) -> Result<ConnectionId, Error> {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
-use crate::broker::offsets::reset_plan::ResetLookup;
+use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 

@@ -14,7 +14,7 @@ use crate::broker::lite::evictions::LITE_EVICTIONS_QUEUE;
 use crate::broker::lite::offset_reset::ResetScan;
 use crate::broker::lite::{attributes, journal};
 use crate::broker::metadata::Metadata;
-use crate::broker::offsets::reset_plan::ResetLookup;
+use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::store::{LITE_DELETIONS_QUEUE, LiteDeletion};
 

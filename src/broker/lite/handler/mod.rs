@@ -284,7 +284,6 @@ impl From<LiteEffect> for Action {
             LiteEffect::Reply { to, response } => Action::Reply { to, response },
             LiteEffect::Scan(scan) => Action::Scan(scan),
             LiteEffect::AppendJournal(messages) => Action::Append { messages, then: AfterAppend::LiteJournal },
-            LiteEffect::ResetParentOffsets(lookup) => Action::FindResetOffsets { lookup },
             LiteEffect::NotifyClient { to, command } => Action::NotifyClient { to, command },
         }
     }

@@ -18,9 +18,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::auth::RecordScope;
-use crate::broker::engine::action::{Action, AfterAppend, AfterEscape, AfterRecordRead};
+use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
+use crate::broker::engine::event::Event;
+use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::check_may_store;
 use crate::broker::ha::HaState;
@@ -40,7 +42,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sys_flag::{self, perm};
 use crate::protocol::topic_name;
-use crate::store::{Append, Appended, MessageLookup, NewMessage};
+use crate::store::{Append, Appended, MessageLookup, NewMessage, ReadError, ReadMode, View};
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::lookup::TOPICS_FULL;
@@ -49,7 +51,7 @@ use crate::broker::metadata::lookup::TOPICS_FULL;
 const FIRST_RETRY_LEVEL: i32 = 3;
 
 /// A CONSUMER_SEND_MSG_BACK request whose message is being read from the commit log.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SendBack {
     request_id: RequestId,
     physical_offset: PhysicalOffset,
@@ -63,12 +65,22 @@ pub struct SendBack {
     max_reconsume_times: i32,
 }
 
-impl SendBack {
-    /// Returns the id of the request that awaits the response.
-    pub(in crate::broker) fn request_id(&self) -> RequestId {
-        self.request_id
+impl Scan for SendBack {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        let lookup = view.message_at(self.physical_offset, read_mode)?;
+        Ok(Event::SendBackRead { send_back: Box::new(self.clone()), lookup: Ok(lookup) })
     }
 
+    fn message_to_await(&self) -> Option<PhysicalOffset> {
+        Some(self.physical_offset)
+    }
+
+    fn failure_event(&self, reason: String) -> Event {
+        Event::SendBackRead { send_back: Box::new(self.clone()), lookup: Err(reason) }
+    }
+}
+
+impl SendBack {
     /// Returns the topic from which the group has received a record, or `None` if it cannot have received it.
     ///
     /// Records in the internal topic `POP_KEPT` are copies of unacknowledged POP messages, made before retention
@@ -125,7 +137,7 @@ struct FoundMessage<'a> {
 }
 
 impl Core {
-    /// Validates a send-back and starts to read its message from the commit log. `on_send_back_lookup` continues.
+    /// Validates a send-back and starts to read its message from the commit log. `on_send_back_read` continues.
     pub(in crate::broker) fn send_back(
         &mut self,
         request_id: RequestId,
@@ -159,12 +171,24 @@ impl Core {
                 &settings,
             ),
         };
-        actions.push(Action::ReadRecord { at: header.offset, then: AfterRecordRead::SendBack(Box::new(send_back)) });
+        actions.push(Action::Scan(Arc::new(send_back)));
         Ok(())
     }
 
     /// Continues a send-back once the store has looked up its offset.
-    pub(in crate::broker) fn on_send_back_lookup(
+    pub(in crate::broker) fn on_send_back_read(
+        &mut self,
+        send_back: &SendBack,
+        lookup: Result<MessageLookup, String>,
+        actions: &mut Vec<Action>,
+    ) {
+        let lookup = lookup.map_err(|reason| Error::Read { reason });
+        if let Err(error) = lookup.and_then(|lookup| self.send_back_found_message(send_back, lookup, actions)) {
+            actions.push(Action::Reply { to: send_back.request_id, response: error.to_response() });
+        }
+    }
+
+    fn send_back_found_message(
         &mut self,
         send_back: &SendBack,
         lookup: MessageLookup,

@@ -84,10 +84,7 @@ impl Host for ActorHost {
             Action::Compute(event) => self.resources.readers.compute_event(event),
             Action::DropOnComputePool(table) => self.drop_on_compute_pool(table),
             Action::QueryAssignment { to, assignment } => self.query_assignment(to, assignment),
-            Action::ReadRecord { at, then } => self.resources.readers.read_record(at, then),
-            Action::ReadDelayed { level, from } => self.resources.readers.read_delayed(level, from),
             Action::Scan(scan) => self.scan(scan),
-            Action::FindResetOffsets { lookup } => self.resources.readers.find_reset_offsets(lookup),
             Action::NotifyClient { to, command } => self.notify_client(to, command),
             Action::CheckTransaction { producers, recipient_index, command } => {
                 self.check_transaction(producers, recipient_index, command)

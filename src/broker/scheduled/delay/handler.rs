@@ -21,7 +21,6 @@ use super::levels::Due;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
-use crate::broker::engine::event::DelayedEntry;
 use crate::broker::engine::internal_messages::schedule_as_timer;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
@@ -31,6 +30,7 @@ use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::retry::handler::send_back;
 use crate::broker::scheduled::ScheduledMessages;
+use crate::broker::scheduled::delay::reader::DelayedEntry;
 use crate::broker::send::property_limit;
 use crate::broker::transactions::Transactions;
 

@@ -10,3 +10,4 @@
 pub(crate) mod copies;
 pub(crate) mod handler;
 pub mod levels;
+pub mod reader;

@@ -24,7 +24,6 @@ use super::links::Links;
 use super::network::Reply;
 use super::oracle::ObservedState;
 use super::{Scenario, World, controllers, parse_config};
-use crate::brokers::turn_effects::offset_search;
 use crate::disk::{Crash, SimDisk, SimRng};
 
 pub struct Broker {
@@ -129,7 +128,6 @@ impl Host for TurnEffects {
 
     fn execute(&mut self, _: &Core, action: Action) {
         self.actions.push(match action {
-            Action::FindResetOffsets { lookup } => Action::Scan(offset_search(*lookup)),
             Action::ComputeResponse { to, response } => Action::Reply { to, response: response.run() },
             action => action,
         });

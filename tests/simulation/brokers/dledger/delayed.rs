@@ -5,14 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::broker::engine::event::Event;
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
 use mqcontainer::protocol::record::{BodyCrc, RecordHeader, RecordView};
-use mqcontainer::store::ReadMode;
 
 use super::clients::RequestKind;
 use super::member::SEGMENT_BYTES;
@@ -123,16 +119,6 @@ impl World {
                 message.is_acknowledged = true;
             }
         }
-    }
-
-    /// Reads the queue of a delay level, as a reader thread does, and passes the entries to the member.
-    pub(super) fn read_delayed(&mut self, member: usize, level: usize, from: QueueOffset) {
-        let Some(running) = &self.nodes[member].running else { return };
-        let entries = read_delayed_entries(&running.machine.store.view(), level, from, ReadMode::Blocking);
-        let entries = entries.map_err(|error| error.to_string());
-        let found = entries.as_ref().map_or(0, Vec::len);
-        self.trace(|| format!("n{member} reads {found} entries of level {level} from offset {from}"));
-        self.push_input(member, Input::Event(Event::DelayQueueRead { level, from, entries }));
     }
 
     /// Tracks the delayed messages that a leader stored or delivered while it handled one batch of inputs.

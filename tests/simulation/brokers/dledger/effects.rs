@@ -101,10 +101,6 @@ impl World {
             let latency = self.read_latency();
             self.schedule(latency, SimEvent::Pull { member, incarnation, pull: Box::new(pull) });
         }
-        for (level, from) in effects.delayed_reads {
-            let latency = self.read_latency();
-            self.schedule(latency, SimEvent::ReadDelayed { member, incarnation, level, from });
-        }
         for scan in effects.scans {
             let latency = self.read_latency();
             self.schedule(latency, SimEvent::Scan { member, incarnation, scan });

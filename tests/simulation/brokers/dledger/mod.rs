@@ -160,13 +160,6 @@ enum SimEvent {
         incarnation: u64,
         pull: Box<Pull>,
     },
-    /// A member reads the queue of a delay level, starting at `from`.
-    ReadDelayed {
-        member: usize,
-        incarnation: u64,
-        level: usize,
-        from: QueueOffset,
-    },
     /// A broker reads its store on behalf of one of its internal tasks.
     Scan {
         member: usize,
@@ -526,8 +519,7 @@ impl World {
             | SimEvent::Input { member, .. }
             | SimEvent::ProcessExited { member, .. }
             | SimEvent::Pull { member, .. }
-            | SimEvent::Scan { member, .. }
-            | SimEvent::ReadDelayed { member, .. } => Some(*member),
+            | SimEvent::Scan { member, .. } => Some(*member),
             SimEvent::RaftMessage { to, .. } | SimEvent::MemberCall { to, .. } => Some(*to),
             SimEvent::LinkMessage { link, to_leader, .. } => {
                 self.links.get(link).map(|link| if *to_leader { link.leader } else { link.follower })
@@ -575,11 +567,6 @@ impl World {
             SimEvent::RaftMessage { from, to, content } => self.deliver_raft_message(from, to, content),
             SimEvent::Pull { member, incarnation, pull } if self.is_current_incarnation(member, incarnation) => {
                 return self.execute_pull(member, pull);
-            }
-            SimEvent::ReadDelayed { member, incarnation, level, from }
-                if self.is_current_incarnation(member, incarnation) =>
-            {
-                self.read_delayed(member, level, from);
             }
             SimEvent::Scan { member, incarnation, scan } if self.is_current_incarnation(member, incarnation) => {
                 self.scan(member, &*scan)

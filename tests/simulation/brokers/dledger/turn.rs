@@ -17,7 +17,7 @@ use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
 use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Now, PhysicalOffset, QueueOffset};
+use mqcontainer::protocol::ids::{Now, PhysicalOffset};
 use mqcontainer::protocol::raft::{Gossip, MemberId, Message};
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 use mqcontainer::protocol::topic_name;
@@ -90,8 +90,6 @@ pub struct TurnEffects {
     /// Transaction check-backs to send to producers.
     pub transaction_checks: Vec<Command>,
     pub pulls: Vec<Pull>,
-    /// Delay levels to read, each with the queue offset to start at.
-    pub delayed_reads: Vec<(usize, QueueOffset)>,
     /// Store reads that the broker's internal tasks have requested.
     pub scans: Vec<Arc<dyn Scan>>,
     pub calls: Vec<Call>,
@@ -146,11 +144,7 @@ impl Host for TurnEffects {
             }
             Action::CheckTransaction { command, .. } => self.transaction_checks.push(command),
             Action::Pull { pull } => self.pulls.push(*pull),
-            Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
-            Action::FindResetOffsets { lookup } => {
-                self.scans.push(crate::brokers::turn_effects::offset_search(*lookup))
-            }
             Action::CallUpstream { command, then } => self.calls.push(Call { to: self.source, command, then }),
             _ => {}
         }
@@ -186,7 +180,6 @@ impl TurnEffects {
             probes: Vec::new(),
             transaction_checks: Vec::new(),
             pulls: Vec::new(),
-            delayed_reads: Vec::new(),
             scans: Vec::new(),
             calls: Vec::new(),
             target: running.target,

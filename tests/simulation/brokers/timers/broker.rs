@@ -11,7 +11,6 @@ use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::core::Client;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
-use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::config::{self, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request;
@@ -123,11 +122,6 @@ impl Broker {
         }
         for scan in effects.scans {
             self.inputs.push(Input::Event(scan.run(&self.view())));
-        }
-        for (level, from) in effects.delayed_reads {
-            let entries =
-                read_delayed_entries(&self.view(), level, from, ReadMode::Blocking).map_err(|error| error.to_string());
-            self.inputs.push(Input::Event(Event::DelayQueueRead { level, from, entries }));
         }
         for FileWrite { kind, content, before } in effects.files {
             if let FileKind::Epochs = kind {

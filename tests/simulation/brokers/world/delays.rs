@@ -3,7 +3,6 @@
 //! is one run of it.
 
 use mqcontainer::broker::engine::action::AfterEscape;
-use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 
@@ -65,31 +64,6 @@ impl DelayedMessages {
 }
 
 impl World {
-    /// Executes a broker's read of a delay level's queue and passes it the result.
-    pub(super) fn read_delayed(
-        &mut self,
-        member: usize,
-        incarnation: u64,
-        (level, from): (usize, QueueOffset),
-    ) -> Result<(), String> {
-        let now = self.clocks(member);
-        let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation)
-        else {
-            return Ok(());
-        };
-        let entries = read_delayed_entries(&running.machine.store.view(), level, from, ReadMode::Blocking);
-        let is_pending =
-            entries.as_ref().is_ok_and(|entries| entries.first().is_some_and(|entry| entry.due > now.wall));
-        // To imitate a broker that trusts only its wall clock, the injected bug withholds the result until the first
-        // entry is due by that clock.
-        if self.bug == Some(Bug::TrustWallClock) && is_pending {
-            self.schedule(1_000, SimEvent::ReadDelayed { member, incarnation, level, from });
-            return Ok(());
-        }
-        let entries = entries.map_err(|error| error.to_string());
-        self.deliver_input(member, incarnation, Input::Event(Event::DelayQueueRead { level, from, entries }))
-    }
-
     /// Scans a log range that the member has just appended. A delayed message that appears there under its real topic
     /// has been delivered.
     pub(super) fn scan_for_deliveries(

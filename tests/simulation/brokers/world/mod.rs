@@ -107,13 +107,6 @@ enum SimEvent {
         incarnation: u64,
         incoming: LinkEvent,
     },
-    /// The queue of a delay level is read, starting at `from`.
-    ReadDelayed {
-        member: usize,
-        incarnation: u64,
-        level: usize,
-        from: QueueOffset,
-    },
     /// A background scan of the broker's store runs.
     Scan {
         member: usize,
@@ -450,10 +443,7 @@ impl World {
             SimEvent::LinkInput { member, incarnation, incoming } => {
                 self.deliver_input(member, incarnation, Input::Replication(incoming))
             }
-            SimEvent::ReadDelayed { member, incarnation, level, from } => {
-                self.read_delayed(member, incarnation, (level, from))
-            }
-            SimEvent::Scan { member, incarnation, scan } => self.scan(member, incarnation, &*scan),
+            SimEvent::Scan { member, incarnation, scan } => self.scan(member, incarnation, scan),
             SimEvent::Escaped { member, incarnation, then, result } => {
                 self.deliver_input(member, incarnation, Input::Event(Event::Escaped { then, result }))
             }
@@ -568,12 +558,21 @@ impl World {
         Ok(())
     }
 
-    fn scan(&mut self, member: usize, incarnation: u64, scan: &dyn Scan) -> Result<(), String> {
+    fn scan(&mut self, member: usize, incarnation: u64, scan: Arc<dyn Scan>) -> Result<(), String> {
         let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation)
         else {
             return Ok(());
         };
         let event = scan.run(&running.machine.store.view());
+        // To imitate a broker that trusts only its wall clock, the injected bug withholds the result until the first
+        // delayed message is due by that clock.
+        if self.bug == Some(Bug::TrustWallClock)
+            && let Event::DelayQueueRead { entries: Ok(entries), .. } = &event
+            && entries.first().is_some_and(|entry| entry.due > self.clocks(member).wall)
+        {
+            self.schedule(1_000, SimEvent::Scan { member, incarnation, scan });
+            return Ok(());
+        }
         self.deliver_input(member, incarnation, Input::Event(event))
     }
 
@@ -581,10 +580,6 @@ impl World {
     fn apply_effects(&mut self, member: usize, incarnation: u64, effects: TurnEffects) -> Result<(), String> {
         for escaped in effects.escapes {
             self.escape(member, incarnation, escaped)?;
-        }
-        for (level, from) in effects.delayed_reads {
-            let latency = i64::try_from(self.io_rng.below(5)).unwrap();
-            self.schedule(latency, SimEvent::ReadDelayed { member, incarnation, level, from });
         }
         for scan in effects.scans {
             let latency = i64::try_from(self.io_rng.below(5)).unwrap();

@@ -9,6 +9,8 @@
 //! reset waits for that dispatch. Otherwise, a reset to the end of the queue would set the offset before the message,
 //! and the consumer group would still receive the message.
 
+use std::sync::Arc;
+
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
@@ -17,7 +19,7 @@ use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, unknown_commit_offset_error};
 use crate::broker::lite;
-use crate::broker::offsets::reset_plan::ResetLookup;
+use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
@@ -41,7 +43,7 @@ impl Core {
     fn reset_lookup_action(&self, lookup: ResetLookup) -> Action {
         match lite::handler::admin::consumes_lite_topics(&self.metadata, &lookup.group, &lookup.topic) {
             true => lite::handler::admin::offset_reset_action(lookup),
-            false => Action::FindResetOffsets { lookup: Box::new(lookup) },
+            false => Action::Scan(Arc::new(lookup)),
         }
     }
 
