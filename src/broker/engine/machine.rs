@@ -295,30 +295,59 @@ impl Machine {
         }
     }
 
-    /// Carries out all pending actions, then runs time-based maintenance and submits the store's jobs.
+    /// Runs the phases that follow the inputs of a turn. Each phase carries out all actions that it causes, so the next
+    /// one sees their results.
     fn finish_turn(&mut self, now: Now, day: i64, actions: &mut Vec<Action>, host: &mut impl Host) {
+        self.write_and_respond(now, actions, host);
+        // Dispatch before maintenance, so that waiting consumers get the new messages first, and maintenance decides on
+        // current queue offsets and tables.
+        self.dispatch_new_records(now, actions, host);
+        self.promote_and_maintain(now, day, actions, host);
+        // Maintenance appends too, for example delayed messages that are due. No further input may arrive to start a
+        // turn that dispatches them.
+        self.dispatch_new_records(now, actions, host);
+        self.settle_after_last_append(now, actions, host);
+        // Jobs come last, so that one fsync covers every append of the turn.
+        self.submit_store_jobs(now, host);
+    }
+
+    /// Carries out the actions of the turn's inputs: one write for all appends, then the responses.
+    fn write_and_respond(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         if self.store.awaits_epoch() && self.core.ha.log.epoch_log.is_saved() {
             self.store.on_epoch_saved();
         }
         self.execute_all(now, actions, host);
+    }
+
+    /// Makes confirmed records readable, and serves the pulls and pops that wait for them.
+    fn dispatch_new_records(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         self.reput(now, actions);
         self.execute_all(now, actions, host);
+    }
+
+    /// Runs the work that is due by time. A pending promotion comes first, because a master has work that a slave
+    /// lacks.
+    fn promote_and_maintain(&mut self, now: Now, day: i64, actions: &mut Vec<Action>, host: &mut impl Host) {
         self.try_become_leader(now);
         self.core.run_maintenance(now, day, actions);
         self.execute_all(now, actions, host);
-        // Maintenance may just have made this broker the leader. If so, run maintenance again to save the new epoch
-        // now.
+        // Maintenance may just have won an election. It then runs again to save the new epoch in this turn.
         if self.try_become_leader(now) {
             self.core.run_maintenance(now, day, actions);
             self.execute_all(now, actions, host);
         }
-        self.reput(now, actions);
-        self.execute_all(now, actions, host);
+    }
+
+    /// Handles what depends on all appends of the turn: a failed write, and the responses to deletions and offset
+    /// resets that wait until the acks for the affected POP messages are appended.
+    fn settle_after_last_append(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         self.check_store_failure(now, actions);
-        // The last append of the turn is done. Release the responses to deletions and offset resets, which had to wait
-        // until the acks for the affected POP messages were appended.
         pop::handler::admin::release_responses(&mut self.core, actions);
         self.execute_all(now, actions, host);
+    }
+
+    /// Tells the store which timers to deliver and which messages retention must keep, and submits its due jobs.
+    fn submit_store_jobs(&mut self, now: Now, host: &mut impl Host) {
         self.update_timer_wheel();
         if self.store.is_disk_check_due(now.steady) {
             self.store.pin_pending_messages(oldest_pending_messages(
