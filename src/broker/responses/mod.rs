@@ -1,9 +1,22 @@
 //! Responses that wait until their result is durable: in the commit log, on the slaves, or in a metadata file (Java:
 //! `GroupCommitService`, `GroupTransferService`).
 //!
-//! `waiters.rs` holds responses until their records are flushed, replicated or committed by a DLedger group.
-//! `slave_sync_waiters.rs` holds them until slaves have fetched a metadata change. `handler.rs` decides what each
-//! response waits for, and sends it.
+//! `handler.rs` decides what each response waits for, and sends it. A response passes through the rows that apply to it
+//! from top to bottom. Paths are relative to `broker/`.
+//!
+//! | Response to | Waits for | At most | After that | Held in |
+//! |---|---|---|---|---|
+//! | A send or another append | The fsync, with `SYNC_FLUSH` | `syncFlushTimeout` | FLUSH_DISK_TIMEOUT | `responses/waiters.rs` |
+//! | The same | Enough slaves | `slaveTimeout` | FLUSH_SLAVE_TIMEOUT | `responses/waiters.rs` |
+//! | The same, or an admin change in a DLedger group | The commit | 2.5 s | SYSTEM_ERROR | `responses/waiters.rs` |
+//! | A send that may have created its topic | Slaves that fetch the topic | `slaveTimeout` | FLUSH_SLAVE_TIMEOUT | `responses/slave_sync_waiters.rs` |
+//! | An admin change | Slaves that fetch the table | `slaveTimeout`, up to 3 s | An error, unless the master may acknowledge alone | `responses/slave_sync_waiters.rs` |
+//! | Either of these two | The write of the table's file | The write | The write's error | `metadata/persistence.rs` |
+//! | A deletion or offset reset with POP messages in flight | The appended acks, then the first three rows | 1.5 s | SYSTEM_BUSY | `pop/admin_responses.rs` |
+//! | UPDATE_BROKER_CONFIG | The write of the properties file | The write | The write's error | `metadata/broker_config_file.rs` |
+//!
+//! Requests that wait before they are executed are not listed: long polls, and offset queries on a broker whose queues
+//! lag behind its log (`ha/dledger/deferred_queries.rs`).
 //!
 //! Invariant: success is not reported before the promised durability is reached, except that `ResponseGate::BestEffort`
 //! reports success after a timeout too. The types here do not depend on the content of the request, topics, clients,
