@@ -30,7 +30,9 @@ use crate::replication::link::tcp::Listener;
 use crate::store::owner::StoreOwner;
 use crate::store::{self, CommitOffsetSource, Progress, Store};
 
-use super::actor::{Actor, ActorResources, LocalLinks};
+use super::actor::{
+    Actor, ActorResources, LocalLinks, PeerResources, RaftResources, ReplicationResources, StatusSenders,
+};
 use super::handle::{Control, Exit, Handle, StartedBroker};
 use super::readers::Readers;
 use super::replication_tasks::ReplicationTaskSpawner;
@@ -180,29 +182,29 @@ pub async fn start(
         control: control_receiver,
         has_missed_closes: Arc::new(AtomicBool::new(false)),
         task_results,
-        link_events: link_event_receiver,
-        epoch_file: config.epoch_file(),
-        slaves_file: config.store.slaves_file(),
         task_result_sender,
-        registration: watch::Sender::new(core.registration_info()),
-        log_state: watch::Sender::new(core.ha.log_state(&core.context, &store, rejected_writes)),
-        is_following: watch::Sender::new(false),
-        is_acting_master: watch::Sender::new(false),
-        online_status: watch::Sender::new(core.ha.online_status()),
-        members: peers.members,
-        upstream: peers.upstream,
-        client: peers.client,
-        namesrv_and_controller_client: peers.namesrv_and_controller_client,
-        escapes: peers.escapes,
-        name_servers: peers.name_servers,
-        raft_events: raft_event_receiver,
-        outgoing_raft_messages: peers.outgoing_raft_messages,
-        local_links: peers.local_links,
-        leader: watch::Sender::new(LeaderEndpoint::default()),
-        raft_status: watch::Sender::new(core.ha.raft_status()),
-        controller_mode_status: watch::Sender::new(core.ha.controller_replica().map(Replica::status)),
-        catch_up_status: watch::Sender::new(core.ha.catch_up_status(&core.context)),
-        raft_state_file: raft_state_file(&config),
+        peers: PeerResources {
+            client: peers.client,
+            namesrv_and_controller_client: peers.namesrv_and_controller_client,
+            name_servers: peers.name_servers,
+            members: peers.members,
+            escapes: peers.escapes,
+        },
+        replication: ReplicationResources {
+            link_events: link_event_receiver,
+            log_state: watch::Sender::new(core.ha.log_state(&core.context, &store, rejected_writes)),
+            upstream: peers.upstream,
+            leader: watch::Sender::new(LeaderEndpoint::default()),
+            epoch_file: config.epoch_file(),
+            slaves_file: config.store.slaves_file(),
+        },
+        raft: RaftResources {
+            events: raft_event_receiver,
+            outgoing: peers.outgoing_raft_messages,
+            local_links: peers.local_links,
+            state_file: raft_state_file(&config),
+        },
+        status: StatusSenders::new(&mut core),
         io_share,
         device,
         stage_metrics: Arc::new(StageMetrics::default()),
@@ -218,15 +220,15 @@ pub async fn start(
             requests,
             (control, Arc::clone(&resources.has_missed_closes)),
             mailbox_limit(&config),
-            (Arc::clone(&resources.stage_metrics), raft_events, resources.catch_up_status.subscribe()),
-            (resources.controller_mode_status.subscribe(), users),
+            (Arc::clone(&resources.stage_metrics), raft_events, resources.status.catch_up.subscribe()),
+            (resources.status.controller_mode.subscribe(), users),
         ),
         retained_messages: store.view().retained_messages(is_user_topic),
-        registrations: resources.registration.subscribe(),
+        registrations: resources.status.registration.subscribe(),
         must_check_for_replicas: core.ha.awaits_replicas_after_empty_start(),
-        online_status: resources.online_status.subscribe(),
-        raft_status: resources.raft_status.subscribe(),
-        is_following: resources.is_following.subscribe(),
+        online_status: resources.status.online.subscribe(),
+        raft_status: resources.status.raft.subscribe(),
+        is_following: resources.status.is_following.subscribe(),
         local_link,
         replication_tasks: replication_env.tasks,
         join_handle: spawn_actor(Machine::new(store, core), resources),
@@ -265,18 +267,18 @@ fn start_user_service(
     control: &mailbox::Sender<Control>,
 ) -> Arc<UserService> {
     let sources = RoleSources {
-        raft_status: resources.raft_status.subscribe(),
-        controller_mode_status: resources.controller_mode_status.subscribe(),
-        upstream: resources.upstream.subscribe(),
-        members: resources.members.clone(),
-        is_following: resources.is_following.subscribe(),
+        raft_status: resources.status.raft.subscribe(),
+        controller_mode_status: resources.status.controller_mode.subscribe(),
+        upstream: resources.replication.upstream.subscribe(),
+        members: resources.peers.members.clone(),
+        is_following: resources.status.is_following.subscribe(),
     };
     let env_and_label = (env.clone(), Arc::clone(&resources.broker_label));
     UserService::start(
         (Arc::clone(config), context),
         env_and_label,
         storage,
-        (&resources.client, control.clone()),
+        (&resources.peers.client, control.clone()),
         sources,
     )
 }
@@ -295,22 +297,22 @@ fn spawn_replication(
         role_and_id: initial_role(config),
         broker_label: &resources.broker_label,
         env,
-        log_state: resources.log_state.subscribe(),
+        log_state: resources.replication.log_state.subscribe(),
         link_events,
         security,
     };
-    let upstream = || resources.upstream.subscribe();
+    let upstream = || resources.replication.upstream.subscribe();
     tasks.spawn_slave_sync(
-        resources.client.clone(),
+        resources.peers.client.clone(),
         upstream(),
-        (resources.is_acting_master.subscribe(), users.users_synced_with()),
+        (resources.status.is_acting_master.subscribe(), users.users_synced_with()),
         resources.task_result_sender.clone(),
     );
-    tasks.spawn_master_poller(resources.client.clone(), upstream(), resources.task_result_sender.clone());
+    tasks.spawn_master_poller(resources.peers.client.clone(), upstream(), resources.task_result_sender.clone());
     tasks.spawn_log_follower(
-        resources.leader.subscribe(),
+        resources.replication.leader.subscribe(),
         upstream(),
-        *resources.online_status.borrow() != OnlineStatus::Online,
+        *resources.status.online.borrow() != OnlineStatus::Online,
     );
     tasks.spawn_log_server((store.view(), resources.io_share.clone()), listener)
 }

@@ -21,7 +21,8 @@ impl ActorHost {
     /// Fetches the topic's current route and responds with the queues assigned to the consumer.
     pub(super) fn query_assignment(&mut self, request_id: RequestId, assignment: AssignmentPlan) {
         let Some(reply_slot) = self.reply_slots.remove(&request_id) else { return };
-        let (client, servers) = (self.resources.namesrv_and_controller_client.clone(), (self.resources.name_servers)());
+        let (client, servers) =
+            (self.resources.peers.namesrv_and_controller_client.clone(), (self.resources.peers.name_servers)());
         let task = async move {
             reply_slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref()))
         };

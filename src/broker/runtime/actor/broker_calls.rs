@@ -27,8 +27,10 @@ impl ActorHost {
         then: AfterCall,
     ) {
         let client = match &then {
-            AfterCall::ControllerMode(call) if call.is_to_controller() => &self.resources.namesrv_and_controller_client,
-            _ => &self.resources.client,
+            AfterCall::ControllerMode(call) if call.is_to_controller() => {
+                &self.resources.peers.namesrv_and_controller_client
+            }
+            _ => &self.resources.peers.client,
         };
         let (client, task_result_sender) = (client.clone(), self.resources.task_result_sender.clone());
         let task = async move {
@@ -51,7 +53,7 @@ impl ActorHost {
 
     /// Sends a request to the broker that this one replicates from.
     pub(super) fn call_upstream(&self, command: Command, then: AfterCall) {
-        let address = self.resources.upstream.borrow().address.clone();
+        let address = self.resources.replication.upstream.borrow().address.clone();
         self.call_member_or_controller(address, command, UPSTREAM_TIMEOUT_MILLIS, then);
     }
 
@@ -60,9 +62,9 @@ impl ActorHost {
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
         let (result_sender, result_receiver) = oneshot::channel();
         let enqueue_error =
-            self.resources.escapes.try_send(EscapeRequest { message, write_queues, result_sender }).err();
+            self.resources.peers.escapes.try_send(EscapeRequest { message, write_queues, result_sender }).err();
         let (task_result_sender, limit) =
-            (self.resources.task_result_sender.clone(), self.resources.escapes.max_capacity());
+            (self.resources.task_result_sender.clone(), self.resources.peers.escapes.max_capacity());
         let task = async move {
             let result = match enqueue_error {
                 Some(enqueue_error) => Err(format!(

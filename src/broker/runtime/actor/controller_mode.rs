@@ -30,7 +30,10 @@ impl ActorHost {
     /// Publishes the master's addresses and epoch to the replication tasks.
     pub(super) fn follow_master(&self, term: Term, master: MasterAddresses) {
         let leader = LeaderEndpoint { term: Some(term), ..master.replication_endpoint() };
-        self.resources.leader.send_if_modified(|current| std::mem::replace(current, leader.clone()) != leader);
+        self.resources
+            .replication
+            .leader
+            .send_if_modified(|current| std::mem::replace(current, leader.clone()) != leader);
         self.set_upstream(master);
     }
 
@@ -43,9 +46,9 @@ impl ActorHost {
             let _send_result = done.send(());
         }
         let Some(status) = core.ha.controller_replica().map(Replica::status) else { return };
-        if self.resources.controller_mode_status.borrow().as_ref() != Some(&status) {
+        if self.resources.status.controller_mode.borrow().as_ref() != Some(&status) {
             tracing::info!(broker = %self.resources.broker_label, "{status}");
-            self.resources.controller_mode_status.send_replace(Some(status));
+            self.resources.status.controller_mode.send_replace(Some(status));
         }
     }
 }

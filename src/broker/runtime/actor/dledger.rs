@@ -45,7 +45,7 @@ impl ActorHost {
         let content = Content::Message { message, gossip: Some(member.gossip()) };
         let parcel = Parcel { group: Arc::clone(member.group()), from: member.me(), to, content };
         // Raft tolerates lost messages, so a full queue drops the message instead of blocking the broker.
-        if let Err(error) = self.resources.outgoing_raft_messages.try_send(parcel) {
+        if let Err(error) = self.resources.raft.outgoing.try_send(parcel) {
             tracing::debug!(broker = %self.resources.broker_label, %to, refused = %error, "dropped a Raft message that could not be queued");
         }
     }
@@ -54,7 +54,7 @@ impl ActorHost {
     pub(super) fn probe_member(&self, core: &Core, member: MemberId) {
         let Some(peer) = core.context.config.dledger.as_ref().and_then(|config| config.peer(member.0)) else { return };
         let address = peer.address.clone();
-        let is_local = self.resources.local_links.borrow().contains_key(&member);
+        let is_local = self.resources.raft.local_links.borrow().contains_key(&member);
         let task_result_sender = self.resources.task_result_sender.clone();
         let task = async move {
             if is_local || matches!(tokio::time::timeout(PROBE_TIMEOUT, Stream::connect(&address)).await, Ok(Ok(_))) {
@@ -69,7 +69,7 @@ impl ActorHost {
     /// Writes the file `raftState`, which holds the member's term and vote. No backup is kept, so that an outdated
     /// state can never be loaded in its place.
     pub(super) fn save_raft_state(&mut self, hard_state: HardState) {
-        let (path, content) = (self.resources.raft_state_file.clone(), hard_state.to_file().into_bytes());
+        let (path, content) = (self.resources.raft.state_file.clone(), hard_state.to_file().into_bytes());
         let backup_path = None;
         self.replace_file(path, content, backup_path, move |result| {
             Event::Raft(match result {
@@ -96,9 +96,9 @@ impl ActorHost {
         let FollowedLeader { term, leader, request_address } = self.followed_leader;
         let Some(config) = &core.context.config.dledger else { return };
         let ha_address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
-        let local_link = leader.and_then(|leader| self.resources.local_links.borrow().get(&leader).cloned());
+        let local_link = leader.and_then(|leader| self.resources.raft.local_links.borrow().get(&leader).cloned());
         let leader = LeaderEndpoint { address: ha_address.clone(), local_link, term };
-        self.resources.leader.send_if_modified(|current| {
+        self.resources.replication.leader.send_if_modified(|current| {
             let is_changed = *current != leader;
             *current = leader;
             is_changed
@@ -109,7 +109,7 @@ impl ActorHost {
             ha_address,
             local_link: None,
         };
-        self.resources.upstream.send_if_modified(|current| {
+        self.resources.replication.upstream.send_if_modified(|current| {
             let is_changed = *current != upstream;
             *current = upstream;
             is_changed
@@ -119,7 +119,7 @@ impl ActorHost {
     /// Publishes the Raft status to the container, waking it only if a field other than the commit offset changed.
     pub(super) fn publish_raft_status(&self, core: &Core) {
         let status = core.ha.raft_status();
-        self.resources.raft_status.send_if_modified(|current| {
+        self.resources.status.raft.send_if_modified(|current| {
             let without_commit = |status: RaftStatus| RaftStatus { committed: PhysicalOffset(0), ..status };
             let is_changed = current.map(without_commit) != status.map(without_commit);
             // Always store the latest status, even when no receiver is woken.

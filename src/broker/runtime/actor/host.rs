@@ -96,8 +96,10 @@ impl Host for ActorHost {
             }
             Action::SaveEpochs { content } => self.save_epochs(content),
             Action::SaveSlaves { content } => self.save_slaves(content),
-            Action::PublishRegistration => drop(self.resources.registration.send_replace(core.registration_info())),
-            Action::SetOnlineStatus(online_status) => drop(self.resources.online_status.send_replace(online_status)),
+            Action::PublishRegistration => {
+                drop(self.resources.status.registration.send_replace(core.registration_info()))
+            }
+            Action::SetOnlineStatus(online_status) => drop(self.resources.status.online.send_replace(online_status)),
             Action::SetUpstream(upstream) => self.set_upstream(upstream),
             Action::FollowMember { term, leader, request_address } => {
                 self.follow_leader(core, term, leader, request_address)

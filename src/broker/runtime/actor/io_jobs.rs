@@ -73,14 +73,14 @@ impl ActorHost {
 
     /// Writes the epoch file, which records which master wrote each part of the commit log.
     pub(super) fn save_epochs(&mut self, content: String) {
-        let path = self.resources.epoch_file.clone();
+        let path = self.resources.replication.epoch_file.clone();
         let backup = path.with_added_extension("bak");
         self.replace_file(path, content.into_bytes(), Some(backup), |result| Event::EpochsSaved { result });
     }
 
     /// Writes the list of this master's slaves.
     pub(super) fn save_slaves(&mut self, content: String) {
-        let path = self.resources.slaves_file.clone();
+        let path = self.resources.replication.slaves_file.clone();
         self.replace_file(path, content.into_bytes(), None, |result| Event::SlaveListSaved { result });
     }
 

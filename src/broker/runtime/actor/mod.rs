@@ -23,51 +23,39 @@ mod host;
 mod io_jobs;
 mod low_load_path;
 mod replication;
+mod resources;
 mod shutdown;
 mod time_slice;
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use hashbrown::HashMap;
 use tokio::sync::watch;
 
-use crate::env::mailbox::{Receiver, Sender, oneshot};
-use crate::env::{Device, Env, Job, JobLength, PoolShare, let_others_run};
+use crate::env::mailbox::oneshot;
+use crate::env::{Job, JobLength, let_others_run};
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Moment, Now};
-use crate::protocol::raft::Parcel;
-use crate::remoting::{Client, Connection, ConnectionId, OutboundCharge, ReadPermit, ReplySlot};
+use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, ReplySlot};
 use crate::replication::LinkEvent;
-use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::sender::LogState;
 use crate::store::{JobDone, ReadResult};
 
 use self::backpressure::Backpressure;
 use self::replication::LINK_EVENTS_MAX;
 use super::handle::{Control, Exit, MailboxRequest};
-use super::readers::Readers;
 use crate::broker::access::handler::group_view;
-use crate::broker::engine::action::RegistrationInfo;
 use crate::broker::engine::core;
 use crate::broker::engine::event::{Event, PullCompleted};
 use crate::broker::engine::machine::{Input, Inputs, Machine, PrePersistHook};
 use crate::broker::engine::request::{RequestId, ok};
-use crate::broker::ha::acting_master::escape::EscapeRequest;
-use crate::broker::ha::controller_mode::ReplicaStatus;
-use crate::broker::ha::dledger::RaftStatus;
-use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::ha::replication::catch_up::CatchUpStatus;
-use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metadata::snapshot::TableSnapshot;
 use crate::broker::metrics::collector::SnapshotStart;
 use crate::broker::metrics::handler::topic_group_count;
-use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::pull::long_poll::Pull;
 use batching::RecentConnections;
 pub use dledger::LocalLinks;
@@ -75,6 +63,7 @@ use dledger::{FollowedLeader, RAFT_EVENTS_MAX, is_write_completion};
 use fast_failure::WriteStalls;
 pub(super) use fast_failure::is_send;
 use low_load_path::LowLoadPath;
+pub(crate) use resources::{ActorResources, PeerResources, RaftResources, ReplicationResources, StatusSenders};
 use time_slice::{TURN_BYTES_MAX, TURN_REQUESTS_MAX, TimeSlice};
 
 /// The maximum number of results received for one turn.
@@ -113,68 +102,6 @@ pub(crate) enum TaskResult {
     /// The task that fetches metadata from the master asks to be notified when the topics and groups that it fetched
     /// are on disk.
     AwaitMetadataSaved(oneshot::Sender<()>),
-}
-
-/// The channels, paths and services that an actor needs besides its machine. `io_share` is its share of the I/O pool.
-pub(crate) struct ActorResources {
-    pub(crate) env: Env,
-    pub(crate) broker_label: Arc<str>,
-    pub(super) config_dir: PathBuf,
-    pub(crate) mailbox: Receiver<MailboxRequest>,
-    pub(crate) control: Receiver<Control>,
-    /// Set when a connection's close notification was dropped because `control` was full.
-    pub(crate) has_missed_closes: Arc<AtomicBool>,
-    /// Results from readers, I/O jobs and other tasks.
-    pub(super) task_results: Receiver<TaskResult>,
-    /// Events from the replication links.
-    pub(crate) link_events: Receiver<LinkEvent>,
-    /// Publishes the state of the commit log to the replication links.
-    pub(crate) log_state: watch::Sender<LogState>,
-    /// The file that records which master wrote each part of the commit log.
-    pub(crate) epoch_file: PathBuf,
-    /// The file that lists a master's slaves.
-    pub(super) slaves_file: PathBuf,
-    /// The sending side of `task_results`, which is cloned for each task and job.
-    pub(crate) task_result_sender: Sender<TaskResult>,
-    /// Publishes the topics to register with the NameServers.
-    pub(super) registration: watch::Sender<RegistrationInfo>,
-    /// Publishes whether this broker is currently replicating from another.
-    pub(crate) is_following: watch::Sender<bool>,
-    /// Publishes whether this slave is the acting master, or is still finishing deliveries that it began in that role.
-    pub(crate) is_acting_master: watch::Sender<bool>,
-    /// Publishes whether the broker is online or pre-online (still catching up with its group).
-    pub(crate) online_status: watch::Sender<OnlineStatus>,
-    /// The members of the broker group according to the NameServers.
-    pub(crate) members: watch::Receiver<Option<Members>>,
-    /// The addresses of this slave's master.
-    pub(crate) upstream: Arc<watch::Sender<MasterAddresses>>,
-    /// The client for requests to other brokers.
-    pub(crate) client: Client,
-    /// The client for requests to NameServers and Controllers.
-    pub(crate) namesrv_and_controller_client: Client,
-    /// The queue of messages to forward to other masters (Java: `EscapeBridge`).
-    pub(crate) escapes: Sender<EscapeRequest>,
-    pub(super) name_servers: super::startup::NameServers,
-    /// Incoming Raft events from other members of the DLedger group.
-    pub(super) raft_events: Receiver<crate::raft::Event>,
-    /// Outgoing Raft messages.
-    pub(crate) outgoing_raft_messages: Sender<Parcel>,
-    /// Links to the DLedger members that run in this process.
-    pub(super) local_links: watch::Receiver<LocalLinks>,
-    /// Publishes the elected leader to replicate from.
-    pub(crate) leader: watch::Sender<LeaderEndpoint>,
-    pub(crate) raft_status: watch::Sender<Option<RaftStatus>>,
-    /// Publishes the broker's status in Controller mode.
-    pub(super) controller_mode_status: watch::Sender<Option<ReplicaStatus>>,
-    /// Publishes how far this replica has caught up.
-    pub(crate) catch_up_status: watch::Sender<Option<CatchUpStatus>>,
-    pub(super) raft_state_file: PathBuf,
-    pub(crate) readers: Readers,
-    pub(crate) io_share: PoolShare,
-    /// The device that holds the commit log.
-    pub(crate) device: Arc<Device>,
-    /// The latency of each stage of request processing.
-    pub(crate) stage_metrics: Arc<StageMetrics>,
 }
 
 /// The task that owns a broker's machine and performs its I/O.
@@ -232,8 +159,8 @@ struct InputBuffers {
 
 impl Actor {
     pub(crate) fn new(machine: Machine, resources: ActorResources) -> Actor {
-        let published_log_state = resources.log_state.borrow().clone();
-        let published_catch_up_status = *resources.catch_up_status.borrow();
+        let published_log_state = resources.replication.log_state.borrow().clone();
+        let published_catch_up_status = *resources.status.catch_up.borrow();
         let host = ActorHost {
             published_log_state,
             published_catch_up_status,
@@ -268,8 +195,8 @@ impl Actor {
         // reset.
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         // These futures are reused too, to avoid registering with the watch channels in every turn.
-        let mut members_changed = std::pin::pin!(wait_for_change(self.host.resources.members.clone()));
-        let mut local_links_changed = std::pin::pin!(wait_for_change(self.host.resources.local_links.clone()));
+        let mut members_changed = std::pin::pin!(wait_for_change(self.host.resources.peers.members.clone()));
+        let mut local_links_changed = std::pin::pin!(wait_for_change(self.host.resources.raft.local_links.clone()));
         let (mut timer_deadline, mut stop_waiter) = (None, None);
         loop {
             let deadline = self.machine.next_deadline();
@@ -289,10 +216,10 @@ impl Actor {
                     }
                     control => self.handle_control(control),
                 },
-                _ = resources.raft_events.recv_many(raft_events, RAFT_EVENTS_MAX) => {}
+                _ = resources.raft.events.recv_many(raft_events, RAFT_EVENTS_MAX) => {}
                 _ = resources.task_results.recv_many(results, RESULTS_MAX) => {}
                 1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS_MAX) => {}
-                _ = resources.link_events.recv_many(link_events, LINK_EVENTS_MAX) => {}
+                _ = resources.replication.link_events.recv_many(link_events, LINK_EVENTS_MAX) => {}
                 receiver = &mut members_changed => {
                     members_changed.set(wait_for_change(receiver));
                     self.on_members_updated();
@@ -330,8 +257,8 @@ impl Actor {
         let resources = &mut self.host.resources;
         fill(requests, TURN_REQUESTS_MAX, || resources.mailbox.try_recv().ok());
         fill(results, RESULTS_MAX, || resources.task_results.try_recv().ok());
-        fill(link_events, LINK_EVENTS_MAX, || resources.link_events.try_recv().ok());
-        fill(raft_events, RAFT_EVENTS_MAX, || resources.raft_events.try_recv().ok());
+        fill(link_events, LINK_EVENTS_MAX, || resources.replication.link_events.try_recv().ok());
+        fill(raft_events, RAFT_EVENTS_MAX, || resources.raft.events.try_recv().ok());
         let dequeued_at = resources.env.clock.monotonic();
         resources.stage_metrics.on_turn_started(dequeued_at);
         resources.readers.take_completed_pulls(&mut self.completed_pulls);
@@ -425,7 +352,7 @@ impl Actor {
 
     /// Passes the latest group members reported by the NameServers to the core.
     fn on_members_updated(&mut self) {
-        let Some(members) = self.host.resources.members.borrow_and_update().clone() else { return };
+        let Some(members) = self.host.resources.peers.members.borrow_and_update().clone() else { return };
         self.inputs.push(Input::Event(Event::MembersUpdated(members)));
     }
 }

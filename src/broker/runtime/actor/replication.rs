@@ -15,7 +15,7 @@ impl ActorHost {
     /// Tells the slave's replication tasks the addresses of the upstream (the broker from which they replicate). The
     /// container adds an in-process link if that broker runs in this process.
     pub(super) fn set_upstream(&self, upstream: MasterAddresses) {
-        self.resources.upstream.send_if_modified(|current| {
+        self.resources.replication.upstream.send_if_modified(|current| {
             let is_unchanged = current.address == upstream.address && current.ha_address == upstream.ha_address;
             if !is_unchanged {
                 *current = upstream;
@@ -29,7 +29,7 @@ impl ActorHost {
         let catch_up_status = core.ha.catch_up_status(&core.context);
         if catch_up_status != self.published_catch_up_status {
             self.published_catch_up_status = catch_up_status;
-            self.resources.catch_up_status.send_replace(catch_up_status);
+            self.resources.status.catch_up.send_replace(catch_up_status);
         }
     }
 
@@ -40,15 +40,15 @@ impl ActorHost {
         let publish_flag = |sender: &watch::Sender<bool>, value| {
             sender.send_if_modified(|current| std::mem::replace(current, value) != value)
         };
-        publish_flag(&self.resources.is_following, machine.core.ha.is_following());
+        publish_flag(&self.resources.status.is_following, machine.core.ha.is_following());
         let Core { ha, schedule, .. } = &machine.core;
-        let is_acting_master =
-            ha.group.is_acting_master() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
-        publish_flag(&self.resources.is_acting_master, is_acting_master);
+        let is_acting_master = ha.group.is_acting_master()
+            || *self.resources.status.is_acting_master.borrow() && !schedule.delays.is_idle();
+        publish_flag(&self.resources.status.is_acting_master, is_acting_master);
         let state = machine.log_state();
         if state != self.published_log_state {
             self.published_log_state = state.clone();
-            self.resources.log_state.send_replace(state);
+            self.resources.replication.log_state.send_replace(state);
         }
     }
 }
