@@ -260,16 +260,19 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
 
     supervisor.start_all();
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
-    let scraper = Scraper::new(
-        supervisor.clone(),
-        registrar.clone(),
-        (dispatch.clone(), dledger_transport.clone(), access.clone()),
-        env,
-        &config,
+    let scraper = Scraper {
         metrics,
-    );
-    let scraper = scraper.with_proxy(proxy.as_ref().map(Proxy::metrics)).with_tls(tls);
-    let scraper = scraper.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
+        supervisor: supervisor.clone(),
+        registrar: registrar.clone(),
+        dispatch: dispatch.clone(),
+        dledger_transport: dledger_transport.clone(),
+        access: access.clone(),
+        env: env.clone(),
+        config: Arc::clone(&config),
+        proxy: proxy.as_ref().map(Proxy::metrics),
+        tls,
+        controller: controller.as_ref().map(|(controller, _)| controller.clone()),
+    };
     let api = http::api::Api::new(&scraper, admin_service, namesrv.as_ref().map(|namesrv| namesrv.handle.clone()));
     let routes = http::routes::ContainerRoutes::new(scraper, api);
     let http = http.map(|bound| bound.serve(Arc::new(routes), &env.tasks));

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::election::VoteTally;
+use super::election::{Candidacy, PreVoteResponse};
 use super::leader::{LeaderState, Progress};
 use super::log_loss::LogLossRecovery;
 use super::marks::KnownMarks;
@@ -314,20 +315,29 @@ impl Raft {
         }
         match message {
             Message::PreVote { term, log: candidate_log, membership } => {
-                self.on_pre_vote(now, from, term, (candidate_log, log), membership)
+                self.on_pre_vote(now, Candidacy { from, term, log: candidate_log, membership }, log)
             }
             Message::PreVoteAnswer { term, asked: requested_term, granted, membership } => {
-                self.on_pre_vote_response(now, from, (term, requested_term, granted), membership, log);
+                self.on_pre_vote_response(
+                    now,
+                    PreVoteResponse { from, term, requested_term, granted, membership },
+                    log,
+                );
             }
             Message::Vote { term, log: candidate_log, membership, takes_over: is_leadership_transfer } => {
-                self.on_vote_request(now, from, (term, is_leadership_transfer), (candidate_log, log), membership);
+                self.on_vote_request(
+                    now,
+                    Candidacy { from, term, log: candidate_log, membership },
+                    is_leadership_transfer,
+                    log,
+                );
             }
             Message::VoteAnswer { term, granted } => self.on_vote_response(now, from, term, granted),
             Message::Heartbeat { term, sent: sent_at, committed, membership } => {
-                self.on_heartbeat(now, from, (term, sent_at, committed), membership);
+                self.on_heartbeat(now, from, term, sent_at, committed, membership);
             }
             Message::HeartbeatAnswer { term, sent: sent_at, membership, has_room: has_disk_space } => {
-                self.on_heartbeat_response(now, from, (term, sent_at), (membership, has_disk_space))
+                self.on_heartbeat_response(now, from, term, sent_at, membership, has_disk_space)
             }
             Message::TakeOver { term } => self.on_take_over(now, from, term, log),
         }

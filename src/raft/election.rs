@@ -59,6 +59,23 @@ impl VoteTally {
     }
 }
 
+/// What a member states when it asks for a vote or a pre-vote.
+pub(super) struct Candidacy {
+    pub(super) from: MemberId,
+    pub(super) term: Term,
+    pub(super) log: LogEnd,
+    pub(super) membership: Membership,
+}
+
+/// The content of a [`Message::PreVoteAnswer`], and its sender.
+pub(super) struct PreVoteResponse {
+    pub(super) from: MemberId,
+    pub(super) term: Term,
+    pub(super) requested_term: Term,
+    pub(super) granted: bool,
+    pub(super) membership: Membership,
+}
+
 impl Raft {
     /// Starts a pre-vote when the election timer expires, and resends vote requests when due.
     pub(super) fn tick_election(&mut self, now: Moment, log: LogEnd) {
@@ -224,14 +241,8 @@ impl Raft {
     }
 
     /// Handles [`Message::PreVote`].
-    pub(super) fn on_pre_vote(
-        &mut self,
-        now: Moment,
-        from: MemberId,
-        term: Term,
-        (candidate_log, own_log): (LogEnd, LogEnd),
-        membership: Membership,
-    ) {
+    pub(super) fn on_pre_vote(&mut self, now: Moment, candidacy: Candidacy, own_log: LogEnd) {
+        let Candidacy { from, term, log: candidate_log, membership } = candidacy;
         let is_leader = matches!(self.state, State::Leader(_));
         let granted = term > self.hard_state.term
             && !is_leader
@@ -248,14 +259,8 @@ impl Raft {
     }
 
     /// Handles [`Message::PreVoteAnswer`].
-    pub(super) fn on_pre_vote_response(
-        &mut self,
-        now: Moment,
-        from: MemberId,
-        (term, requested_term, granted): (Term, Term, bool),
-        membership: Membership,
-        log: LogEnd,
-    ) {
+    pub(super) fn on_pre_vote_response(&mut self, now: Moment, response: PreVoteResponse, log: LogEnd) {
+        let PreVoteResponse { from, term, requested_term, granted, membership } = response;
         if term > self.hard_state.term {
             self.adopt_term(now, term);
             self.election_at = self.election_at.min(now.plus(self.resend_interval_millis()));
@@ -276,14 +281,8 @@ impl Raft {
     }
 
     /// Handles [`Message::Vote`].
-    pub(super) fn on_vote_request(
-        &mut self,
-        now: Moment,
-        from: MemberId,
-        (term, is_transfer): (Term, bool),
-        (candidate_log, own_log): (LogEnd, LogEnd),
-        membership: Membership,
-    ) {
+    pub(super) fn on_vote_request(&mut self, now: Moment, candidacy: Candidacy, is_transfer: bool, own_log: LogEnd) {
+        let Candidacy { from, term, log: candidate_log, membership } = candidacy;
         if term < self.hard_state.term {
             return self.send(from, Message::VoteAnswer { term: self.hard_state.term, granted: false });
         }

@@ -15,7 +15,9 @@ impl Raft {
         &mut self,
         now: Moment,
         from: MemberId,
-        (term, sent, committed): (Term, Moment, PhysicalOffset),
+        term: Term,
+        sent: Moment,
+        committed: PhysicalOffset,
         membership: Membership,
     ) {
         // A member that lost its saved state may have forgotten that it voted for a newer leader. Its responses could

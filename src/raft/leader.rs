@@ -133,8 +133,10 @@ impl Raft {
         &mut self,
         now: Moment,
         from: MemberId,
-        (term, sent_at): (Term, Moment),
-        (membership, has_disk_space): (MembershipId, bool),
+        term: Term,
+        sent_at: Moment,
+        membership: MembershipId,
+        has_disk_space: bool,
     ) {
         if term > self.hard_state.term {
             return self.adopt_term(now, term);

@@ -79,10 +79,28 @@ pub struct LeaderTask {
     pub options: LinkOptions,
     /// The address on which the leader serves client requests.
     pub request_address: SocketAddr,
-    security: LinkSecurity,
-    next_session_id: AtomicU64,
+    /// The TLS settings and credentials of the links.
+    pub security: LinkSecurity,
+    /// The state that the task's sessions share.
+    pub sessions: Sessions,
+}
+
+/// Numbers and limits the sessions of one leader, each of which serves one link.
+pub struct Sessions {
+    next_id: AtomicU64,
     slave_ids: Mutex<SlaveIds>,
-    connection_limit: Arc<ConnectionLimit>,
+    limit: Arc<ConnectionLimit>,
+}
+
+impl Default for Sessions {
+    fn default() -> Sessions {
+        let when_full = WhenFull::Close("the broker has reached its fixed limit of slaves");
+        Sessions {
+            next_id: AtomicU64::new(0),
+            slave_ids: Mutex::default(),
+            limit: ConnectionLimit::new(SESSIONS_MAX, when_full),
+        }
+    }
 }
 
 /// Why a session ended.
@@ -99,36 +117,6 @@ enum DisconnectReason {
 }
 
 impl LeaderTask {
-    /// Creates the task for one broker.
-    #[must_use]
-    pub fn new(
-        broker_label: Arc<str>,
-        env: Env,
-        (view, io_share): (View, PoolShare),
-        log_state: watch::Receiver<LogState>,
-        link_events: mailbox::Sender<LinkEvent>,
-        (options, request_address): (LinkOptions, SocketAddr),
-        security: LinkSecurity,
-    ) -> Arc<LeaderTask> {
-        let connection_limit =
-            ConnectionLimit::new(SESSIONS_MAX, WhenFull::Close("the broker has reached its fixed limit of slaves"));
-        let next_session_id = AtomicU64::new(0);
-        Arc::new(LeaderTask {
-            broker_label,
-            env,
-            view,
-            io_share,
-            log_state,
-            link_events,
-            options,
-            request_address,
-            security,
-            next_session_id,
-            slave_ids: Mutex::default(),
-            connection_limit,
-        })
-    }
-
     /// Serves followers until the tasks are cancelled, both those that connect to the HA port and those in this
     /// process.
     pub async fn run(self: Arc<Self>, listener: Listener, mut local_connects: Receiver<local::ConnectRequest>) {
@@ -140,7 +128,7 @@ impl LeaderTask {
             }
             // The DLedger transport has accepted and authenticated these connections on the member's port.
             Listener::Forwarded(streams) => {
-                (Acceptor::from_handoff(streams, &self.broker_label, &self.connection_limit), None)
+                (Acceptor::from_handoff(streams, &self.broker_label, &self.sessions.limit), None)
             }
         };
         let cancelled = self.env.tasks.cancelled();
@@ -150,7 +138,7 @@ impl LeaderTask {
                 () = &mut cancelled => return,
                 () = self.link_events.closed() => return,
                 Some(connect_request) = local_connects.recv() => {
-                    if self.accepts_hellos() && let Ok(permit) = self.connection_limit.admit(&self.broker_label, None) {
+                    if self.accepts_hellos() && let Ok(permit) = self.sessions.limit.admit(&self.broker_label, None) {
                         self.spawn_session(permit, Arc::clone(&self).serve_local(connect_request));
                     }
                 }
@@ -172,7 +160,7 @@ impl LeaderTask {
         let handshake = async { security.admit(security.accept(stream).await?, LinkKind::Replication).await };
         match handshakes.run(remote.ip(), handshake).await {
             Ok(stream) => {
-                if let Ok(permit) = self.connection_limit.admit(&self.broker_label, Some(remote)) {
+                if let Ok(permit) = self.sessions.limit.admit(&self.broker_label, Some(remote)) {
                     self.on_accepted(AcceptedConnection { stream, permit });
                 }
             }
@@ -319,7 +307,7 @@ impl LeaderTask {
     }
 
     fn slave_ids(&self) -> MutexGuard<'_, SlaveIds> {
-        self.slave_ids.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.slave_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Passes a slave's hello to the broker in plain master-slave mode, where hellos carry no term. A starting master
@@ -371,7 +359,7 @@ impl LeaderTask {
         mut reports: ReportSource,
         mut frames: FrameSink,
     ) {
-        let id = SessionId(self.next_session_id.fetch_add(1, Ordering::Relaxed));
+        let id = SessionId(self.sessions.next_id.fetch_add(1, Ordering::Relaxed));
         let SessionPeer { replica, remote, term, slave } = peer;
         if let Some(slave) = slave {
             self.slave_ids().on_opened(id, slave, self.now());

@@ -16,7 +16,7 @@ use crate::raft;
 use crate::remoting::{Connection, Request, Service};
 use crate::replication::link::local::LocalLink;
 
-use super::actor::is_send;
+use super::actor::{ActorResources, is_send};
 use crate::broker::access::ReplicaGroupView;
 use crate::broker::access::handler::UserService;
 use crate::broker::engine::action::RegistrationInfo;
@@ -52,6 +52,13 @@ pub struct Handle {
     users: Arc<UserService>,
     /// Collects the broker's metrics for a scrape.
     pub(crate) collector: Arc<MetricsCollector>,
+}
+
+/// The sending sides of the actor's input queues.
+pub(crate) struct ActorSenders {
+    pub(crate) mailbox: Sender<MailboxRequest>,
+    pub(crate) control: Sender<Control>,
+    pub(crate) raft_events: Sender<raft::Event>,
 }
 
 /// A request in the mailbox. For an ordinary send, the connection's task has already decoded the message into
@@ -115,31 +122,25 @@ pub(crate) enum Control {
 
 impl Handle {
     pub(crate) fn new(
-        identity: Arc<BrokerIdentity>,
-        mailbox: Sender<MailboxRequest>,
-        (control, has_missed_closes): (Sender<Control>, Arc<AtomicBool>),
+        identity: BrokerIdentity,
+        senders: ActorSenders,
         mailbox_limit: usize,
-        (stages, raft_events, replication_status): (
-            Arc<StageMetrics>,
-            Sender<raft::Event>,
-            watch::Receiver<Option<CatchUpStatus>>,
-        ),
-        (controller_mode_status, users): (watch::Receiver<Option<ReplicaStatus>>, Arc<UserService>),
+        resources: &ActorResources,
+        users: Arc<UserService>,
     ) -> Handle {
-        let (rejected_requests, collector) = Default::default();
         Handle {
-            identity,
-            mailbox,
-            control,
-            rejected_requests,
-            has_missed_closes,
+            identity: Arc::new(identity),
+            mailbox: senders.mailbox,
+            control: senders.control,
+            rejected_requests: Arc::default(),
+            has_missed_closes: Arc::clone(&resources.has_missed_closes),
             mailbox_limit,
-            stages,
-            raft_events,
-            replication_status,
-            controller_mode_status,
+            stages: Arc::clone(&resources.stage_metrics),
+            raft_events: senders.raft_events,
+            replication_status: resources.status.catch_up.subscribe(),
+            controller_mode_status: resources.status.controller_mode.subscribe(),
             users,
-            collector,
+            collector: Arc::default(),
         }
     }
 

@@ -7,104 +7,88 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::actor::TaskResult;
+use super::actor::ActorResources;
+use crate::broker::access::handler::UserService;
+use crate::broker::engine::context::initial_role;
+use crate::broker::ha::member_group::OnlineStatus;
 use crate::broker::ha::replication::catch_up::MasterOffsetPoller;
 use crate::broker::ha::slave_sync::SlaveSyncTask;
 use crate::broker::ha::upstream::MasterAddresses;
 use crate::config::{Broker, Role};
 use crate::env::mailbox::Sender;
-use crate::env::{Env, PoolShare, TaskKind};
+use crate::env::{Env, TaskKind};
 use crate::protocol::ids::BrokerId;
-use crate::remoting::Client;
 use crate::replication::LinkEvent;
 use crate::replication::follower_task::{FollowerTask, LeaderEndpoint};
-use crate::replication::leader_task::LeaderTask;
+use crate::replication::leader_task::{LeaderTask, Sessions};
 use crate::replication::link::local::LocalLink;
 use crate::replication::link::security::{LinkKind, LinkSecurity};
 use crate::replication::link::tcp::Listener;
-use crate::replication::sender::{LinkOptions, LogState};
+use crate::replication::sender::LinkOptions;
 use crate::store::View;
 
 /// Spawns the replication tasks.
-pub(crate) struct ReplicationTaskSpawner<'a> {
-    pub(crate) config: &'a Broker,
-    /// The broker's initial role and id.
-    pub(crate) role_and_id: (Role, BrokerId),
-    /// The broker's name, which identifies it in logs and task accounting.
-    pub(crate) broker_label: &'a Arc<str>,
+pub(super) struct ReplicationTaskSpawner<'a> {
+    pub(super) config: &'a Broker,
+    pub(super) resources: &'a ActorResources,
     /// An environment whose tasks end with the broker.
-    pub(crate) env: &'a Env,
-    /// The log state that the actor publishes.
-    pub(crate) log_state: watch::Receiver<LogState>,
+    pub(super) env: &'a Env,
     /// The channel for link events to the actor.
-    pub(crate) link_events: Sender<LinkEvent>,
-    pub(crate) security: LinkSecurity,
+    pub(super) link_events: Sender<LinkEvent>,
+    pub(super) security: LinkSecurity,
 }
 
 impl ReplicationTaskSpawner<'_> {
+    /// Spawns the tasks that replicate the commit log and the metadata. Returns the link on which brokers of this
+    /// process replicate from this one.
+    pub(super) fn spawn_all(self, view: View, users: &UserService, listener: Listener) -> LocalLink {
+        // Every broker in DLedger or Controller mode starts as a slave.
+        if self.starts_as_slave() {
+            self.spawn_metadata_sync(users);
+        }
+        self.spawn_log_follower();
+        self.spawn_log_server(view, listener)
+    }
+
     fn starts_as_slave(&self) -> bool {
-        let (role, _) = &self.role_and_id;
-        *role == Role::Slave
+        let (role, _) = initial_role(self.config);
+        role == Role::Slave
     }
 
     fn initial_id(&self) -> BrokerId {
-        let (_, id) = &self.role_and_id;
-        *id
+        let (_, id) = initial_role(self.config);
+        id
     }
 
-    /// Spawns the task that syncs metadata from the current master, if the broker starts as a slave. Every broker in
-    /// DLedger or Controller mode starts as one. In Controller mode, `users_synced_with` names the master from which
-    /// this slave has already copied the ACL users.
-    pub(super) fn spawn_slave_sync(
-        &self,
-        client: Client,
-        upstream: watch::Receiver<MasterAddresses>,
-        (is_acting_master, users_synced_with): (watch::Receiver<bool>, Option<watch::Receiver<Option<String>>>),
-        task_result_sender: Sender<TaskResult>,
-    ) {
-        if self.starts_as_slave() {
-            let clock = Arc::clone(&self.env.clock);
-            // This task copies metadata only. The commit log has its own follower task.
-            let sync_task = SlaveSyncTask::new(
-                (self.config, self.initial_id()),
-                (client, upstream, self.log_state.clone()),
-                (is_acting_master, task_result_sender),
-                users_synced_with,
-                (clock, self.env.tasks.compute_pool().clone()),
-            );
-            drop(self.env.tasks.spawn(TaskKind::SlaveMetadataSync, self.broker_label, sync_task.run()));
-        }
+    fn spawn(&self, kind: TaskKind, task: impl Future<Output = ()> + Send + 'static) {
+        drop(self.env.tasks.spawn(kind, &self.resources.broker_label, task));
     }
 
-    /// Spawns the task that polls the master's max commit log offset, if the broker starts as a slave. DLedger members
+    /// Spawns the tasks that fetch the current master's metadata and poll its max commit log offset. DLedger members
     /// get that offset from their leader instead.
-    pub(super) fn spawn_master_poller(
-        &self,
-        client: Client,
-        upstream: watch::Receiver<MasterAddresses>,
-        task_result_sender: Sender<TaskResult>,
-    ) {
-        if self.starts_as_slave() && self.config.dledger.is_none() {
-            let poller = MasterOffsetPoller::new(self.config, (client, upstream), task_result_sender);
-            drop(self.env.tasks.spawn(TaskKind::SlaveMetadataSync, self.broker_label, poller.run()));
+    fn spawn_metadata_sync(&self, users: &UserService) {
+        let resources = self.resources;
+        let sync_task = SlaveSyncTask::new(self.config, self.initial_id(), resources, users.users_synced_with());
+        self.spawn(TaskKind::SlaveMetadataSync, sync_task.run());
+        if self.config.dledger.is_none() {
+            let master = (resources.peers.client.clone(), resources.replication.upstream.subscribe());
+            let poller = MasterOffsetPoller::new(self.config, master, resources.task_result_sender.clone());
+            self.spawn(TaskKind::SlaveMetadataSync, poller.run());
         }
     }
 
     /// Spawns the task that replicates the commit log. With elections, the task copies from the leader. Otherwise a
     /// slave copies from its master, and a master that must catch up before it goes online (pre-online) copies from a
     /// replica that is ahead.
-    pub(crate) fn spawn_log_follower(
-        &self,
-        leader: watch::Receiver<LeaderEndpoint>,
-        upstream: watch::Receiver<MasterAddresses>,
-        is_pre_online: bool,
-    ) {
+    fn spawn_log_follower(&self) {
+        let replication = &self.resources.replication;
+        let is_pre_online = *self.resources.status.online.borrow() != OnlineStatus::Online;
         if self.config.uses_elections() {
-            let follower_task = self.new_follower(leader, LeaderEndpoint::clone);
-            drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
+            let follower = self.new_follower(replication.leader.subscribe(), LeaderEndpoint::clone);
+            self.spawn(TaskKind::Replication, follower.run());
         } else if self.starts_as_slave() || is_pre_online {
-            let follower_task = self.new_follower(upstream, MasterAddresses::replication_endpoint);
-            drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
+            let follower = self.new_follower(replication.upstream.subscribe(), MasterAddresses::replication_endpoint);
+            self.spawn(TaskKind::Replication, follower.run());
         }
     }
 
@@ -115,9 +99,9 @@ impl ReplicationTaskSpawner<'_> {
         leader_endpoint_of: fn(&T) -> LeaderEndpoint,
     ) -> FollowerTask<T> {
         FollowerTask {
-            broker_label: Arc::clone(self.broker_label),
+            broker_label: Arc::clone(&self.resources.broker_label),
             env: self.env.clone(),
-            log_state: self.log_state.clone(),
+            log_state: self.resources.replication.log_state.subscribe(),
             link_events: self.link_events.clone(),
             leader_source: source,
             leader_endpoint_of,
@@ -129,26 +113,21 @@ impl ReplicationTaskSpawner<'_> {
     }
 
     /// Spawns the task that serves the commit log to followers, and returns the link for followers in this process.
-    /// `log` is the store's view and the broker's share of the I/O pool.
-    pub(super) fn spawn_log_server(self, log: (View, PoolShare), listener: Listener) -> LocalLink {
-        // Followers in this process connect through `local_link`, and their connections arrive in `local_connections`.
+    fn spawn_log_server(&self, view: View, listener: Listener) -> LocalLink {
         let (local_link, local_connections) = LocalLink::new();
-        let request_address = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
-        let options = (link_options(self.config), request_address);
-        let leader_task = LeaderTask::new(
-            Arc::clone(self.broker_label),
-            self.env.clone(),
-            log,
-            self.log_state,
-            self.link_events,
-            options,
-            self.security,
-        );
-        drop(self.env.tasks.spawn(
-            TaskKind::Replication,
-            self.broker_label,
-            leader_task.run(listener, local_connections),
-        ));
+        let leader_task = Arc::new(LeaderTask {
+            broker_label: Arc::clone(&self.resources.broker_label),
+            env: self.env.clone(),
+            view,
+            io_share: self.resources.io_share.clone(),
+            log_state: self.resources.replication.log_state.subscribe(),
+            link_events: self.link_events.clone(),
+            options: link_options(self.config),
+            request_address: SocketAddr::new(self.config.addresses.client, self.config.ports.main),
+            security: self.security.clone(),
+            sessions: Sessions::default(),
+        });
+        self.spawn(TaskKind::Replication, leader_task.run(listener, local_connections));
         local_link
     }
 }

@@ -21,10 +21,8 @@ use crate::protocol::topic_name;
 use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::raft::{self, HardState, Raft, SuspectedLogLoss};
 use crate::remoting::Client;
-use crate::replication::LinkEvent;
 use crate::replication::epochs::{EpochSeed, Epochs};
 use crate::replication::follower_task::LeaderEndpoint;
-use crate::replication::link::local::LocalLink;
 use crate::replication::link::security::LinkSecurity;
 use crate::replication::link::tcp::Listener;
 use crate::store::owner::StoreOwner;
@@ -33,11 +31,11 @@ use crate::store::{self, CommitOffsetSource, Progress, Store};
 use super::actor::{
     Actor, ActorResources, LocalLinks, PeerResources, RaftResources, ReplicationResources, StatusSenders,
 };
-use super::handle::{Control, Exit, Handle, StartedBroker};
+use super::handle::{ActorSenders, Exit, Handle, StartedBroker};
 use super::readers::Readers;
 use super::replication_tasks::ReplicationTaskSpawner;
-use crate::broker::access::handler::{self as access, RoleSources, UserService};
-use crate::broker::access::{AccessContext, LoadError, Storage};
+use crate::broker::access::handler::{self as access, UserService};
+use crate::broker::access::{AccessContext, LoadError};
 use crate::broker::engine::context::initial_role;
 use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::machine::Machine;
@@ -45,13 +43,12 @@ use crate::broker::ha::acting_master::always_starts_pre_online;
 use crate::broker::ha::acting_master::escape::EscapeRequest;
 use crate::broker::ha::acting_master::handler::clamp_offsets_after_power_loss;
 use crate::broker::ha::acting_master::known_slaves::{Restore, SlavesFile};
-use crate::broker::ha::controller_mode;
-use crate::broker::ha::controller_mode::Replica;
+use crate::broker::ha::controller_mode::{self, Replica};
 use crate::broker::ha::dledger::handler::metadata::replay_metadata;
 use crate::broker::ha::dledger::{
     BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_raft_state, suspect_loss_if_copied,
 };
-use crate::broker::ha::member_group::{Members, OnlineStatus};
+use crate::broker::ha::member_group::Members;
 use crate::broker::ha::state_error::StateFileError;
 use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::metadata::handler::load;
@@ -211,18 +208,25 @@ pub async fn start(
     };
     resources.stage_metrics.on_turn_started(env.clock.monotonic());
     let replication_env = Env { tasks: env.tasks.child(), ..env.clone() };
-    let users = start_user_service((&config, peers.access), (&resources, &replication_env), stored_users, &control);
-    let links = (peers.listener, peers.link_security);
-    let local_link = spawn_replication(&config, (&resources, &replication_env), (&store, &users), link_events, links);
+    let users = UserService::start(
+        Arc::clone(&config),
+        peers.access,
+        stored_users,
+        &resources,
+        &replication_env,
+        control.clone(),
+    );
+    let replication = ReplicationTaskSpawner {
+        config: &config,
+        resources: &resources,
+        env: &replication_env,
+        link_events,
+        security: peers.link_security,
+    };
+    let local_link = replication.spawn_all(store.view(), &users, peers.listener);
+    let senders = ActorSenders { mailbox: requests, control, raft_events };
     Ok(StartedBroker {
-        handle: Handle::new(
-            Arc::new(config.identity.clone()),
-            requests,
-            (control, Arc::clone(&resources.has_missed_closes)),
-            mailbox_limit(&config),
-            (Arc::clone(&resources.stage_metrics), raft_events, resources.status.catch_up.subscribe()),
-            (resources.status.controller_mode.subscribe(), users),
-        ),
+        handle: Handle::new(config.identity.clone(), senders, mailbox_limit(&config), &resources, users),
         retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.status.registration.subscribe(),
         must_check_for_replicas: core.ha.awaits_replicas_after_empty_start(),
@@ -257,64 +261,6 @@ fn spawn_actor(machine: Machine, resources: ActorResources) -> JoinHandle<Result
 fn mailbox_limit(config: &Broker) -> usize {
     // Sends are limited to `inflight_requests`, fetches to `pull_queue`, and the rest to `inflight_requests` again.
     2 * config.limits.inflight_requests + config.requests.pull_queue
-}
-
-/// Starts the tasks that manage and replicate ACL users, in the task group of `env`.
-fn start_user_service(
-    (config, context): (&Arc<Broker>, AccessContext),
-    (resources, env): (&ActorResources, &Env),
-    storage: Storage,
-    control: &mailbox::Sender<Control>,
-) -> Arc<UserService> {
-    let sources = RoleSources {
-        raft_status: resources.status.raft.subscribe(),
-        controller_mode_status: resources.status.controller_mode.subscribe(),
-        upstream: resources.replication.upstream.subscribe(),
-        members: resources.peers.members.clone(),
-        is_following: resources.status.is_following.subscribe(),
-    };
-    let env_and_label = (env.clone(), Arc::clone(&resources.broker_label));
-    UserService::start(
-        (Arc::clone(config), context),
-        env_and_label,
-        storage,
-        (&resources.peers.client, control.clone()),
-        sources,
-    )
-}
-
-/// Spawns the tasks that replicate the commit log and the metadata, in the task group of `env`. Returns the link on
-/// which brokers of this process replicate from this one.
-fn spawn_replication(
-    config: &Broker,
-    (resources, env): (&ActorResources, &Env),
-    (store, users): (&Store, &UserService),
-    link_events: mailbox::Sender<LinkEvent>,
-    (listener, security): (Listener, LinkSecurity),
-) -> LocalLink {
-    let tasks = ReplicationTaskSpawner {
-        config,
-        role_and_id: initial_role(config),
-        broker_label: &resources.broker_label,
-        env,
-        log_state: resources.replication.log_state.subscribe(),
-        link_events,
-        security,
-    };
-    let upstream = || resources.replication.upstream.subscribe();
-    tasks.spawn_slave_sync(
-        resources.peers.client.clone(),
-        upstream(),
-        (resources.status.is_acting_master.subscribe(), users.users_synced_with()),
-        resources.task_result_sender.clone(),
-    );
-    tasks.spawn_master_poller(resources.peers.client.clone(), upstream(), resources.task_result_sender.clone());
-    tasks.spawn_log_follower(
-        resources.replication.leader.subscribe(),
-        upstream(),
-        *resources.status.online.borrow() != OnlineStatus::Online,
-    );
-    tasks.spawn_log_server((store.view(), resources.io_share.clone()), listener)
 }
 
 /// Opens the store and metadata on the I/O pool, where blocking is allowed. Also returns the device that holds the

@@ -116,7 +116,8 @@ impl Transactions {
         let cached = cached.filter(|half| request.scope.contains_topic(&half.message.topic));
         if let (Some(end_request), Some(half)) = (&request.end_request, cached) {
             validate_end(context, end_request, &half)?;
-            self.end_transaction(context, (&request, end_request), *half, (open_offset, None), resolve_queue, effects)?;
+            let found = UndecidedHalf { half: *half, open_offset, fingerprint: None };
+            self.end_transaction(context, &request, end_request, found, resolve_queue, effects)?;
         } else {
             effects.push(self.read_requested_half(request));
         }
@@ -254,14 +255,8 @@ impl Transactions {
         let half = ParsedHalf::from_half(context, message);
         validate_end(context, end_request, &half)?;
         if is_undecided {
-            self.end_transaction(
-                context,
-                (request, end_request),
-                half,
-                (open_offset, Some(fingerprint)),
-                resolve_queue,
-                effects,
-            )?;
+            let found = UndecidedHalf { half, open_offset, fingerprint: Some(fingerprint) };
+            self.end_transaction(context, request, end_request, found, resolve_queue, effects)?;
             return Ok(Disposition::Appending);
         }
         // An ended transaction whose outcome is unknown counts as rolled back.
@@ -269,17 +264,17 @@ impl Transactions {
         if is_same_decision { Ok(Disposition::Duplicate) } else { Err(already_ended_error(outcome)) }
     }
 
-    /// Commits or rolls back a transaction. `open_offset` is the queue offset of its open half message, or `None` if it
-    /// was given up. `fingerprint` is `None` if the half message came from the table's cache instead of the store.
+    /// Commits or rolls back a transaction.
     fn end_transaction(
         &mut self,
         context: &BrokerContext,
-        (request, end_request): (&Request, &EndRequest),
-        mut half: ParsedHalf,
-        (open_offset, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
+        request: &Request,
+        end_request: &EndRequest,
+        found: UndecidedHalf,
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
+        let UndecidedHalf { mut half, open_offset, fingerprint } = found;
         if end_request.decision == Decision::Commit {
             let message = &mut half.message;
             message.queue =
@@ -305,6 +300,15 @@ impl Transactions {
         self.write(context, message, request.pending_write(closed_half, write_kind), effects);
         Ok(())
     }
+}
+
+/// The half message of a transaction that is about to end.
+struct UndecidedHalf {
+    half: ParsedHalf,
+    /// The queue offset of the open half message, or `None` if the transaction was given up.
+    open_offset: Option<QueueOffset>,
+    /// `None` if the half message came from the table's cache instead of the store.
+    fingerprint: Option<Fingerprint>,
 }
 
 /// Checks that an end request matches the half message and is not too late.

@@ -46,55 +46,20 @@ pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
 
 /// Collects the metrics of all components of the container.
 pub(crate) struct Scraper {
-    metrics: ProcessMetrics,
-    pub(super) supervisor: Supervisor,
-    pub(super) registrar: Registrar,
-    dispatch: Dispatch,
-    dledger_transport: DledgerTransport,
+    pub(crate) metrics: ProcessMetrics,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) registrar: Registrar,
+    pub(crate) dispatch: Dispatch,
+    pub(crate) dledger_transport: DledgerTransport,
     pub(crate) access: Access,
-    pub(super) env: Env,
-    pub(super) config: Arc<Config>,
-    proxy: Option<proxy::ProxyMetrics>,
-    tls: Option<ContainerTls>,
+    pub(crate) env: Env,
+    pub(crate) config: Arc<Config>,
+    pub(crate) proxy: Option<proxy::ProxyMetrics>,
+    pub(crate) tls: ContainerTls,
     pub(crate) controller: Option<Controller>,
 }
 
 impl Scraper {
-    pub(crate) fn new(
-        supervisor: Supervisor,
-        registrar: Registrar,
-        (dispatch, dledger_transport, access): (Dispatch, DledgerTransport, Access),
-        env: &Env,
-        config: &Arc<Config>,
-        metrics: ProcessMetrics,
-    ) -> Scraper {
-        Scraper {
-            metrics,
-            supervisor,
-            registrar,
-            dispatch,
-            dledger_transport,
-            access,
-            env: env.clone(),
-            config: Arc::clone(config),
-            proxy: None,
-            tls: None,
-            controller: None,
-        }
-    }
-
-    pub(crate) fn with_proxy(self, proxy: Option<proxy::ProxyMetrics>) -> Scraper {
-        Scraper { proxy, ..self }
-    }
-
-    pub(crate) fn with_tls(self, tls: ContainerTls) -> Scraper {
-        Scraper { tls: Some(tls), ..self }
-    }
-
-    pub(crate) fn with_controller(self, controller: Option<Controller>) -> Scraper {
-        Scraper { controller, ..self }
-    }
-
     /// Collects the current metrics and returns the body of the `/metrics` response.
     pub(crate) async fn render(&self, format: Format) -> ScrapeResponse {
         let now = self.env.clock.monotonic();
@@ -130,7 +95,7 @@ impl Scraper {
         sources.push(self.non_broker_port_metrics());
         sources.push(self.name_server_metrics());
         let proxy_tls_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();
-        sources.extend(self.tls.as_ref().map(|tls| tls.metrics(proxy_tls_files)));
+        sources.push(self.tls.metrics(proxy_tls_files));
         self.record_shared_resources();
         self.record_dledger_transport();
         self.metrics.gauge(&series::AGGREGATED_SERIES, &[]).set(to_sample(aggregated_series as u64));

@@ -21,6 +21,7 @@ use super::storage::Storage;
 use super::{AccessContext, LoadError};
 use crate::auth::{Credentials, Secret};
 use crate::broker::error::Error;
+use crate::broker::runtime::actor::ActorResources;
 use crate::broker::runtime::handle::Control;
 use crate::config::{Broker, contains_address_key};
 use crate::env::mailbox::Sender;
@@ -84,18 +85,26 @@ impl UserService {
     /// Starts the task that replicates users according to the broker's role. `env` holds the task group that ends with
     /// the broker.
     pub(crate) fn start(
-        (config, context): (Arc<Broker>, AccessContext),
-        (env, broker_label): (Env, Arc<str>),
+        config: Arc<Broker>,
+        context: AccessContext,
         storage: Storage,
-        (client, actor): (&Client, Sender<Control>),
-        role_sources: RoleSources,
+        resources: &ActorResources,
+        env: &Env,
+        actor: Sender<Control>,
     ) -> Arc<UserService> {
+        let role_sources = RoleSources {
+            raft_status: resources.status.raft.subscribe(),
+            controller_mode_status: resources.status.controller_mode.subscribe(),
+            upstream: resources.replication.upstream.subscribe(),
+            members: resources.peers.members.clone(),
+            is_following: resources.status.is_following.subscribe(),
+        };
         let service = Arc::new(UserService {
             config,
             context,
-            env,
-            broker_label,
-            client: client.with_credentials(None),
+            env: env.clone(),
+            broker_label: Arc::clone(&resources.broker_label),
+            client: resources.peers.client.with_credentials(None),
             storage,
             actor,
             role_sources,

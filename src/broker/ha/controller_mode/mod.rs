@@ -64,9 +64,8 @@ pub enum ReplicaCall {
     /// A heartbeat: the index of the Controller in the session's address list, the send time, and whether that
     /// Controller has been silent for longer than the heartbeat timeout.
     Heartbeat(usize, Moment, bool),
-    /// A request to a Controller for registration or election: the request code, the index of the Controller, and the
-    /// send time.
-    ControllerRequest(i32, usize, Moment),
+    /// A request to a Controller for registration or election.
+    ControllerRequest(SentRequest),
     /// A request to change the SyncStateSet in the given master epoch.
     AlterSyncStateSet(Term),
     /// A request for the HA address of the given epoch's master.
@@ -80,6 +79,15 @@ pub enum ReplicaCall {
         /// Whether the previous ping of this incarnation failed.
         has_failed_before: bool,
     },
+}
+
+/// A request that a replica has sent to a Controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SentRequest {
+    code: i32,
+    /// The position of the Controller in the session's address list.
+    controller_index: usize,
+    sent_at: Moment,
 }
 
 impl ReplicaCall {

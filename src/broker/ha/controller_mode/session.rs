@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use super::identity_files::{Identity, ReplicaFile};
-use super::{Effect, ReplicaCall, ReplicaIds, request};
+use super::{Effect, ReplicaCall, ReplicaIds, SentRequest, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::codes::{request as code, response};
@@ -234,7 +234,8 @@ impl ControllerSession {
             self.next_request_at = None;
             self.last_queried = self.leader.unwrap_or((self.last_queried + 1) % self.configured_controller_count);
             let (address, command) = (self.controllers[self.last_queried].to_string(), self.build_request(code));
-            effects.push(Effect::Call(address, command, ReplicaCall::ControllerRequest(code, self.last_queried, now)));
+            let request = SentRequest { code, controller_index: self.last_queried, sent_at: now };
+            effects.push(Effect::Call(address, command, ReplicaCall::ControllerRequest(request)));
         }
     }
 
@@ -432,21 +433,19 @@ impl ControllerSession {
     pub fn on_request_response(
         &mut self,
         now: Now,
-        (code, controller_index, sent_at): (i32, usize, Moment),
+        request: SentRequest,
         response: Result<Command, String>,
         effects: &mut Vec<Effect>,
     ) -> Option<SessionUpdate> {
         self.next_request_at = Some(now.steady);
-        match response
-            .and_then(|response| self.handle_response(now, (code, controller_index, sent_at), &response, effects))
-        {
+        match response.and_then(|response| self.handle_response(now, request, &response, effects)) {
             Ok(update) => update,
             Err(reason) => {
-                let last_error = format!("{}: {reason}", self.controllers[controller_index]);
+                let last_error = format!("{}: {reason}", self.controllers[request.controller_index]);
                 if self.last_error.is_none() {
                     tracing::info!(broker = %self.broker_identity, last_error, "a request to a Controller failed; looking for the Controller leader");
                 }
-                self.leader.take_if(|leader| *leader == controller_index);
+                self.leader.take_if(|leader| *leader == request.controller_index);
                 (self.next_request_at, self.last_error) = (Some(now.steady.plus(RETRY_MILLIS)), Some(last_error));
                 None
             }
@@ -456,10 +455,11 @@ impl ControllerSession {
     fn handle_response(
         &mut self,
         now: Now,
-        (code, controller_index, sent_at): (i32, usize, Moment),
+        request: SentRequest,
         response: &Command,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<SessionUpdate>, String> {
+        let SentRequest { code, controller_index, sent_at } = request;
         match (code, response.code, self.registration.clone()) {
             (code::CONTROLLER_GET_METADATA_INFO, response::SUCCESS, _) => {
                 self.update_leader(now.steady, controller_index, response)?

@@ -15,7 +15,7 @@ use super::watch::LONG_POLL_TIMEOUT;
 use crate::broker::MasterAddresses;
 use crate::broker::engine::event::Event;
 use crate::broker::metadata::request_modes::RequestModes;
-use crate::broker::runtime::actor::TaskResult;
+use crate::broker::runtime::actor::{ActorResources, TaskResult};
 use crate::config::Broker;
 use crate::env::mailbox::{Sender, oneshot};
 use crate::env::{Clock, Computation, ComputePool, INLINE_ITEMS_MAX};
@@ -67,26 +67,23 @@ pub(crate) struct SlaveSyncTask {
 
 impl SlaveSyncTask {
     pub(in crate::broker) fn new(
-        (config, id): (&Broker, BrokerId),
-        (client, master_addresses, log): (Client, watch::Receiver<MasterAddresses>, watch::Receiver<LogState>),
-        (is_acting_master, actor_mailbox): (watch::Receiver<bool>, Sender<TaskResult>),
+        config: &Broker,
+        id: BrokerId,
+        resources: &ActorResources,
         users_synced_with: Option<watch::Receiver<Option<String>>>,
-        (clock, compute_pool): (Arc<dyn Clock>, ComputePool),
     ) -> SlaveSyncTask {
-        let own_address = config.client_endpoint();
-        let broker_label = config.log_label().into();
         SlaveSyncTask {
-            client,
-            master_addresses,
-            log,
-            is_acting_master,
+            client: resources.peers.client.clone(),
+            master_addresses: resources.replication.upstream.subscribe(),
+            log: resources.replication.log_state.subscribe(),
+            is_acting_master: resources.status.is_acting_master.subscribe(),
             users_synced_with,
-            actor_mailbox,
-            clock,
-            compute_pool,
-            own_address,
+            actor_mailbox: resources.task_result_sender.clone(),
+            clock: Arc::clone(&resources.env.clock),
+            compute_pool: resources.env.tasks.compute_pool().clone(),
+            own_address: config.client_endpoint(),
             id,
-            broker_label,
+            broker_label: Arc::clone(&resources.broker_label),
         }
     }
 

@@ -317,8 +317,8 @@ impl Replica {
             ReplicaCall::Heartbeat(from, sent_at, _) => {
                 self.session.on_heartbeat_response(now, (from, sent_at), response.ok())
             }
-            ReplicaCall::ControllerRequest(code, from, sent_at) => {
-                self.session.on_request_response(now, (code, from, sent_at), response, effects)
+            ReplicaCall::ControllerRequest(request) => {
+                self.session.on_request_response(now, request, response, effects)
             }
             ReplicaCall::Ping { life, .. } => return self.reachability.on_response(life, response.ok().as_ref()),
             ReplicaCall::AlterSyncStateSet(term)
