@@ -186,13 +186,13 @@ impl ControllerSamples<'_> {
     }
 
     fn add_appends(&mut self, appends: &AppendStats) {
-        self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.commits_by_latency_bucket.iter().sum());
+        self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.commits.count());
         self.add(&series::CONTROLLER_APPENDS, &["append", "failed"], appends.abandoned);
         let bounds_micros = COMMIT_LATENCY_BUCKETS_MILLIS.map(|millis| millis * 1_000);
         let buckets = Buckets {
             bounds: &bounds_micros,
-            counts: &appends.commits_by_latency_bucket,
-            sum: to_sample(appends.total_commit_latency_millis * 1_000),
+            counts: &appends.commits.buckets,
+            sum: to_sample(appends.commits.sum * 1_000),
         };
         self.add_histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
     }

@@ -1,6 +1,7 @@
 //! Status and statistics of a Controller. An "entry" is an entry of the Controllers' Raft log, and holds the state of
 //! all broker groups. The "state file" is the file in which a Controller stores that log.
 
+use crate::observe::histogram::Histogram;
 use crate::quorum::RaftStatus;
 
 /// Upper bounds of the histogram buckets for the time between appending an entry and committing it.
@@ -59,10 +60,8 @@ pub struct ElectionCounts {
 /// Counts of appended entries by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AppendStats {
-    /// Committed entries per bucket of [`COMMIT_LATENCY_BUCKETS_MILLIS`]. The last element counts slower ones.
-    pub commits_by_latency_bucket: [u64; COMMIT_LATENCY_BUCKETS_MILLIS.len() + 1],
-    /// Sum of the commit latencies.
-    pub total_commit_latency_millis: u64,
+    /// The committed entries by their latency in milliseconds.
+    pub commits: Histogram<{ COMMIT_LATENCY_BUCKETS_MILLIS.len() + 1 }>,
     /// Entries that were still uncommitted when this Controller stepped down.
     pub abandoned: u64,
 }
@@ -70,8 +69,6 @@ pub struct AppendStats {
 impl AppendStats {
     /// Records an entry that was committed `millis` after it was appended.
     pub(super) fn record_commit(&mut self, millis: i64) {
-        let millis = millis.unsigned_abs();
-        self.commits_by_latency_bucket[COMMIT_LATENCY_BUCKETS_MILLIS.partition_point(|bound| *bound < millis)] += 1;
-        self.total_commit_latency_millis += millis;
+        self.commits.record(&COMMIT_LATENCY_BUCKETS_MILLIS, millis.unsigned_abs());
     }
 }

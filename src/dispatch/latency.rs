@@ -1,10 +1,10 @@
 //! Request latencies of one broker, from arrival to response (Java: `rocketmq_rpc_latency`).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
+use crate::observe::histogram::{AtomicHistogram, Histogram};
 use crate::protocol::codes::{self, response};
 use crate::protocol::requests::{Port, Requirement};
 use crate::remoting::RequestOutcome;
@@ -98,47 +98,27 @@ impl RpcLabels {
     }
 }
 
-/// The latency histogram of one kind of request.
-#[derive(Debug, Default)]
-pub struct LatencyHistogram {
-    buckets: [AtomicU64; LATENCY_BOUNDS_MICROS.len() + 1],
-    total_micros: AtomicU64,
-}
-
-impl LatencyHistogram {
-    fn record(&self, latency: Duration) {
-        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        let bucket = LATENCY_BOUNDS_MICROS.iter().position(|bound| micros <= *bound);
-        self.buckets[bucket.unwrap_or(LATENCY_BOUNDS_MICROS.len())].fetch_add(1, Ordering::Relaxed);
-        self.total_micros.fetch_add(micros, Ordering::Relaxed);
-    }
-
-    /// Returns the number of requests in each bucket. The last bucket is for latencies above all bounds.
-    #[must_use]
-    pub fn counts(&self) -> [u64; LATENCY_BOUNDS_MICROS.len() + 1] {
-        std::array::from_fn(|bucket| self.buckets[bucket].load(Ordering::Relaxed))
-    }
-
-    /// Returns the sum of all latencies in microseconds.
-    #[must_use]
-    pub fn sum_micros(&self) -> u64 {
-        self.total_micros.load(Ordering::Relaxed)
-    }
-}
+const BUCKETS: usize = LATENCY_BOUNDS_MICROS.len() + 1;
 
 /// The histograms of one broker. Recording takes a read lock and two atomic additions; a new kind of request takes the
 /// write lock once.
 #[derive(Debug, Default)]
 pub struct Latencies {
-    histograms: RwLock<BTreeMap<RpcLabels, Arc<LatencyHistogram>>>,
+    histograms: RwLock<BTreeMap<RpcLabels, AtomicHistogram<BUCKETS>>>,
 }
 
 impl Latencies {
     pub(super) fn record(&self, labels: RpcLabels, latency: Duration) {
+        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         if let Some(histogram) = self.histograms.read().unwrap_or_else(PoisonError::into_inner).get(&labels) {
-            return histogram.record(latency);
+            return histogram.record(&LATENCY_BOUNDS_MICROS, micros);
         }
-        self.histograms.write().unwrap_or_else(PoisonError::into_inner).entry(labels).or_default().record(latency);
+        self.histograms
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(labels)
+            .or_default()
+            .record(&LATENCY_BOUNDS_MICROS, micros);
     }
 
     /// Returns the number of rejected sends by reason.
@@ -153,17 +133,17 @@ impl Latencies {
             if is_send && !STORED_CODES.contains(&labels.response) {
                 let reason = REJECTION_REASONS.into_iter().find(|(_, codes)| codes.contains(&labels.response));
                 *refused.entry(reason.map_or(OTHER_REJECTION_REASON, |(reason, _)| reason)).or_default() +=
-                    histogram.counts().iter().sum::<u64>();
+                    histogram.count();
             }
         }
         refused
     }
 
-    /// Returns every histogram with its key.
+    /// Returns every histogram, in microseconds, with its key.
     #[must_use]
-    pub fn all(&self) -> Vec<(RpcLabels, Arc<LatencyHistogram>)> {
+    pub fn all(&self) -> Vec<(RpcLabels, Histogram<BUCKETS>)> {
         let histograms = self.histograms.read().unwrap_or_else(PoisonError::into_inner);
-        histograms.iter().map(|(labels, histogram)| (*labels, Arc::clone(histogram))).collect()
+        histograms.iter().map(|(labels, histogram)| (*labels, histogram.load())).collect()
     }
 }
 
@@ -188,8 +168,8 @@ mod tests {
             .map(|(labels, histogram)| {
                 (
                     (labels.request_name(), labels.response_name(), labels.result.label(), labels.long_polling),
-                    histogram.counts(),
-                    histogram.sum_micros(),
+                    histogram.buckets,
+                    histogram.sum,
                 )
             })
             .collect();

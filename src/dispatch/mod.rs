@@ -35,7 +35,7 @@ mod latency;
 pub use crate::protocol::requests::Lane;
 use access::{GuardedService, RegisteredGuard};
 pub use admission::{Admission, AdmissionLimits, LaneLimits};
-pub use latency::{LATENCY_BOUNDS_MICROS, Latencies, LatencyHistogram, RpcLabels, RpcResult};
+pub use latency::{LATENCY_BOUNDS_MICROS, Latencies, RpcLabels, RpcResult};
 
 /// The reason why a port could not be opened.
 #[derive(Debug, thiserror::Error)]

@@ -108,12 +108,12 @@ fn creation_latency_includes_the_wait_for_the_file_write() {
     // Each expected row is (what was created, whether it succeeded, latency histogram). `immediate` builds the
     // histogram of creations that took no time. The buckets end at 10, 100, 1,000, 3,000 and 5,000 ms, and the last
     // bucket is unbounded.
-    let immediate = |buckets| CreationHistogram { buckets, sum_millis: 0 };
+    let immediate = |buckets| CreationHistogram { buckets, sum: 0 };
     let user_topic = CreationKind::Topic { is_system: false };
     let system_topic = CreationKind::Topic { is_system: true };
     let expected = [
         (user_topic, false, immediate([1, 0, 0, 0, 0, 0])),
-        (user_topic, true, CreationHistogram { buckets: [1, 0, 0, 1, 0, 0], sum_millis: 1_001 }),
+        (user_topic, true, CreationHistogram { buckets: [1, 0, 0, 1, 0, 0], sum: 1_001 }),
         (system_topic, false, immediate([1, 0, 0, 0, 0, 0])),
         (CreationKind::Group, false, immediate([1, 0, 0, 0, 0, 0])),
         (CreationKind::Group, true, immediate([1, 0, 0, 0, 0, 0])),

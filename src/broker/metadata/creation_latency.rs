@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::observe::histogram::Histogram;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
@@ -28,21 +29,8 @@ pub enum CreationKind {
     Group,
 }
 
-/// Latency histogram of one kind of request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CreationHistogram {
-    /// Number of requests in each bucket of [`CREATION_MILLIS_BOUNDS`] and in the overflow bucket. Not cumulative.
-    pub buckets: [u64; CREATION_MILLIS_BOUNDS.len() + 1],
-    /// Sum in milliseconds.
-    pub sum_millis: u64,
-}
-
-impl CreationHistogram {
-    fn add(&mut self, millis: u64) {
-        self.buckets[CREATION_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
-        self.sum_millis += millis;
-    }
-}
+/// Latency histogram of one kind of request, in milliseconds.
+pub type CreationHistogram = Histogram<{ CREATION_MILLIS_BOUNDS.len() + 1 }>;
 
 /// Latency histograms of all kinds of creation requests, and the requests in flight.
 #[derive(Debug, Default)]
@@ -67,7 +55,7 @@ impl CreationLatency {
         for (request_id, response) in responses {
             if let Some((kind, started_at)) = self.in_flight.remove(request_id) {
                 let histogram = self.histograms.entry((kind, response.code == response::SUCCESS)).or_default();
-                histogram.add(now.since(started_at).max(0).unsigned_abs());
+                histogram.record(&CREATION_MILLIS_BOUNDS, now.since(started_at).max(0).unsigned_abs());
             }
         }
     }

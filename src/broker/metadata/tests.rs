@@ -75,12 +75,7 @@ fn transaction_metrics_are_removed_with_their_topic() {
     let half = send_half_message(&mut broker, "a", &[]);
     assert_eq!(end_transaction(&mut broker, &half, COMMIT), 0);
     let commit_counts = |broker: &mut TestBroker| -> Vec<u64> {
-        broker
-            .metrics_snapshot()
-            .transactions
-            .iter()
-            .map(|(_, counts)| counts.commit_latency_buckets.iter().sum())
-            .collect()
+        broker.metrics_snapshot().transactions.iter().map(|(_, counts)| counts.commits.count()).collect()
     };
     assert_eq!(commit_counts(&mut broker), [1]);
     let id = broker.send(delete_topic_request());

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::observe::histogram::Histogram;
+
 /// Maximum number of topics with their own counters, first come, first served. All other topics share one set.
 const TOPICS_MAX: usize = 1_000;
 
@@ -15,10 +17,8 @@ pub const COMMIT_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 4
 pub struct TransactionCounts {
     /// Transactions that are currently open.
     pub open: u64,
-    /// Number of committed transactions by duration, in the buckets of [`COMMIT_MILLIS_BOUNDS`] and an overflow bucket.
-    pub commit_latency_buckets: [u64; COMMIT_MILLIS_BOUNDS.len() + 1],
-    /// Total duration of the committed transactions in milliseconds.
-    pub commit_latency_sum_millis: u64,
+    /// The committed transactions by their duration in milliseconds.
+    pub commits: Histogram<{ COMMIT_MILLIS_BOUNDS.len() + 1 }>,
     /// Transactions that were rolled back.
     pub rollbacks: u64,
     /// Transactions discarded after too many check-backs.
@@ -27,9 +27,7 @@ pub struct TransactionCounts {
 
 impl TransactionCounts {
     pub(crate) fn record_commit(&mut self, elapsed_millis: i64) {
-        let millis = u64::try_from(elapsed_millis).unwrap_or(0);
-        self.commit_latency_buckets[COMMIT_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
-        self.commit_latency_sum_millis = self.commit_latency_sum_millis.saturating_add(millis);
+        self.commits.record(&COMMIT_MILLIS_BOUNDS, u64::try_from(elapsed_millis).unwrap_or(0));
     }
 }
 

@@ -143,8 +143,8 @@ fn add_timers(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
         out.add(&series::TIMER_DEQUEUED, Some(owner), &labels, to_sample(timers.dequeued));
         let buckets = Buckets {
             bounds: &DELAY_BOUNDS_SECONDS,
-            counts: &timers.delay_buckets,
-            sum: to_sample(timers.delay_sum_seconds),
+            counts: &timers.delays.buckets,
+            sum: to_sample(timers.delays.sum),
         };
         out.add_histogram(&series::DELAY_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
@@ -188,13 +188,13 @@ fn add_transactions(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapsh
     for (topic, counts) in &snapshot.transactions {
         let labels = [topic.as_deref().unwrap_or(OVERFLOW_LABEL)];
         out.add(&series::HALF_MESSAGES, Some(owner), &labels, to_sample(counts.open));
-        out.add(&series::COMMIT_MESSAGES, Some(owner), &labels, to_sample(counts.commit_latency_buckets.iter().sum()));
+        out.add(&series::COMMIT_MESSAGES, Some(owner), &labels, to_sample(counts.commits.count()));
         out.add(&series::ROLLBACK_MESSAGES, Some(owner), &labels, to_sample(counts.rollbacks));
         out.add(&series::TRANSACTIONS_GIVEN_UP, Some(owner), &labels, to_sample(counts.discarded));
         let buckets = Buckets {
             bounds: &COMMIT_MILLIS_BOUNDS,
-            counts: &counts.commit_latency_buckets,
-            sum: to_sample(counts.commit_latency_sum_millis),
+            counts: &counts.commits.buckets,
+            sum: to_sample(counts.commits.sum),
         };
         out.add_histogram(&series::FINISH_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
@@ -204,7 +204,7 @@ fn add_transactions(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapsh
 fn add_creations(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     for (creation, succeeded, latency) in &snapshot.creation_latency {
         let status = if *succeeded { "success" } else { "failure" };
-        let sum = to_sample(latency.sum_millis);
+        let sum = to_sample(latency.sum);
         let buckets = Buckets { bounds: &CREATION_MILLIS_BOUNDS, counts: &latency.buckets, sum };
         match creation {
             CreationKind::Topic { is_system } => {

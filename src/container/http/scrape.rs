@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::broker::metrics::stages::{BATCH_BOUNDS, MICROS_BOUNDS, StageMetrics};
+use crate::broker::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::dispatch::access::Access;
@@ -297,15 +297,17 @@ fn add_stage_metrics(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMe
     let stage_durations =
         [("queue", &stages.mailbox_wait), ("append", &stages.append), ("flush", &stages.flush), ("turn", &stages.turn)];
     for (stage, durations) in stage_durations {
-        let seconds = MICROS_BOUNDS.map(|micros| Duration::from_micros(micros).as_secs_f64());
-        let sum = Duration::from_nanos(durations.sum()).as_secs_f64();
-        let buckets = Buckets { bounds: &seconds, counts: &durations.counts(), sum };
+        let seconds = NANOS_BOUNDS.map(|nanos| Duration::from_nanos(nanos).as_secs_f64());
+        let durations = durations.0.load();
+        let sum = Duration::from_nanos(durations.sum).as_secs_f64();
+        let buckets = Buckets { bounds: &seconds, counts: &durations.buckets, sum };
         out.add_histogram(&series::STAGE_SECONDS, Some(owner), &[stage], buckets);
     }
     for (family, sizes) in
         [(&series::BATCH_REQUESTS, &stages.requests_per_turn), (&series::BATCH_APPENDS, &stages.appends_per_write)]
     {
-        let buckets = Buckets { bounds: &BATCH_BOUNDS, counts: &sizes.counts(), sum: to_sample(sizes.sum()) };
+        let sizes = sizes.0.load();
+        let buckets = Buckets { bounds: &BATCH_BOUNDS, counts: &sizes.buckets, sum: to_sample(sizes.sum) };
         out.add_histogram(family, Some(owner), &[], buckets);
     }
 }
@@ -354,8 +356,8 @@ fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
         let long_polling_label = if rpc.long_polling { "true" } else { "false" };
         let labels =
             [broker_metrics::PROTOCOL, rpc.request_name(), rpc.response_name(), long_polling_label, rpc.result.label()];
-        let sum = Duration::from_micros(latency.sum_micros()).as_secs_f64() * 1_000.0;
-        let buckets = Buckets { bounds: &bounds, counts: &latency.counts(), sum };
+        let sum = Duration::from_micros(latency.sum).as_secs_f64() * 1_000.0;
+        let buckets = Buckets { bounds: &bounds, counts: &latency.buckets, sum };
         out.add_histogram(&series::RPC_LATENCY, Some(owner), &labels, buckets);
     }
 }

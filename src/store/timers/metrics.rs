@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::slots::Slots;
 use super::unit::TimerUnit;
+use crate::observe::histogram::Histogram;
 use crate::protocol::ids::{Millis, Now};
 use crate::protocol::java_hash;
 use crate::store::read::view::View;
@@ -27,10 +28,8 @@ pub struct TimerCounts {
     pub enqueued: u64,
     /// Number of records that have left the wheel since the broker started.
     pub dequeued: u64,
-    /// Histogram of the delays of enqueued timers, bucketed by [`DELAY_BOUNDS_SECONDS`].
-    pub delay_buckets: [u64; DELAY_BOUNDS_SECONDS.len() + 1],
-    /// Sum of the delays of enqueued timers, in seconds.
-    pub delay_sum_seconds: u64,
+    /// The delays of enqueued timers in seconds.
+    pub delays: Histogram<{ DELAY_BOUNDS_SECONDS.len() + 1 }>,
 }
 
 /// The most recent sample of the timer wheel's metrics.
@@ -105,8 +104,7 @@ impl WheelMetrics {
                 let slot_time = unit.tick.slot_time();
                 let delay_seconds = slot_time.since(unit.store_time).max(0).unsigned_abs() / 1_000;
                 counts.enqueued += 1;
-                counts.delay_buckets[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < delay_seconds)] += 1;
-                counts.delay_sum_seconds += delay_seconds;
+                counts.delays.record(&DELAY_BOUNDS_SECONDS, delay_seconds);
             }
         }
     }

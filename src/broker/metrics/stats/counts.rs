@@ -2,6 +2,7 @@
 //! is an exported Prometheus time series.
 
 use super::windowed_counter::WindowedCounter;
+use crate::observe::histogram::Histogram;
 use crate::protocol::ids::Moment;
 
 /// The kind of a message, exported as the metric label `message_type` (Java: `TopicMessageType`).
@@ -41,26 +42,7 @@ impl MessageKind {
 pub const SIZE_BOUNDS: [u64; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
 
 /// Histogram of message sizes. Each put counts once, with the mean size of its messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SizeHistogram {
-    /// Number of puts in each bucket of [`SIZE_BOUNDS`] and in the overflow bucket. Not cumulative.
-    pub buckets: [u64; SIZE_BOUNDS.len() + 1],
-    /// Sum of the sizes in bytes.
-    pub sum: u64,
-}
-
-impl SizeHistogram {
-    fn add(&mut self, bytes: u64) {
-        self.buckets[SIZE_BOUNDS.partition_point(|bound| *bound < bytes)] += 1;
-        self.sum += bytes;
-    }
-
-    /// Returns the number of puts.
-    #[must_use]
-    pub fn count(&self) -> u64 {
-        self.buckets.iter().sum()
-    }
-}
+pub type SizeHistogram = Histogram<{ SIZE_BOUNDS.len() + 1 }>;
 
 /// Puts of one [`MessageKind`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,7 +60,7 @@ impl KindCounts {
     pub(super) fn record_put(&mut self, messages: u64, bytes: u64) {
         self.messages += messages;
         self.bytes += bytes;
-        self.sizes.add(bytes / messages.max(1));
+        self.sizes.record(&SIZE_BOUNDS, bytes / messages.max(1));
     }
 }
 

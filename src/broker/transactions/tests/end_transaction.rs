@@ -53,11 +53,7 @@ fn a_decision_is_final_in_every_state() {
         let half = set_up(&mut broker, original.clone());
         assert_eq!(end_transaction(&mut broker, &half, decision), 0, "{state}");
         let counts = broker.metrics_snapshot().transactions[0].1;
-        assert_eq!(
-            (counts.open, counts.commit_latency_buckets.iter().sum::<u64>() + counts.rollbacks),
-            (0, 1),
-            "{state}"
-        );
+        assert_eq!((counts.open, counts.commits.count() + counts.rollbacks), (0, 1), "{state}");
         for should_restart in [false, true] {
             if should_restart {
                 broker = broker.crash_and_reopen();

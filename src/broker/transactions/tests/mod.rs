@@ -163,7 +163,7 @@ fn message_is_visible_once_and_only_after_commit() {
     assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.commit_log_offset));
     assert_eq!(transaction_ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "");
     let (_, counts) = broker.metrics_snapshot().transactions[0];
-    assert_eq!((counts.open, counts.commit_latency_buckets[0], counts.rollbacks), (0, 1, 1));
+    assert_eq!((counts.open, counts.commits.buckets[0], counts.rollbacks), (0, 1, 1));
 }
 
 #[test]
