@@ -140,26 +140,7 @@ pub fn accept_quality(accept: &str, wanted: &str) -> f32 {
 /// Returns the decoded value of the query parameter `name`, if present.
 #[must_use]
 pub fn query_parameter(query: &str, name: &str) -> Option<String> {
-    let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| percent_decode(value))
-}
-
-/// Decodes percent escapes and `+`. Invalid escapes are left unchanged.
-fn percent_decode(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, others)) = rest.split_first() {
-        let hex = others.get(..2).filter(|_| *first == b'%').and_then(|hex| std::str::from_utf8(hex).ok());
-        // `from_str_radix` would accept a leading `+`.
-        let hex = hex.filter(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        let (byte, hex_digit_count) = match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
-            Some(byte) => (byte, 2),
-            None => (if *first == b'+' { b' ' } else { *first }, 0),
-        };
-        bytes.push(byte);
-        rest = &others[hex_digit_count..];
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
 }
 
 /// A listener that is bound but not serving yet. Clients wait in the listen backlog.
