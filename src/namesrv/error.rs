@@ -129,7 +129,7 @@ pub enum Error {
         expected: &'static str,
     },
     /// The body is not valid properties text.
-    #[error("string2Properties error: line {line} is not key=value")]
+    #[error("string2Properties error: line {line} is not UTF-8 or has a malformed \\u escape")]
     NotProperties {
         /// The line number, starting at 1; 0 if the body is not UTF-8.
         line: usize,

@@ -7,6 +7,7 @@ use super::Error;
 use super::table::Rules;
 use crate::config::Value;
 use crate::config::keys::Section;
+use crate::protocol::properties_text;
 
 /// Keys that can never be changed remotely, as in Java's `DefaultRequestProcessor`.
 const BLACK_LIST: [&str; 4] = ["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
@@ -89,24 +90,16 @@ impl Settings {
     /// Formats the settings as Java properties text, one `key=value` per line, for GET_NAMESRV_CONFIG.
     #[must_use]
     pub fn to_properties(&self) -> String {
-        self.shown.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
+        properties_text::write(self.shown.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     }
 }
 
-/// Parses Java properties text as admin tools send it, one `key=value` per line.
+/// Parses the body of UPDATE_NAMESRV_CONFIG.
 ///
 /// # Errors
-/// Fails if the body is not UTF-8 or a line has no `=`.
+/// The body is not UTF-8, or has a malformed escape.
 pub fn parse_properties(body: &[u8]) -> Result<BTreeMap<String, String>, Error> {
     let text = std::str::from_utf8(body).map_err(|_| Error::NotProperties { line: 0 })?;
-    let mut properties = BTreeMap::new();
-    for (line_index, line) in text.lines().enumerate() {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let (key, value) = line.split_once('=').ok_or(Error::NotProperties { line: line_index + 1 })?;
-        properties.insert(key.trim().to_owned(), value.trim().to_owned());
-    }
-    Ok(properties)
+    let pairs = properties_text::parse(text).map_err(|error| Error::NotProperties { line: error.line })?;
+    Ok(pairs.into_iter().map(|(key, value)| (key, value.trim_end().to_owned())).collect())
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::durations::parse_duration;
 use crate::admin::AdminClient;
 use crate::auth::yaml::{Node, YamlError};
 use crate::auth::{Credentials, Secret};
-use crate::config::{HostEnv, decode_yaml_text, units};
+use crate::config::{HostEnv, decode_yaml_text};
 use crate::remoting::{TlsClient, TlsClientOptions, TlsIdentity, Transport};
 
 /// The heading of these options in `--help`.
@@ -245,12 +246,4 @@ impl ConnectionSettings {
             .with_credentials(self.credentials.clone())
             .with_timeout(self.timeout)
     }
-}
-
-/// Parses a positive duration with a unit, such as "500ms" or "2h".
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let has_unit = text.ends_with(|last: char| last.is_ascii_alphabetic());
-    let millis = units::parse_time(text, units::TimeUnit::Millis).and_then(|millis| u64::try_from(millis).ok());
-    let duration = millis.filter(|millis| has_unit && *millis > 0).map(Duration::from_millis);
-    duration.ok_or_else(|| "expected a positive number with a unit: ms, s, m, h or d".to_owned())
 }

@@ -8,6 +8,7 @@
 pub mod bench;
 pub mod commands;
 pub mod connection;
+mod durations;
 pub mod import;
 pub mod mqadmin;
 pub mod progress;

@@ -9,8 +9,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::message::RequestShape;
 use super::{Error, colocated};
 use crate::config::HostEnv;
-use crate::config::units::{self, TimeUnit};
+use crate::config::units::{self};
 use crate::tools::connection::{AccessOptions, ConnectionSettings};
+use crate::tools::durations::parse_duration_or_seconds;
 
 /// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -115,7 +116,7 @@ pub(super) struct CommonArguments {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(super) connections: u32,
     /// Duration of the measurement ("30s", "2m")
-    #[arg(long, default_value = "10s", value_parser = parse_duration)]
+    #[arg(long, default_value = "10s", value_parser = parse_duration_or_seconds)]
     pub(super) duration: Duration,
     /// Duration of the unmeasured load before the measurement. "steady" waits for at least a million messages and until
     /// the CPU per message of the --server-pid processes is stable, which is how long Java's JIT compiler needs
@@ -329,17 +330,7 @@ fn parse_pids(text: &str) -> Result<Pids, String> {
 }
 
 fn parse_warmup(text: &str) -> Result<Warmup, String> {
-    if text == "steady" { Ok(Warmup::Steady) } else { parse_duration(text).map(Warmup::Time) }
-}
-
-/// Parses a duration such as `500ms`. A number without a unit means seconds.
-pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let millis = units::parse_time(text, TimeUnit::Millis).filter(|_| text.ends_with(char::is_alphabetic));
-    let millis = millis.or_else(|| units::parse_time(text, TimeUnit::Seconds)?.checked_mul(1_000));
-    millis
-        .and_then(|millis| u64::try_from(millis).ok())
-        .map(Duration::from_millis)
-        .ok_or_else(|| "expected a time such as 30s, 2m or 500ms".into())
+    if text == "steady" { Ok(Warmup::Steady) } else { parse_duration_or_seconds(text).map(Warmup::Time) }
 }
 
 fn parse_sizes(text: &str) -> Result<SizeRange, String> {
@@ -386,7 +377,7 @@ mod tests {
     #[test]
     fn durations_default_to_seconds() {
         let check = |text: &str, millis: Option<u64>| {
-            assert_eq!(parse_duration(text).ok(), millis.map(Duration::from_millis), "{text}");
+            assert_eq!(parse_duration_or_seconds(text).ok(), millis.map(Duration::from_millis), "{text}");
         };
         check("30", Some(30_000));
         check("30s", Some(30_000));

@@ -13,7 +13,7 @@ use super::values::parse_pair;
 use super::{Error, Output, format};
 use crate::admin::{AdminClient, Compression, DECOMPRESSED_BYTES_MAX, NewMessage, Producer, SendReceipt};
 use crate::env::{Disk, SystemDisk};
-use crate::tools::connection::parse_duration;
+use crate::tools::durations::parse_duration;
 use crate::tools::progress::Progress;
 
 pub(super) const EXAMPLES: &str = "\

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::output::Table;
 use super::{Error, Output, format};
 use crate::admin::{self, AdminClient, Health};
-use crate::tools::connection::parse_duration;
+use crate::tools::durations::parse_duration;
 
 /// The interval between the checks of `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::admin::{Position, Scope};
 use crate::protocol::ids::Millis;
-use crate::tools::connection::parse_duration;
+use crate::tools::durations::parse_duration;
 
 /// The smallest number that is accepted as milliseconds since the Unix epoch (a date in 1973). A smaller one was
 /// probably meant as seconds or as an offset.

@@ -19,6 +19,7 @@ use super::log_files::LogFiles;
 use super::scan::{self, ScanEnd};
 use super::selection::Candidate;
 use crate::env::{Disk, LockGuard};
+use crate::protocol::properties_text;
 
 /// A parsed value of `--from`: a member's store directory, and the directories of its DLedger data files and its
 /// ordinary commit log if they are not in the default places.
@@ -104,7 +105,7 @@ impl Source {
             end: scan::find_end(&dledger_log)?,
             term: numeric_property(&currterm, "currTerm"),
             id: dledger_dir.as_deref().and_then(member_id).map(str::to_owned),
-            voted_for: property(&currterm, "voteLeader").map(str::to_owned),
+            voted_for: property(&currterm, "voteLeader"),
             committed_index: numeric_property(&checkpoint, "committedIndex").unwrap_or(-1),
             last_index_at_shutdown: numeric_property(&checkpoint, "endIndex").filter(|_| !crashed),
             commit_log_dir,
@@ -181,9 +182,9 @@ fn member_id(dledger_dir: &Path) -> Option<&str> {
 }
 
 /// Returns the value of `key` in the text of a Java properties file.
-fn property<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    let mut pairs = text.lines().filter_map(|line| line.split_once('='));
-    pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim())
+fn property(text: &str, key: &str) -> Option<String> {
+    let (_, value) = properties_text::parse(text).ok()?.into_iter().find(|(name, _)| name == key)?;
+    Some(value.trim_end().to_owned())
 }
 
 fn numeric_property(text: &str, key: &str) -> Option<i64> {
@@ -219,7 +220,7 @@ mod tests {
             ["committedIndex", "endIndex", "voteLeader", "x"].map(|key| numeric_property(text, key)),
             [Some(1525), Some(-1), None, None]
         );
-        assert_eq!(property(text, "voteLeader"), Some("n0"));
+        assert_eq!(property(text, "voteLeader").as_deref(), Some("n0"));
         assert_eq!(["/a/dledger-n0", "/a/data"].map(|path| member_id(Path::new(path))), [Some("n0"), None]);
     }
 }

@@ -31,7 +31,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use super::commands::{Error, Outcome, run_connected};
-use super::connection::parse_duration;
+use super::durations::parse_duration;
 use crate::config::HostEnv;
 
 /// Run a command of Java's mqadmin, such as updateTopic or clusterList

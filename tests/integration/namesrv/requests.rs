@@ -161,7 +161,7 @@ async fn settings_are_read_and_changed() {
             (update("listenPort=1"), "1 | listenPort can only be changed in the configuration file"),
             (update("nonsense=1"), "1 | nonsense is not a key of the NameServer"),
             (update("orderMessageEnable=yes"), "1 | orderMessageEnable: \"yes\" is not true or false"),
-            (update("nonsense"), "1 | string2Properties error: line 1 is not key=value"),
+            (update("a=\\u1"), "1 | string2Properties error: line 1 is not UTF-8 or has a malformed \\u escape"),
             (register(), "0 | {\"table\":{\"T\":\"a:4\"}}"),
         ],
     )

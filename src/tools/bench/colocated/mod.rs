@@ -29,10 +29,10 @@ use std::time::Duration;
 use clap::Args;
 
 use super::Error;
-use super::arguments::parse_duration;
 use super::machine::{self, Machine};
 use super::run::{now_rfc3339, print};
 use crate::env::{Env, raise_file_limit};
+use crate::tools::durations::parse_duration_or_seconds;
 use crate::tools::progress::Progress;
 use brokers::{DeploymentKind, Ports, java_class_path};
 use results::{Report, Sample};
@@ -58,7 +58,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// Duration of the measurement for each load
-    #[arg(long, default_value = "1500ms", value_parser = parse_duration)]
+    #[arg(long, default_value = "1500ms", value_parser = parse_duration_or_seconds)]
     duration: Duration,
     /// Number of brokers for the increasing loads, which are spread evenly over them
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(2..=64))]

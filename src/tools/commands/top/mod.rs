@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::output::Table;
 use super::{Error, Output, group, status, topic};
 use crate::admin::{self, AdminClient, ClientConnection, Group, Health, Partial, Topic};
-use crate::tools::connection::parse_duration;
+use crate::tools::durations::parse_duration;
 
 #[derive(Args)]
 pub struct Arguments {
