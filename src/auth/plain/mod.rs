@@ -147,39 +147,16 @@ impl Account {
 }
 
 impl PlainAcl {
-    /// Authenticates and authorizes a request to a broker from the address `source`.
+    /// Authenticates and authorizes a request to a broker from the address `source`. A request from a whitelisted
+    /// address needs no further checks.
     ///
     /// # Errors
     /// The request is refused.
     pub fn check<'a>(&self, command: &'a Command, source: IpAddr) -> Result<PlainAllowReason<'a>, PlainRefusal> {
-        self.admit(Signature::from_command(command), source, |account| account.authorize_request(command))
-    }
-
-    /// Authenticates and authorizes a call that needs Pub or Sub on topics and groups, such as a gRPC call.
-    ///
-    /// # Errors
-    /// The call is refused.
-    pub fn check_rights<'a>(
-        &self,
-        signature: Result<Signature<'a>, AuthenticationError>,
-        rights: &[Right<'_>],
-        source: IpAddr,
-    ) -> Result<PlainAllowReason<'a>, PlainRefusal> {
-        self.admit(signature, source, |account| account.authorize(rights))
-    }
-
-    /// Allows a request from a whitelisted address without further checks. For any other request, verifies the
-    /// signature and then calls `authorize` with the account that signed it.
-    fn admit<'a>(
-        &self,
-        signature: Result<Signature<'a>, AuthenticationError>,
-        source: IpAddr,
-        authorize: impl FnOnce(&Account) -> Result<(), PlainRefusal>,
-    ) -> Result<PlainAllowReason<'a>, PlainRefusal> {
         if self.global_whitelist.iter().any(|pattern| pattern.matches(source)) {
             return Ok(PlainAllowReason::GlobalAddress);
         }
-        let signature = signature?;
+        let signature = Signature::from_command(command)?;
         let access_key = signature.access_key();
         let account = self.accounts.get(access_key);
         if account
@@ -190,7 +167,7 @@ impl PlainAcl {
         }
         signature.verify(account.map(|account| &account.secret))?;
         let account = account.ok_or(AuthenticationError::UnknownUser)?;
-        authorize(account)?;
+        account.authorize_request(command)?;
         Ok(PlainAllowReason::Signed { access_key, is_admin: account.is_admin })
     }
 

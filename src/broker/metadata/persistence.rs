@@ -193,10 +193,6 @@ pub enum MetadataFile {
 }
 
 impl MetadataFile {
-    /// The files that every broker has, in the order in which they are loaded.
-    pub const ALWAYS_PRESENT: [MetadataFile; 4] =
-        [MetadataFile::Topics, MetadataFile::Groups, MetadataFile::ConsumerOffsets, MetadataFile::DelayOffsets];
-
     /// The name under `storePathRootDir/config` (Java: `BrokerPathConfigHelper`).
     #[must_use]
     pub fn file_name(self) -> &'static str {

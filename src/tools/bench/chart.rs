@@ -48,12 +48,6 @@ pub struct LegendEntry {
     pub colour: &'static str,
 }
 
-/// Builds a legend that assigns the default colours in order.
-pub fn default_legend<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<LegendEntry> {
-    let colours = [BLUE, LIGHT_BLUE, ORANGE, GREY].into_iter().cycle();
-    names.into_iter().zip(colours).map(|(name, colour)| LegendEntry { name: name.to_owned(), colour }).collect()
-}
-
 pub const BLUE: &str = "#2f6fb0";
 pub const LIGHT_BLUE: &str = "#8ab4d8";
 pub const ORANGE: &str = "#d0803a";
