@@ -2,25 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Error;
 use super::arguments::CommonArguments;
 use super::pipeline::{Endpoint, Pipeline};
+use crate::admin::{self, AdminClient, Broker};
 use crate::auth::Credentials;
 use crate::env::{Env, TaskKind, Tasks, TlsClient};
 use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
-use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
+use crate::protocol::body::route::{BrokerData, TopicRouteData};
+use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::UnregisterClientRequest;
-use crate::protocol::headers::namesrv::RouteRequest;
-use crate::protocol::headers::topic_admin::CreateTopicRequest;
 use crate::protocol::ids::{BrokerId, QueueId};
 use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
-use crate::remoting::{Client, Limits, Transport};
+use crate::remoting::Transport;
 
 /// The timeout of a control request. It is longer than Java's `mqClientApiTimeout` of 3000 ms, because creating topics
 /// on a loaded Java broker takes longer.
@@ -56,12 +57,11 @@ pub(super) struct Cluster {
     /// The name under which the benchmark's tasks and clients appear in logs.
     owner: Arc<str>,
     /// The client for control requests. The workers that generate the load use their own connections.
-    client: Client,
+    admin: AdminClient,
     credentials: Option<Credentials>,
     tls: Option<TlsClient>,
     /// The tasks that produce the load. They are stopped before the connections are closed.
     pub(super) worker_tasks: Tasks,
-    namesrvs: Vec<String>,
 }
 
 impl Cluster {
@@ -70,12 +70,11 @@ impl Cluster {
         let owner: Arc<str> = "bench".into();
         let (credentials, tls) =
             common.resolved_access.clone().map(|access| (access.credentials, access.tls)).unwrap_or_default();
-        let limits = Limits { calls_per_connection: CONTROL_CALLS_MAX, ..Limits::default() };
-        let transport = Transport::with_tls(limits, tls.clone());
-        let client = Client::new(&owner, &transport, Arc::clone(&env.clock), &env.tasks, None)
-            .with_credentials(credentials.clone());
-        let namesrvs = common.namesrv().split(';').map(|address| address.trim().to_owned()).collect();
-        Cluster { env: env.clone(), owner, client, credentials, tls, worker_tasks: env.tasks.child(), namesrvs }
+        let transport = Transport::with_tls(AdminClient::limits(), tls.clone());
+        let admin = AdminClient::with_transport(common.namesrv(), &transport)
+            .with_credentials(credentials.clone())
+            .with_timeout(CALL_TIMEOUT);
+        Cluster { env: env.clone(), owner, admin, credentials, tls, worker_tasks: env.tasks.child() }
     }
 
     /// Returns the queues of the topics, sorted by queue ID. Topics that do not exist are created on every master. With
@@ -97,7 +96,7 @@ impl Cluster {
             .map_concurrently(&existing_topics, async |topic| self.fetch_queues(common, topic, access, None).await)
             .await?;
         if !new_topics.is_empty() {
-            let masters = self.fetch_master_addresses(common).await?;
+            let masters = self.fetch_masters(common).await?;
             self.map_concurrently(&new_topics, async |topic| self.create_topic(common, topic, &masters).await).await?;
             let master_count = Some(masters.len());
             queues.extend(
@@ -118,23 +117,7 @@ impl Cluster {
         items: &[Item],
         operation: impl AsyncFn(&Item) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
-        let mut results = Vec::with_capacity(items.len());
-        for batch in items.chunks(CONTROL_CALLS_MAX) {
-            let mut calls: Vec<_> = batch.iter().map(|item| (Box::pin(operation(item)), None)).collect();
-            std::future::poll_fn(|context| {
-                for (call, result) in calls.iter_mut().filter(|(_, result)| result.is_none()) {
-                    if let Poll::Ready(done) = call.as_mut().poll(context) {
-                        *result = Some(done);
-                    }
-                }
-                if calls.iter().all(|(_, result)| result.is_some()) { Poll::Ready(()) } else { Poll::Pending }
-            })
-            .await;
-            for (_, result) in calls {
-                results.extend(result.transpose()?);
-            }
-        }
-        Ok(results)
+        stream::iter(items).map(|item| operation(item)).buffered(CONTROL_CALLS_MAX).try_collect().await
     }
 
     /// Returns the queues of a topic. For a new topic, `expected_masters` is the number of masters on which it was
@@ -161,7 +144,7 @@ impl Cluster {
             }
             if self.env.clock.monotonic().saturating_sub(started_at) >= timeout {
                 let access = if access == QueueAccess::Write { "writable" } else { "readable" };
-                let namesrv = self.namesrvs.join(";");
+                let namesrv = self.admin.namesrvs().join(";");
                 return Err(Error::NoQueue { topic: topic.to_string(), access, namesrv, waited_s: timeout.as_secs() });
             }
             tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
@@ -195,72 +178,45 @@ impl Cluster {
 
     /// Fetches the route of a topic. Returns `None` if the NameServer does not know the topic.
     async fn fetch_route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        let operation = "route of the topic";
-        let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
-        RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-        let (address, response) = self.request_namesrv(operation, command).await?;
-        match response.code {
-            response::TOPIC_NOT_EXIST => Ok(None),
-            response::SUCCESS => decode(operation, address, &response).map(Some),
-            _ => Err(refused_error(operation, address, &response)),
-        }
+        self.admin.route(topic).await.map_err(|error| call_error("route of the topic", error))
     }
 
-    /// Returns the addresses of the masters on which new topics are created.
-    async fn fetch_master_addresses(&self, common: &CommonArguments) -> Result<Vec<String>, Error> {
-        let brokers = self.fetch_brokers(common.broker.as_deref()).await?;
-        let masters: Vec<String> = brokers.iter().filter_map(master_address).map(str::to_owned).collect();
+    /// Returns the masters on which new topics are created.
+    async fn fetch_masters(&self, common: &CommonArguments) -> Result<Vec<Broker>, Error> {
+        let mut masters = self.fetch_brokers(common.broker.as_deref()).await?;
+        masters.retain(Broker::is_master);
         if masters.is_empty() {
-            return Err(Error::NoBroker { namesrv: self.namesrvs.join(";") });
+            return Err(Error::NoBroker { namesrv: self.admin.namesrvs().join(";") });
         }
         Ok(masters)
     }
 
-    /// Returns all brokers, or only the one named `wanted`.
-    async fn fetch_brokers(&self, wanted: Option<&str>) -> Result<Vec<BrokerData>, Error> {
-        let operation = "brokers of the cluster";
-        let command = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
-        let (namesrv, response) = self.request_namesrv(operation, command).await?;
-        let info: ClusterInfo = decode(operation, namesrv, &ensure_success(operation, namesrv, response)?)?;
-        let Some(name) = wanted else { return Ok(info.broker_addr_table.into_values().collect()) };
-        let known: Vec<&str> = info.broker_addr_table.values().map(|broker| broker.broker_name.as_str()).collect();
-        match info.broker_addr_table.values().find(|broker| broker.broker_name == name) {
+    /// Returns the master, or else a slave, of every broker name or only of the one named `wanted`.
+    async fn fetch_brokers(&self, wanted: Option<&str>) -> Result<Vec<Broker>, Error> {
+        let groups = self.admin.replica_groups().await.map_err(|error| call_error("brokers of the cluster", error))?;
+        let brokers: Vec<Broker> = groups.into_iter().map(|group| group.primary).collect();
+        let Some(name) = wanted else { return Ok(brokers) };
+        match brokers.iter().find(|broker| broker.name == name) {
             Some(broker) => Ok(vec![broker.clone()]),
-            None => Err(unknown_broker_error(name, namesrv, known)),
-        }
-    }
-
-    async fn create_topic(&self, common: &CommonArguments, topic: &str, masters: &[String]) -> Result<(), Error> {
-        for master in masters {
-            let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
-            let header = CreateTopicRequest {
-                topic,
-                default_topic: Some("TBW102"),
-                read_queue_nums: common.queues,
-                write_queue_nums: common.queues,
-                perm: perm::READ | perm::WRITE,
-                topic_filter_type: "SINGLE_TAG",
-                topic_sys_flag: Some(0),
-                order: false,
-                attributes: None,
-                force: false,
-            };
-            header.encode(&mut command.ext);
-            self.request_broker("creating the topic", master, command).await?;
-        }
-        Ok(())
-    }
-
-    /// Tries the NameServers in order and returns the first response, whatever its code.
-    async fn request_namesrv(&self, operation: &'static str, command: Command) -> Result<(&str, Command), Error> {
-        let mut failure = None;
-        for address in &self.namesrvs {
-            match self.client.call(address, command.clone(), CALL_TIMEOUT).await {
-                Ok(response) => return Ok((address, response)),
-                Err(source) => failure = Some(Error::Call { what: operation, address: address.clone(), source }),
+            None => {
+                let known = brokers.iter().map(|broker| broker.name.as_str()).collect();
+                Err(unknown_broker_error(name, &self.admin.namesrvs().join(";"), known))
             }
         }
-        Err(failure.unwrap_or_else(|| Error::Arguments("--namesrv is empty".into())))
+    }
+
+    async fn create_topic(&self, common: &CommonArguments, topic: &str, masters: &[Broker]) -> Result<(), Error> {
+        let config = TopicConfig {
+            topic_name: topic.to_owned(),
+            read_queue_nums: common.queues,
+            write_queue_nums: common.queues,
+            ..TopicConfig::default()
+        };
+        for master in masters {
+            let created = self.admin.put_topic_config(master, &config, "").await;
+            created.map_err(|error| call_error("creating the topic", error))?;
+        }
+        Ok(())
     }
 
     /// Sends a request to a broker. Any response other than `SUCCESS` is an error.
@@ -270,10 +226,7 @@ impl Cluster {
         address: &str,
         command: Command,
     ) -> Result<Command, Error> {
-        let response = self.client.call(address, command, CALL_TIMEOUT).await;
-        let response =
-            response.map_err(|source| Error::Call { what: operation, address: address.to_owned(), source })?;
-        ensure_success(operation, address, response)
+        self.admin.call(&Broker::from_address(address), command).await.map_err(|error| call_error(operation, error))
     }
 
     /// Opens a pipeline (a connection with many requests in flight) from the client with index `client` to the broker
@@ -297,7 +250,10 @@ impl Cluster {
         let response = pipeline.register(CALL_TIMEOUT).await;
         let response =
             response.map_err(|source| Error::Call { what: operation, address: address.to_string(), source })?;
-        ensure_success(operation, address, response)?;
+        if response.code != response::SUCCESS {
+            let remark = response.remark.unwrap_or_else(|| "no remark".into());
+            return Err(Error::Refused { what: operation, address: address.to_string(), code: response.code, remark });
+        }
         Ok(pipeline)
     }
 
@@ -410,25 +366,15 @@ fn unknown_broker_error(name: &str, namesrv: &str, mut known: Vec<&str>) -> Erro
     Error::Arguments(format!("--broker {name}: {namesrv} knows {known}"))
 }
 
-fn ensure_success(operation: &'static str, address: &str, response: Command) -> Result<Command, Error> {
-    if response.code == response::SUCCESS { Ok(response) } else { Err(refused_error(operation, address, &response)) }
-}
-
-fn refused_error(operation: &'static str, address: &str, response: &Command) -> Error {
-    let remark = response.remark.clone().unwrap_or_else(|| "no remark".into());
-    Error::Refused { what: operation, address: address.to_owned(), code: response.code, remark }
-}
-
-fn decode<T: serde::de::DeserializeOwned>(
-    operation: &'static str,
-    address: &str,
-    response: &Command,
-) -> Result<T, Error> {
-    json::from_java(&response.body.to_bytes()).map_err(|error| Error::Malformed {
-        what: operation,
-        address: address.to_owned(),
-        reason: error.to_string(),
-    })
+/// Converts the error of a control request whose purpose is `what`.
+fn call_error(what: &'static str, error: admin::Error) -> Error {
+    match error {
+        admin::Error::Unreachable { server, source } | admin::Error::Unconfirmed { server, source } => {
+            Error::Call { what, address: server, source }
+        }
+        admin::Error::Rejected { server, code, remark, .. } => Error::Refused { what, address: server, code, remark },
+        error => Error::Start(std::io::Error::other(error)),
+    }
 }
 
 #[cfg(test)]
