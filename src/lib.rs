@@ -14,7 +14,7 @@
 //!
 //! ```text
 //! socket -> remoting (bytes -> frames, many per read)
-//!        -> dispatch (local port -> broker; admission control; exactly one response)
+//!        -> ports (local port -> broker; admission control; exactly one response)
 //!        -> broker (mailbox -> one actor task -> pure core)
 //!        -> store (one write for a whole batch) -> flush (releases the responses that waited for it)
 //!        -> remoting (one vectored write for all responses of a batch)
@@ -45,7 +45,7 @@ pub mod cluster;
 pub mod remoting;
 
 #[doc(hidden)]
-pub mod dispatch;
+pub mod ports;
 
 #[doc(hidden)]
 pub mod broker;

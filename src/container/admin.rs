@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::config::{self, Config, HostEnv};
-use crate::dispatch::not_supported;
 use crate::env::{Env, TaskKind};
+use crate::ports::not_supported;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;

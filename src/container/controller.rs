@@ -14,11 +14,11 @@ use super::StartError;
 use super::supervisor::status::raft_role_name;
 use crate::config;
 use crate::controller::{self, AppendStats, COMMIT_LATENCY_BUCKETS_MILLIS, GroupStatus, Status};
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort, RpcLabels};
 use crate::env::Env;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, MetricsSource, to_sample};
 use crate::observe::recorder::ProcessMetrics;
+use crate::ports::{self, Admission, AdmissionLimits, OpenPort, PortTable, RpcLabels};
 use crate::protocol::codes::response;
 use crate::protocol::requests::Port;
 use crate::raft::Role;
@@ -39,23 +39,23 @@ impl Controller {
         config: &config::Controller,
         security: &config::Security,
         env: &Env,
-        dispatch: &Dispatch,
+        port_table: &PortTable,
         metrics: &ProcessMetrics,
     ) -> Result<(Controller, OpenPort), StartError> {
         let address = SocketAddr::new(config.bind, config.port());
         // Check first that the port is free. This Controller may take over the log of a Java Controller, but only after
         // the Java Controller has stopped. A Java Controller holds no file lock, so its open port is the only sign that
         // it is running.
-        let bind_error = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
+        let bind_error = |source| ports::Error::Bind { owner: OWNER.into(), address, source };
         drop(remoting::bind(address, remoting::BACKLOG).map_err(bind_error)?);
-        let handle = controller::start(config, security, env, dispatch.transport()).await?;
+        let handle = controller::start(config, security, env, port_table.transport()).await?;
         let admission = Admission::with_observer(
             Port::Controller,
             AdmissionLimits::default(),
             Arc::clone(&env.clock),
             Some(Box::new(request_recorder(config, metrics.clone()))),
         );
-        let port = dispatch.open(&OWNER.into(), address, Some(&admission), Arc::new(handle.clone()))?;
+        let port = port_table.open(&OWNER.into(), address, Some(&admission), Arc::new(handle.clone()))?;
         Ok((Controller { handle, config: Arc::new(config.clone()) }, port))
     }
 

@@ -60,11 +60,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Config, HostEnv};
-use crate::dispatch::access::Access;
-use crate::dispatch::{Admission, AdmissionLimits, Dispatch, OpenPort};
 use crate::env::{Env, MemoryGuard, Tasks};
 use crate::namesrv;
 use crate::observe::http::{BoundListener, Server};
+use crate::observe::recorder::ProcessMetrics;
+use crate::ports::access::Access;
+use crate::ports::{Admission, AdmissionLimits, OpenPort, PortTable};
 use crate::protocol::requests::Port;
 use crate::proxy::{NameServerAddresses, Proxy};
 use crate::remoting::{Client, Limits, Service, Transport};
@@ -211,26 +212,20 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     if config.restricts_proxy_headers() {
         transport.security.restrict_proxy_headers(&config.security.trusted_proxies);
     }
-    let (dispatch, config) = (Dispatch::new(&transport, &env.tasks), Arc::new(config));
+    let (port_table, config) = (PortTable::new(&transport, &env.tasks), Arc::new(config));
 
     let metrics = http::scrape::process_metrics(&config, env);
-    let access = Access::start(&config.security, env).map_err(crate::dispatch::Error::AuditLog)?;
+    let access = Access::start(&config.security, env).map_err(crate::ports::Error::AuditLog)?;
 
-    let namesrv = start_namesrv(&config, env, &dispatch, &access).await?;
-    let controller = match &config.controller {
-        Some(options) => {
-            let guard = access.create_server_guard(Port::Controller, controller::OWNER, &config.security.controller);
-            Some(Controller::start(options, &config.security, env, &dispatch.with_guard(guard), &metrics).await?)
-        }
-        None => None,
-    };
+    let namesrv = start_namesrv(&config, env, &port_table, &access).await?;
+    let controller = start_controller(&config, env, &port_table, &access, &metrics).await?;
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     // TLS and authentication for the HA and Raft connections between replicas.
     let link_security = tls.link_security(&config, env, access.audit().clone());
     let memory_guard = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },
-        dispatch: dispatch.clone(),
+        port_table: port_table.clone(),
         registrar: registrar.clone(),
         sole_namesrv_started_at: config.uses_only_embedded_namesrv().then(|| env.clock.monotonic()),
         masters: LocalMasters::new(),
@@ -249,11 +244,11 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
 
     let admin_service =
         AdminService::new(supervisor.clone(), registrar.clone(), Arc::clone(&config), Arc::new(host_env), env);
-    let ports = open_admin_ports(&config, env, &dispatch, &access, admin_service.clone())?;
+    let ports = open_admin_ports(&config, env, &port_table, &access, admin_service.clone())?;
 
     let proxy = match &config.proxy {
         Some(options) => {
-            Some(Proxy::start(options, namesrv_addresses(&registrar), env, &dispatch, &access, &metrics).await?)
+            Some(Proxy::start(options, namesrv_addresses(&registrar), env, &port_table, &access, &metrics).await?)
         }
         None => None,
     };
@@ -264,7 +259,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         metrics,
         supervisor: supervisor.clone(),
         registrar: registrar.clone(),
-        dispatch: dispatch.clone(),
+        port_table: port_table.clone(),
         dledger_transport: dledger_transport.clone(),
         access: access.clone(),
         env: env.clone(),
@@ -290,6 +285,18 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     })
 }
 
+async fn start_controller(
+    config: &Config,
+    env: &Env,
+    port_table: &PortTable,
+    access: &Access,
+    metrics: &ProcessMetrics,
+) -> Result<Option<(Controller, OpenPort)>, StartError> {
+    let Some(options) = &config.controller else { return Ok(None) };
+    let guard = access.create_server_guard(Port::Controller, controller::OWNER, &config.security.controller);
+    Controller::start(options, &config.security, env, &port_table.with_guard(guard), metrics).await.map(Some)
+}
+
 fn bind_http(config: &Config, tls: &ContainerTls) -> Result<Option<BoundListener>, StartError> {
     let Some(address) = config.http.as_ref().map(|options| options.listen) else { return Ok(None) };
     let listener = BoundListener::bind(address).map_err(|source| StartError::Http { address, source })?;
@@ -299,7 +306,7 @@ fn bind_http(config: &Config, tls: &ContainerTls) -> Result<Option<BoundListener
 fn open_admin_ports(
     config: &Config,
     env: &Env,
-    dispatch: &Dispatch,
+    port_table: &PortTable,
     access: &Access,
     service: AdminService,
 ) -> Result<Option<[OpenPort; 2]>, StartError> {
@@ -307,12 +314,17 @@ fn open_admin_ports(
     if !ports.are_enabled() {
         return Ok(None);
     }
-    let dispatch =
-        dispatch.with_guard(access.create_server_guard(Port::Container, CONTAINER_OWNER, &config.security.admin));
+    let port_table =
+        port_table.with_guard(access.create_server_guard(Port::Container, CONTAINER_OWNER, &config.security.admin));
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
         let service: Arc<dyn Service> = Arc::new(service.clone());
-        dispatch.open(&CONTAINER_OWNER.into(), SocketAddr::new(config.container.bind, port), Some(&admission), service)
+        port_table.open(
+            &CONTAINER_OWNER.into(),
+            SocketAddr::new(config.container.bind, port),
+            Some(&admission),
+            service,
+        )
     };
     Ok(Some([open(ports.main)?, open(ports.fast)?]))
 }
@@ -325,19 +337,19 @@ fn namesrv_addresses(registrar: &Registrar) -> NameServerAddresses {
 async fn start_namesrv(
     config: &Config,
     env: &Env,
-    dispatch: &Dispatch,
+    port_table: &PortTable,
     access: &Access,
 ) -> Result<Option<NameServer>, StartError> {
     let Some(options) = &config.namesrv else { return Ok(None) };
     let credentials = config.security.credentials_for_registered_brokers(&config.security.namesrv);
-    let handle = namesrv::start_with_credentials(options.into(), credentials, env, dispatch.transport()).await?;
+    let handle = namesrv::start_with_credentials(options.into(), credentials, env, port_table.transport()).await?;
     let service: Arc<dyn Service> = Arc::new(handle.with_networks(options.networks.clone()));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
-    let dispatch =
-        dispatch.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));
+    let port_table =
+        port_table.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));
     let open = |port| {
         let address = SocketAddr::new(options.bind, port);
-        dispatch.open(&NAMESRV_OWNER.into(), address, Some(&admission), Arc::clone(&service))
+        port_table.open(&NAMESRV_OWNER.into(), address, Some(&admission), Arc::clone(&service))
     };
     let port = open(options.port)?;
     let network_ports = options.networks.ports().map(|(_, port)| open(port)).collect::<Result<_, _>>()?;

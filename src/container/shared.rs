@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::auth::SharedAccessTable;
 use crate::broker::AccessContext;
 use crate::config::{Broker, Security};
-use crate::dispatch::Dispatch;
-use crate::dispatch::access::Access;
 use crate::env::{Env, Tasks};
+use crate::ports::PortTable;
+use crate::ports::access::Access;
 use crate::remoting::Client;
 use crate::replication::link::security::LinkSecurity;
 
@@ -22,7 +22,7 @@ use crate::cluster::registration::Registrar;
 pub(crate) struct Shared {
     pub(crate) env: Env,
     /// The table of the process's listening ports. Each broker opens its ports through it.
-    pub(crate) dispatch: Dispatch,
+    pub(crate) port_table: PortTable,
     /// Registers the brokers with the NameServers.
     pub(crate) registrar: Registrar,
     /// Start time (monotonic) of the embedded NameServer, if it is the only NameServer in use.

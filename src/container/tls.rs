@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::Config;
-use crate::dispatch;
-use crate::dispatch::access::AuditLog;
 use crate::env::{Disk, Env, HandshakeLimiter, TlsClient, TlsError, TlsFiles, TlsServer, TlsServerOptions};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{MetricsSource, to_sample};
+use crate::ports;
+use crate::ports::access::AuditLog;
 use crate::remoting::TransportSecurity;
 use crate::replication::link::security::LinkSecurity;
 
@@ -31,8 +31,8 @@ pub(crate) struct ContainerTls {
 
 impl ContainerTls {
     /// Reads and validates the configured files.
-    pub(crate) fn load(config: &Config, disk: &dyn Disk) -> Result<ContainerTls, dispatch::Error> {
-        ContainerTls::read(config, disk).map_err(dispatch::Error::Tls)
+    pub(crate) fn load(config: &Config, disk: &dyn Disk) -> Result<ContainerTls, ports::Error> {
+        ContainerTls::read(config, disk).map_err(ports::Error::Tls)
     }
 
     fn read(config: &Config, disk: &dyn Disk) -> Result<ContainerTls, TlsError> {

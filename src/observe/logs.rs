@@ -137,6 +137,8 @@ fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
     let parts: Vec<&str> = filter.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     parts
         .join(",")
+        // The module had this name up to bf0b6357.
+        .replace("mqcontainer::dispatch", "mqcontainer::ports")
         .parse()
         .map_err(|error: ParseError| BadFilter { filter: filter.to_owned(), reason: error.to_string() })
 }
@@ -227,6 +229,7 @@ mod tests {
         check("warn, mqcontainer::store=debug,", Level::DEBUG, true);
         check("debug,mqcontainer::store=error", Level::WARN, false);
         check(TERMINAL_FILTER, Level::INFO, false);
+        assert!(parse_filter("mqcontainer::dispatch=debug").unwrap().would_enable("mqcontainer::ports", &Level::DEBUG));
         let error = parse_filter("info=store").unwrap_err().to_string();
         assert!(error.starts_with("log filter \"info=store\": "), "{error}");
     }

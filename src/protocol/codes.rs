@@ -51,7 +51,7 @@ pub mod own {
 
     /// A message from one Controller to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;
-    /// Query for the reason why a user may or may not do something on a broker (dispatch/access/explain.rs).
+    /// Query for the reason why a user may or may not do something on a broker (ports/access/explain.rs).
     pub const EXPLAIN_ACCESS: i32 = 990_401;
 }
 

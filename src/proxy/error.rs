@@ -4,7 +4,7 @@
 //! that text, followed by a semicolon and our own explanation.
 
 use super::api::{Code, Status};
-use crate::dispatch;
+use crate::ports;
 use crate::protocol::codes::{response, response_name};
 use crate::remoting::{CallError, PushError};
 
@@ -20,7 +20,7 @@ pub(super) const PROXY_EXCEPTION_PREFIX: &str = "org.apache.rocketmq.proxy.commo
 pub enum Error {
     /// One of the Proxy's ports could not be opened.
     #[error(transparent)]
-    Port(#[from] dispatch::Error),
+    Port(#[from] ports::Error),
     /// The TLS certificate could not be loaded or generated.
     #[error("the Proxy cannot offer TLS: {0}")]
     Certificate(String),

@@ -52,9 +52,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use crate::config;
-use crate::dispatch::{self, Dispatch, OpenPort};
 use crate::env::{ComputeQueue, Env, HandshakeLimiter, TaskKind, Tasks};
 use crate::observe::recorder::ProcessMetrics;
+use crate::ports::{self, OpenPort, PortTable};
 use crate::protocol::ids::Millis;
 use crate::remoting::{BACKLOG, Client, Transport, bind};
 
@@ -115,23 +115,23 @@ impl Proxy {
         options: &config::Proxy,
         container_name_servers: NameServerAddresses,
         env: &Env,
-        dispatch: &Dispatch,
-        container_access: &dispatch::access::Access,
+        port_table: &PortTable,
+        container_access: &ports::access::Access,
         recorder: &ProcessMetrics,
     ) -> Result<Proxy, Error> {
         let proxy_name: Arc<str> = "proxy".into();
-        let process_tls = dispatch.transport().security.server.as_ref();
+        let process_tls = port_table.transport().security.server.as_ref();
         let handshakes = process_tls.map_or_else(HandshakeLimiter::for_tls, |(_, tls)| Arc::clone(tls.handshakes()));
         let tls = certificate::load(options, &*env.disk, &handshakes)?;
         let address = SocketAddr::new(options.bind, options.grpc_port);
-        let listener = bind(address, BACKLOG).map_err(|source| dispatch::Error::Bind {
+        let listener = bind(address, BACKLOG).map_err(|source| ports::Error::Bind {
             owner: Arc::clone(&proxy_name),
             address,
             source,
         })?;
         let outgoing_tasks = env.tasks.child();
         let new_client = || {
-            Client::new(&proxy_name, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy()
+            Client::new(&proxy_name, port_table.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy()
         };
         let namesrv_client = new_client()
             .with_credentials(container_access.security().credentials_for_namesrv_and_controller(&options.access));
@@ -142,7 +142,7 @@ impl Proxy {
         let shared = Arc::new(Shared {
             options: options.clone(),
             env: env.clone(),
-            transport: Arc::clone(dispatch.transport()),
+            transport: Arc::clone(port_table.transport()),
             tls,
             grpc_address: listener.local_addr(),
             brokers: brokers::Brokers::new(&new_client, &routes, &access, &env.clock),
@@ -163,7 +163,7 @@ impl Proxy {
             proxy_name: Arc::clone(&proxy_name),
         });
         let remoting =
-            (options.remoting_port != 0).then(|| remoting::open(&shared, new_client(), dispatch)).transpose()?;
+            (options.remoting_port != 0).then(|| remoting::open(&shared, new_client(), port_table)).transpose()?;
         // Reload the certificate and key files periodically.
         shared.tls.files().iter().for_each(|files| files.watch(options.certificate_interval, &shared.env));
         shared.spawn(TaskKind::Access, follow_access_changes(Arc::clone(&shared)));

@@ -11,13 +11,13 @@ use std::time::Duration;
 use crate::broker::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
-use crate::dispatch::access::Access;
-use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
 use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};
 use crate::observe::build_info;
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Buckets, Exposition, Format, MetricsSource, OwnerLabels, ScrapeResponse, to_sample};
 use crate::observe::recorder::ProcessMetrics;
+use crate::ports::access::Access;
+use crate::ports::{Admission, LATENCY_BOUNDS_MICROS, Lane, PortTable};
 use crate::proxy;
 use crate::raft::Role;
 use crate::remoting::{CloseReason, Counters};
@@ -49,7 +49,7 @@ pub(crate) struct Scraper {
     pub(crate) metrics: ProcessMetrics,
     pub(crate) supervisor: Supervisor,
     pub(crate) registrar: Registrar,
-    pub(crate) dispatch: Dispatch,
+    pub(crate) port_table: PortTable,
     pub(crate) dledger_transport: DledgerTransport,
     pub(crate) access: Access,
     pub(crate) env: Env,
@@ -110,7 +110,7 @@ impl Scraper {
     /// Returns the metrics of the ports that belong to the container, the NameServer and the Controller.
     fn non_broker_port_metrics(&self) -> MetricsSource {
         let (mut ports, mut guards, mut port_guards) = (Vec::new(), self.access.guards(), Vec::new());
-        for port in self.dispatch.ports() {
+        for port in self.port_table.ports() {
             let node_type = match &*port.owner {
                 crate::container::CONTAINER_OWNER => "container",
                 crate::container::NAMESRV_OWNER => "namesrv",
@@ -158,7 +158,7 @@ impl Scraper {
 
     /// Records the usage of connections, buffers and the I/O pool.
     fn record_shared_resources(&self) {
-        let (transport, pool) = (self.dispatch.transport(), &self.env.pool);
+        let (transport, pool) = (self.port_table.transport(), &self.env.pool);
         for (family, value) in [
             (&series::OPEN_CONNECTIONS, transport.open_connections()),
             (&series::REQUEST_BYTES, transport.request_bytes() as u64),

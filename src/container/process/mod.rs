@@ -29,9 +29,9 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::{Config, HostEnv};
-use crate::dispatch;
 use crate::env::{EVENT_INTERVAL, Env, Output, StatusFile, ignores_hangup, with_write_access_hint};
 use crate::observe::logs;
+use crate::ports;
 
 use super::{Container, StartError, State};
 use notifications::Phase;
@@ -209,7 +209,7 @@ fn failed_component_dir<'a>(config: &'a Config, error: &StartError) -> Option<&'
     match error {
         StartError::Controller(_) => Some(&config.controller.as_ref()?.store),
         StartError::NameServer(_) => config.namesrv.as_ref()?.kv_config.parent(),
-        StartError::Port(dispatch::Error::AuditLog(_)) => config.security.audit.as_ref()?.path.parent(),
+        StartError::Port(ports::Error::AuditLog(_)) => config.security.audit.as_ref()?.path.parent(),
         _ => None,
     }
 }

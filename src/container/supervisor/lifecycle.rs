@@ -34,9 +34,9 @@ use tokio::task::JoinError;
 use crate::auth::SharedAccessTable;
 use crate::broker::{Exit, MasterAddresses, Members, OnlineStatus, PeerChannels, RaftStatus, StartedBroker};
 use crate::config;
-use crate::dispatch;
 use crate::env::sleep_or_pending;
 use crate::env::{Env, Panicked, TaskKind, Tasks};
+use crate::ports;
 use crate::remoting::{self, BACKLOG};
 use crate::store::Progress;
 
@@ -365,10 +365,18 @@ impl LifecycleTask {
     ) -> Result<BrokerPorts, String> {
         let guard = self.shared.access.create_broker_guard(&self.label, &self.config, users, env).await?;
         let proxy_registration = self.shared.access.register_broker(&self.config, users, guard.as_ref());
-        let dispatch = self.shared.dispatch.with_tasks(&env.tasks).with_guard(guard);
-        BrokerPorts::open(&dispatch, self.shared.bind, &self.label, &self.config, gate, &env.clock, proxy_registration)
-            .await
-            .map_err(|error| error.reason())
+        let port_table = self.shared.port_table.with_tasks(&env.tasks).with_guard(guard);
+        BrokerPorts::open(
+            &port_table,
+            self.shared.bind,
+            &self.label,
+            &self.config,
+            gate,
+            &env.clock,
+            proxy_registration,
+        )
+        .await
+        .map_err(|error| error.reason())
     }
 
     /// Opens the startup gate and, if the broker is online, registers it with the NameServers. If the previous start
@@ -619,11 +627,11 @@ impl LifecycleTask {
     }
 
     /// Binds the HA port, to which slaves connect.
-    fn bind_ha_port(&self) -> Result<TcpListener, dispatch::Error> {
+    fn bind_ha_port(&self) -> Result<TcpListener, ports::Error> {
         let address = SocketAddr::new(self.shared.bind, self.config.ports.ha);
         match remoting::bind(address, BACKLOG) {
             Ok(listener) => Ok(listener.into_socket()),
-            Err(source) => Err(dispatch::Error::Bind { owner: Arc::clone(&self.label), address, source }),
+            Err(source) => Err(ports::Error::Bind { owner: Arc::clone(&self.label), address, source }),
         }
     }
 

@@ -32,8 +32,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::config::{self, Config};
-use crate::dispatch::Lane;
 use crate::env::Env;
+use crate::ports::Lane;
 use crate::protocol::ids::BrokerIdentity;
 
 use super::error::Error;
@@ -127,7 +127,11 @@ impl Supervisor {
             if broker.access.is_enabled() {
                 // Access control relies on client addresses, so untrusted peers must not set theirs with a PROXY
                 // protocol header.
-                self.shared.dispatch.transport().security.restrict_proxy_headers(&self.config.security.trusted_proxies);
+                self.shared
+                    .port_table
+                    .transport()
+                    .security
+                    .restrict_proxy_headers(&self.config.security.trusted_proxies);
             }
             let other_store_roots = store_roots(table.brokers.values().map(|entry| &*entry.config));
             self.spawn_broker(&mut table, broker, FirstFailurePolicy::GiveUp, other_store_roots)
@@ -286,7 +290,7 @@ impl Supervisor {
     fn allocate_resources(&self, broker_count: usize) -> usize {
         let connections = self.config.container.limits.connections;
         let descriptors = fd_budget::allocate(fd_budget::open_file_limit(), broker_count, connections);
-        let transport = self.shared.dispatch.transport();
+        let transport = self.shared.port_table.transport();
         transport.set_connection_limit(descriptors.connections);
         transport.set_reserved_server_connections(descriptors.server_connections);
         transport.set_lane_count((broker_count + NON_BROKER_SERVICES) * Lane::ALL.len());

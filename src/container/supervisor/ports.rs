@@ -22,9 +22,9 @@ use std::sync::{Arc, OnceLock};
 
 use crate::broker;
 use crate::config;
-use crate::dispatch::access::{LocalBrokerRegistration, explain_without_access_control};
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, LaneLimits, OpenPort};
 use crate::env::{Clock, MemoryGuard};
+use crate::ports::access::{LocalBrokerRegistration, explain_without_access_control};
+use crate::ports::{self, Admission, AdmissionLimits, LaneLimits, OpenPort, PortTable};
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ids::BrokerIdentity;
@@ -124,23 +124,23 @@ pub(crate) struct BrokerPorts {
 impl BrokerPorts {
     /// Binds both ports. If one fails, neither stays bound.
     pub(crate) async fn open(
-        dispatch: &Dispatch,
+        port_table: &PortTable,
         bind: std::net::IpAddr,
         owner: &Arc<str>,
         config: &config::Broker,
         gate: &Arc<StartupGate>,
         clock: &Arc<dyn Clock>,
         proxy_registration: LocalBrokerRegistration,
-    ) -> Result<BrokerPorts, dispatch::Error> {
+    ) -> Result<BrokerPorts, ports::Error> {
         let admission = Admission::new(Port::Broker, admission_limits(config), Arc::clone(clock));
         let open = |port| {
             let service = Arc::clone(gate) as Arc<dyn Service>;
-            dispatch.open(owner, SocketAddr::new(bind, port), Some(&admission), service)
+            port_table.open(owner, SocketAddr::new(bind, port), Some(&admission), service)
         };
         let main = open(config.ports.main)?;
         match open(config.ports.fast) {
             Ok(fast) => {
-                let alias = PortAlias::new(dispatch.transport(), main.address());
+                let alias = PortAlias::new(port_table.transport(), main.address());
                 let ports = BrokerPorts { main, fast, admission, proxy_registration, alias };
                 if config.client_endpoint() != SocketAddr::new(config.addresses.client, config.ports.main).to_string() {
                     ports.set_advertised_address(config.client_endpoint());

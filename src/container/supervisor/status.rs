@@ -13,7 +13,7 @@ use crate::broker::{
     self, CatchUpStatus, MasterAddresses, RaftStatus, ReplicaRole, ReplicaStatus, UpstreamStatus, follower_id,
 };
 use crate::config::Role;
-use crate::dispatch::Admission;
+use crate::ports::Admission;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::raft::MemberId;
 use crate::raft;

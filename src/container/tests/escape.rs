@@ -14,8 +14,8 @@ use crate::config::{self, Config};
 use crate::container::Container;
 use crate::container::shared::Shared;
 use crate::container::supervisor::lifecycle::{FirstFailurePolicy, LifecycleHandle};
-use crate::dispatch::Dispatch;
 use crate::env::mailbox::oneshot;
+use crate::ports::PortTable;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::OffsetResponse;
@@ -68,8 +68,8 @@ impl Fixture {
         let registrar = Registrar::start(name_servers, &env, &transport);
         let link_security = crate::replication::link::security::LinkSecurity::unsecured(&env);
         let shared = Arc::new(Shared {
-            access: crate::dispatch::access::Access::start(&config.security, &env).unwrap(),
-            dispatch: Dispatch::new(&transport, &env.tasks),
+            access: crate::ports::access::Access::start(&config.security, &env).unwrap(),
+            port_table: PortTable::new(&transport, &env.tasks),
             registrar,
             sole_namesrv_started_at: None,
             masters: LocalMasters::new(),

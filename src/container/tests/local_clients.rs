@@ -87,7 +87,8 @@ async fn held_pulls(fixture: &Fixture) -> usize {
 async fn connect(fixture: &Fixture, is_in_process: bool, from: SocketAddr) -> (Client, Connection, Arc<Notifications>) {
     let (env, notifications) = (&fixture.shared.env, Arc::new(Notifications::default()));
     let separate_transport = || Transport::new(Limits::default());
-    let transport = if is_in_process { Arc::clone(fixture.shared.dispatch.transport()) } else { separate_transport() };
+    let transport =
+        if is_in_process { Arc::clone(fixture.shared.port_table.transport()) } else { separate_transport() };
     let service = Arc::clone(&notifications) as Arc<dyn Service>;
     let client = Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, Some(service.clone()));
     // `brokers[1]` is the only running broker. The fixture configures `brokers[0]` but does not start it.

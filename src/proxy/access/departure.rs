@@ -11,7 +11,7 @@ use crate::auth::{
     Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, WaitingRead, record_refusal_reason, require_topic_match,
     take_record_refusal,
 };
-use crate::dispatch::access::{BrokerPolicy, LocalBroker, PendingCharge};
+use crate::ports::access::{BrokerPolicy, LocalBroker, PendingCharge};
 use crate::protocol::command::Command;
 use crate::proxy::Error;
 use crate::proxy::api::Code;

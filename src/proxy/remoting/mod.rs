@@ -31,8 +31,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use super::{Shared, grpc, locked};
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort};
 use crate::env::AcceptedConnection;
+use crate::ports::{self, Admission, AdmissionLimits, OpenPort, PortTable};
 use crate::protocol::command::Command;
 use crate::protocol::requests;
 use crate::remoting::{Client, Connection, ConnectionId, Greeter, Request, Service, handshake};
@@ -46,12 +46,12 @@ const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 pub(super) fn open(
     shared: &Arc<Shared>,
     link_client: Client,
-    dispatch: &Dispatch,
-) -> Result<OpenPort, dispatch::Error> {
+    port_table: &PortTable,
+) -> Result<OpenPort, ports::Error> {
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
     let service = Arc::new(RemotingService { shared: Arc::clone(shared), link_client, relays: Mutex::default() });
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
-    dispatch.with_greeter(service.clone()).open(&shared.proxy_name, address, Some(&admission), service)
+    port_table.with_greeter(service.clone()).open(&shared.proxy_name, address, Some(&admission), service)
 }
 
 struct RemotingService {

@@ -105,7 +105,7 @@ impl Relay {
         }
         match may_wait {
             true => self.spawn_in_order(Arc::clone(&self).prepare_in_order(command, reply)),
-            false => self.dispatch(ForwardRequest { command, reply, requester: Requester::Unchecked }),
+            false => self.port_table(ForwardRequest { command, reply, requester: Requester::Unchecked }),
         }
     }
 
@@ -116,7 +116,7 @@ impl Relay {
             let frame_bytes = reply.request_bytes();
             let prepared = self.prepare(&command, frame_bytes).await;
             match prepared {
-                Ok(requester) => self.dispatch(ForwardRequest { command, reply, requester }),
+                Ok(requester) => self.port_table(ForwardRequest { command, reply, requester }),
                 Err(refusal) => reply.respond(*refusal),
             }
             next = self.next_from_backlog();
@@ -165,7 +165,7 @@ impl Relay {
         Ok(requester)
     }
 
-    fn dispatch(self: &Arc<Self>, forward_request: ForwardRequest) {
+    fn port_table(self: &Arc<Self>, forward_request: ForwardRequest) {
         match destination::resolve(&forward_request.command) {
             Ok(Destination::Broker(broker)) => self.forward(&broker, forward_request),
             Ok(destination) => self.spawn_in_order(Arc::clone(self).look_up_or_broadcast(destination, forward_request)),

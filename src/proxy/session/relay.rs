@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::Session;
 use crate::auth::Right;
-use crate::dispatch::not_supported;
 use crate::env::Clock;
+use crate::ports::not_supported;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::ConsumerRunningInfoRequest;

@@ -9,8 +9,8 @@ use std::fs;
 use std::sync::Arc;
 
 use mqcontainer::Credentials;
-use mqcontainer::dispatch::access::WRONG_SIGNATURES_MAX;
 use mqcontainer::env::Env;
+use mqcontainer::ports::access::WRONG_SIGNATURES_MAX;
 use mqcontainer::protocol::codes::{request, response};
 use serde_json::json;
 

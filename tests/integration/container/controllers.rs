@@ -8,8 +8,8 @@ use std::time::Duration;
 use mqcontainer::config::{Config, summary};
 use mqcontainer::container::{environment, host_env};
 use mqcontainer::controller;
-use mqcontainer::dispatch::{Dispatch, OpenPort};
 use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::ports::{OpenPort, PortTable};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::ApplyBrokerIdRequest;
@@ -185,7 +185,7 @@ async fn start_without_container(
     let config = config.controller.ok_or("no Controller")?;
     let handle = controller::start(&config, &mqcontainer::config::Security::default(), &env, &transport).await?;
     let (address, service) = (config.address_of(0).parse()?, Arc::new(handle.clone()));
-    Ok((handle, Dispatch::new(&transport, &env.tasks).open(&"controller".into(), address, None, service)?))
+    Ok((handle, PortTable::new(&transport, &env.tasks).open(&"controller".into(), address, None, service)?))
 }
 
 /// Writes a `controller.conf` whose `configStorePath` is the file itself. Returns the Controller's address.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use mqcontainer::container::{Serving, State};
-use mqcontainer::dispatch::Lane;
+use mqcontainer::ports::Lane;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqcontainer::container::{Serving, State};
-use mqcontainer::dispatch::Lane;
 use mqcontainer::env::Env;
+use mqcontainer::ports::Lane;
 use mqcontainer::protocol::body::heartbeat::{ConsumerData, HeartbeatData};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;

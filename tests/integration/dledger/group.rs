@@ -18,8 +18,8 @@ use std::time::Duration;
 use mqcontainer::broker::{self, LocalLinks, MasterAddresses, PeerChannels, RaftStatus, StartedBroker};
 use mqcontainer::config::{Broker, Config, Role};
 use mqcontainer::container;
-use mqcontainer::dispatch::{Dispatch, OpenPort};
 use mqcontainer::env::{Env, Tasks, mailbox};
+use mqcontainer::ports::{OpenPort, PortTable};
 use mqcontainer::protocol::raft::{MemberId, Parcel};
 use mqcontainer::remoting::{Client, Limits, Service, Transport};
 use mqcontainer::replication::link::security::LinkSecurity;
@@ -297,8 +297,8 @@ pub async fn start(
     let env = Env { tasks: Tasks::new(), ..env.clone() };
     let started = broker::start(Arc::clone(config), &env, Arc::new(Progress::default()), channels).await?;
     let service: Arc<dyn Service> = Arc::new(started.handle.clone());
-    let dispatch = Dispatch::new(transport, &tasks);
-    let request_port = dispatch.open(&broker_label, SocketAddr::new(ip, config.ports.main), None, service)?;
+    let port_table = PortTable::new(transport, &tasks);
+    let request_port = port_table.open(&broker_label, SocketAddr::new(ip, config.ports.main), None, service)?;
     Ok(RunningBroker { started, request_port })
 }
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::dispatch::{Admission, AdmissionLimits, Lane, LaneLimits};
 use mqcontainer::env::{Clock, SystemClock};
+use mqcontainer::ports::{Admission, AdmissionLimits, Lane, LaneLimits};
 use mqcontainer::protocol::codes::response::SYSTEM_BUSY;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::requests::Port;
@@ -262,7 +262,7 @@ async fn hung_brokers_leave_capacity_for_others() {
         let limits = AdmissionLimits { stall_timeout: Duration::from_millis(20), ..AdmissionLimits::default() };
         let admission = Admission::new(Port::Broker, limits, clock);
         let service = Arc::clone(&server.service) as Arc<dyn Service>;
-        server.dispatch.open(&owner(), "127.0.0.1:0".parse().unwrap(), Some(&admission), service).unwrap()
+        server.port_table.open(&owner(), "127.0.0.1:0".parse().unwrap(), Some(&admission), service).unwrap()
     };
     let ports: Vec<_> = (0..=HUNG_BROKERS).map(|_| open_port()).collect();
     let sends: Vec<_> = (0..100).map(|n| request(SEND, n, &[0; 100_000])).collect();

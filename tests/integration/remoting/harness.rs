@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::dispatch::{Admission, Dispatch, OpenPort, not_supported};
 use mqcontainer::env::Tasks;
+use mqcontainer::ports::{Admission, OpenPort, PortTable, not_supported};
 use mqcontainer::protocol::command::{Body, Command, FLAG_ONEWAY, Serialization};
 use mqcontainer::protocol::frame;
 use mqcontainer::remoting::{Connection, Counters, Limits, ReplySlot, Request, Service, Transport, UnsentResponse};
@@ -128,7 +128,7 @@ impl ScriptedService {
 pub struct Server {
     pub service: Arc<ScriptedService>,
     pub transport: Arc<Transport>,
-    pub dispatch: Dispatch,
+    pub port_table: PortTable,
     pub port: OpenPort,
     pub tasks: Tasks,
 }
@@ -141,11 +141,11 @@ impl Server {
     pub fn start_with(limits: Limits, admission: Option<&Arc<Admission>>) -> Server {
         let transport = Transport::new(limits);
         let tasks = Tasks::new();
-        let dispatch = Dispatch::new(&transport, &tasks);
+        let port_table = PortTable::new(&transport, &tasks);
         let service = Arc::new(ScriptedService::default());
         let any_port: SocketAddr = "127.0.0.1:0".parse().unwrap();
-        let port = dispatch.open(&owner(), any_port, admission, Arc::clone(&service) as Arc<dyn Service>).unwrap();
-        Server { service, transport, dispatch, port, tasks }
+        let port = port_table.open(&owner(), any_port, admission, Arc::clone(&service) as Arc<dyn Service>).unwrap();
+        Server { service, transport, port_table, port, tasks }
     }
 
     pub fn address(&self) -> SocketAddr {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::dispatch::Error;
+use mqcontainer::ports::Error;
 use mqcontainer::protocol::codes::response::SYSTEM_ERROR;
 use mqcontainer::protocol::command::FLAG_RESPONSE;
 use mqcontainer::remoting::{CloseReason, Limits, ReplySlot, Service};
@@ -59,7 +59,7 @@ async fn closing_port_drains_pending_responses() {
     let commands: Vec<_> = (0..5).map(|n| request(HOLD, n, b"last words")).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
     until("all requests are held", || server.service.held() == 5).await;
-    let Server { service, port, dispatch, .. } = server;
+    let Server { service, port, port_table, .. } = server;
     let closing = tokio::spawn(port.close());
     idle.expect_closed().await;
     // Requests that arrive after the port has started to close are not read.
@@ -70,7 +70,7 @@ async fn closing_port_drains_pending_responses() {
     }
     peer.expect_closed().await;
     with_deadline(closing).await.unwrap();
-    assert_eq!(dispatch.ports().len(), 0);
+    assert_eq!(port_table.ports().len(), 0);
     assert_eq!(service.closed.load(Ordering::SeqCst), 2);
 }
 
@@ -93,7 +93,7 @@ async fn drain_times_out() {
 async fn a_port_can_be_closed_and_opened_again() {
     let server = Server::start(Limits::default());
     let address = server.address();
-    let Server { service, port, dispatch, .. } = server;
+    let Server { service, port, port_table, .. } = server;
     let mut port = port;
     for round in 0..3 {
         let mut peer = Peer::connect(address).await;
@@ -102,16 +102,16 @@ async fn a_port_can_be_closed_and_opened_again() {
         with_deadline(port.close()).await;
         peer.expect_closed().await;
         assert!(tokio::net::TcpStream::connect(address).await.is_err());
-        port = dispatch.open(&owner(), address, None, Arc::clone(&service) as Arc<dyn Service>).unwrap();
+        port = port_table.open(&owner(), address, None, Arc::clone(&service) as Arc<dyn Service>).unwrap();
     }
-    let listed: Vec<_> = dispatch.ports().iter().map(|listed_port| listed_port.address).collect();
+    let listed: Vec<_> = port_table.ports().iter().map(|listed_port| listed_port.address).collect();
     assert_eq!(listed, [address]);
 }
 
 #[tokio::test]
 async fn port_conflict_error_names_the_owner() {
     let server = Server::start(Limits::default());
-    let duplicate = server.dispatch.open(
+    let duplicate = server.port_table.open(
         &Arc::from("broker-b"),
         server.address(),
         None,
@@ -126,9 +126,9 @@ async fn port_conflict_error_names_the_owner() {
     }
     let foreign_listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = foreign_listener.local_addr().unwrap();
-    let failed = server.dispatch.open(&owner(), taken, None, Arc::clone(&server.service) as Arc<dyn Service>);
+    let failed = server.port_table.open(&owner(), taken, None, Arc::clone(&server.service) as Arc<dyn Service>);
     assert!(matches!(failed.err(), Some(Error::Bind { address, .. }) if address == taken));
-    assert_eq!(server.dispatch.ports().len(), 1, "a failed open must not register a port");
+    assert_eq!(server.port_table.ports().len(), 1, "a failed open must not register a port");
     server.assert_serves_new_client().await;
 }
 
@@ -139,7 +139,7 @@ async fn dropping_a_port_or_cancelling_tasks_closes_connections() {
     peer.send(&request(ECHO, 1, b"")).await;
     peer.expect_echo(1, b"").await;
     let second = server
-        .dispatch
+        .port_table
         .open(&owner(), "127.0.0.1:0".parse().unwrap(), None, Arc::clone(&server.service) as Arc<dyn Service>)
         .unwrap();
     let mut other = Peer::connect(second.address()).await;

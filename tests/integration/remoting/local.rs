@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::dispatch::{Admission, AdmissionLimits, LaneLimits};
 use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::ports::{Admission, AdmissionLimits, LaneLimits};
 use mqcontainer::protocol::codes::request::NOTIFY_CONSUMER_IDS_CHANGED;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
@@ -229,7 +229,7 @@ async fn closing_port_drains_then_refuses_connections() {
 async fn wildcard_port_is_reached_in_process_by_any_loopback_address() {
     let server = Server::start(Limits::default());
     let service = Arc::clone(&server.service) as Arc<dyn Service>;
-    let wildcard_port = server.dispatch.open(&owner(), "0.0.0.0:0".parse().unwrap(), None, service).unwrap();
+    let wildcard_port = server.port_table.open(&owner(), "0.0.0.0:0".parse().unwrap(), None, service).unwrap();
     let tasks = Tasks::new();
     let client = Client::new(&owner(), &server.transport, Arc::new(SystemClock::new()), &tasks, None);
     for host in ["127.0.0.1", "127.0.0.2", "0.0.0.0"] {

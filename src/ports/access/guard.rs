@@ -19,9 +19,9 @@ use crate::auth::{
     ACCESS_KEY_FIELD, AuthenticationError, RecordActions, RecordRights, WaitingRead, mark_record_refusal,
     require_topic_match, take_record_refusal,
 };
-use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
+use crate::ports::{Admission, not_supported};
 use crate::protocol::codes::{self, own as mqcontainer_request};
 use crate::protocol::command::Command;
 use crate::protocol::requests::Port;
@@ -354,11 +354,11 @@ fn charge_response(charge: Option<PendingCharge>, response: Command) -> Command 
 }
 
 /// Puts a guard in front of a service.
-pub(in crate::dispatch) struct GuardedService {
-    pub(in crate::dispatch) guard: Arc<Guard>,
+pub(in crate::ports) struct GuardedService {
+    pub(in crate::ports) guard: Arc<Guard>,
     /// The admission control inside `service`. Its metrics also count the requests that the guard answers itself.
-    pub(in crate::dispatch) admission: Option<Arc<Admission>>,
-    pub(in crate::dispatch) service: Arc<dyn Service>,
+    pub(in crate::ports) admission: Option<Arc<Admission>>,
+    pub(in crate::ports) service: Arc<dyn Service>,
 }
 
 impl Service for GuardedService {

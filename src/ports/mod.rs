@@ -1,5 +1,4 @@
-//! Request dispatch: the table of the process's ports and the service that handles each one. It is unrelated to the
-//! store's dispatch of commit log records.
+//! The table of the process's ports, and the service that handles the requests of each one.
 //!
 //! ```text
 //!  port 10911 ─┐
@@ -98,7 +97,7 @@ fn bind_failed_message(address: SocketAddr, source: &io::Error) -> String {
 
 /// The port table. Cloning is cheap; clones share the table.
 #[derive(Clone)]
-pub struct Dispatch {
+pub struct PortTable {
     shared: Arc<Shared>,
     /// The task group that runs the listeners and their connections.
     tasks: Tasks,
@@ -126,37 +125,37 @@ pub struct PortStatus {
 /// drain.
 #[must_use = "dropping it closes the port"]
 pub struct OpenPort {
-    dispatch: Dispatch,
+    port_table: PortTable,
     status: PortStatus,
     tasks: Tasks,
 }
 
-impl Dispatch {
+impl PortTable {
     /// Creates an empty port table. Cancelling `tasks` closes every port.
     #[must_use]
-    pub fn new(transport: &Arc<Transport>, tasks: &Tasks) -> Dispatch {
+    pub fn new(transport: &Arc<Transport>, tasks: &Tasks) -> PortTable {
         let shared = Shared { transport: Arc::clone(transport), ports: Mutex::default() };
-        Dispatch { shared: Arc::new(shared), tasks: tasks.clone(), greeter: None, guard: None }
+        PortTable { shared: Arc::new(shared), tasks: tasks.clone(), greeter: None, guard: None }
     }
 
     /// Returns a handle to the same table whose new ports run in the task group `tasks`.
     #[must_use]
-    pub fn with_tasks(&self, tasks: &Tasks) -> Dispatch {
-        Dispatch { tasks: tasks.clone(), ..self.clone() }
+    pub fn with_tasks(&self, tasks: &Tasks) -> PortTable {
+        PortTable { tasks: tasks.clone(), ..self.clone() }
     }
 
     /// Returns a handle to the same table whose new ports pass each accepted connection to `greeter` before serving it.
     /// A greeter handles the start of a connection, such as a TLS handshake.
     #[must_use]
-    pub fn with_greeter(&self, greeter: Arc<dyn Greeter>) -> Dispatch {
-        Dispatch { greeter: Some(greeter), ..self.clone() }
+    pub fn with_greeter(&self, greeter: Arc<dyn Greeter>) -> PortTable {
+        PortTable { greeter: Some(greeter), ..self.clone() }
     }
 
     /// Returns a handle to the same table whose new ports pass each request through `guard`, if there is one. The guard
     /// stays registered with access control until the handle is dropped and those ports are closed.
     #[must_use]
-    pub fn with_guard(&self, guard: Option<RegisteredGuard>) -> Dispatch {
-        Dispatch { guard: guard.map(Arc::new), ..self.clone() }
+    pub fn with_guard(&self, guard: Option<RegisteredGuard>) -> PortTable {
+        PortTable { guard: guard.map(Arc::new), ..self.clone() }
     }
 
     /// Binds `address` for `owner` and starts serving immediately. Port 0 selects a free port.
@@ -199,7 +198,7 @@ impl Dispatch {
         let tasks = self.tasks.child();
         listener.greeted_by(self.greeter.clone()).serve(owner, service, &self.shared.transport, &tasks);
         tracing::info!(%owner, address = %status.address, "listening");
-        Ok(OpenPort { dispatch: self.clone(), status, tasks })
+        Ok(OpenPort { port_table: self.clone(), status, tasks })
     }
 
     /// Returns the open ports, ordered by address.
@@ -239,7 +238,7 @@ impl OpenPort {
 impl Drop for OpenPort {
     fn drop(&mut self) {
         self.tasks.cancel();
-        self.dispatch.shared.ports.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.status.address);
+        self.port_table.shared.ports.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.status.address);
         tracing::info!(owner = %self.status.owner, address = %self.status.address, "closed");
     }
 }
