@@ -71,7 +71,7 @@ pub mod send;
 mod testing;
 pub mod transactions;
 
-pub use access::{AccessContext, merge_user_ledgers};
+pub use access::{AccessContext, merge_user_sets};
 pub use deprecated::*;
 pub use ha::acting_master::escape::EscapeRequest;
 pub use ha::controller_mode::{ReplicaRole, ReplicaStatus};

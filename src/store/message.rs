@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::commit_log::prepared::PreparedMessages;
+use super::commit_log::prehashed::PrehashedMessages;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, RecordView};
 use crate::protocol::sys_flag;
@@ -76,7 +76,7 @@ impl NewMessage {
         }
     }
 
-    /// Returns whether the message gets a consume queue entry. A message whose `sys_flag` marks it as prepared or
+    /// Returns whether the message gets a consume queue entry. A message whose `sys_flag` marks it as prehashed or
     /// rolled back does not, and is stored with queue offset 0. Half messages in the half topic do get an entry,
     /// because the broker has cleared their transaction bits.
     pub(super) fn has_queue_offset(&self) -> bool {
@@ -100,15 +100,14 @@ pub enum AppendItem<'a> {
     /// Copies of messages that are already in the log, such as delayed messages that are being delivered.
     /// `maxMessageSize` does not apply, because it may have been lowered since the originals were accepted.
     Copies(&'a Append),
-    /// Messages for one queue whose CRCs and hashes another task has already computed. Unrelated to prepared (half)
-    /// transactional messages.
-    Prepared {
+    /// Messages for one queue whose CRCs and hashes another task has already computed.
+    Prehashed {
         /// The topic of the messages.
         topic: &'a Arc<str>,
         /// A record with the fields that all the messages share. Its flag, body and properties are ignored.
         template: NewRecord<'a>,
         /// The flag, body and properties of each message.
-        messages: &'a PreparedMessages,
+        messages: &'a PrehashedMessages,
     },
 }
 
@@ -119,7 +118,7 @@ impl AppendItem<'_> {
             AppendItem::Messages(append) | AppendItem::Copies(append) => {
                 append.messages.iter().for_each(|message| visit(&message.as_record()))
             }
-            AppendItem::Prepared { template, messages, .. } => {
+            AppendItem::Prehashed { template, messages, .. } => {
                 messages.records(template).for_each(|(record, _)| visit(&record))
             }
         }

@@ -82,7 +82,7 @@ mod shared;
 mod store;
 pub mod timers;
 
-pub use commit_log::prepared::PreparedMessages;
+pub use commit_log::prehashed::PrehashedMessages;
 pub(crate) use commit_log::record;
 pub use commit_log::segments::ReadMode;
 pub use consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};

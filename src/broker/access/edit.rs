@@ -3,14 +3,14 @@
 //! Every change is idempotent, because `mqadmin -c` sends it to each broker of a group, and replication may have
 //! delivered it already. Java instead refuses to create an existing user or to delete absent policies.
 //!
-//! The ledger holds the users and policies in a form that replicas can merge: each value has a stamp, which is the time
-//! of its last change. The values that a request sets explicitly get a new stamp even if this replica already has the
-//! same values, so that a merge prefers them to differing values on other replicas.
+//! The user set holds the users and policies in a form that replicas can merge: each value has a stamp, which is the
+//! time of its last change. The values that a request sets explicitly get a new stamp even if this replica already has
+//! the same values, so that a merge prefers them to differing values on other replicas.
 
 use serde::de::DeserializeOwned;
 
 use super::caller::Caller;
-use super::ledger::{ExplicitValues, Ledger};
+use super::user_set::{ExplicitValues, UserSet};
 use crate::auth::{AccessTable, Credentials, EditError, NAME_BYTES_MAX};
 use crate::broker::error::Error;
 use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -20,18 +20,18 @@ use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
-/// Updates the ledger for a request that creates, updates or deletes a user or a policy. `table` holds the ledger's
+/// Updates the user set for a request that creates, updates or deletes a user or a policy. `table` holds the user set's
 /// current users, and `container_credentials` are the credentials with which the cluster's containers sign their own
 /// requests.
 pub(super) fn apply(
     command: &Command,
-    (ledger, table): (&mut Ledger, &AccessTable),
+    (user_set, table): (&mut UserSet, &AccessTable),
     container_credentials: &[Credentials],
     now: Millis,
 ) -> Result<(), Error> {
     let caller = Caller::identify(command, table, container_credentials);
     let may_manage_super_users = caller.may_manage_super_users(table, container_credentials);
-    let (stamp, mut edited_table) = (ledger.next_stamp(now), table.clone());
+    let (stamp, mut edited_table) = (user_set.next_stamp(now), table.clone());
     let (name, explicit_values) = match command.code {
         request::AUTH_CREATE_USER => {
             let info = user_info(command)?;
@@ -54,7 +54,7 @@ pub(super) fn apply(
             // If the user is unknown here, record the deletion only if the caller is a super user. Another replica may
             // have a super user of this name, which only a super user may delete.
             if table.user(name).is_some() || may_manage_super_users && name.len() <= NAME_BYTES_MAX {
-                ledger.delete(stamp, name);
+                user_set.delete(stamp, name);
             }
             return Ok(());
         }
@@ -76,9 +76,9 @@ pub(super) fn apply(
             (edited_table.user_of_subject(&acl.subject)?.name.to_string(), normalized_entries(&acl.policies))
         }
     };
-    ledger.put(stamp, edited_table.user(&name).ok_or(EditError::UnknownUser)?);
+    user_set.put(stamp, edited_table.user(&name).ok_or(EditError::UnknownUser)?);
     if let Some(explicit_values) = explicit_values {
-        ledger.stamp_explicit_values(stamp, &name, &explicit_values);
+        user_set.stamp_explicit_values(stamp, &name, &explicit_values);
     }
     Ok(())
 }
@@ -99,7 +99,7 @@ fn deleted_entries(policy_type: Option<&str>, resource: Option<&str>) -> Option<
 }
 
 /// Returns the entries that `policies` set. They are imported into a placeholder user, because the import normalizes
-/// policy types and resources to the spelling that the ledger uses.
+/// policy types and resources to the spelling that the user set uses.
 fn normalized_entries(policies: &[PolicyInfo]) -> Option<ExplicitValues> {
     let info =
         UserInfo { username: "placeholder".to_owned(), password: Some("unused".to_owned()), ..UserInfo::default() };
@@ -143,7 +143,7 @@ mod tests {
     fn deleting_policies_that_a_replica_has_not_seen_takes_effect_after_a_merge() {
         // `u:p Topic:b` describes user `u` with password `p` and a policy entry for topic `b`.
         for (resource, expected) in [("Topic:a", "u:p Topic:b"), ("", "u:p")] {
-            let mut outdated = Ledger::default();
+            let mut outdated = UserSet::default();
             outdated.put(outdated.next_stamp(Millis(1)), &user("u", "p", &[]));
             let mut up_to_date = outdated.clone();
             up_to_date.put(up_to_date.next_stamp(Millis(2)), &user("u", "p", &["a", "b"]));

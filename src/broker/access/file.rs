@@ -1,5 +1,5 @@
-//! The file `config/users.json`, which holds a checksum and the ledger: the broker's users and policies, in a form that
-//! replicas can merge.
+//! The file `config/users.json`, which holds a checksum and the user set: the broker's users and policies, in a form
+//! that replicas can merge.
 //!
 //! `users.json.bak` is a second copy of the same content, not the previous version: falling back to an older file could
 //! restore a revoked right.
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use super::java_master::JavaUserDigests;
-use super::ledger::{Ledger, to_json};
+use super::user_set::{UserSet, to_json};
 use crate::env::Disk;
 
 const FILE_NAMES: [&str; 2] = ["users.json", "users.json.bak"];
@@ -47,7 +47,7 @@ pub enum LoadError {
 #[derive(Clone, Default, PartialEq, Deserialize)]
 pub(super) struct Content {
     #[serde(rename = "users")]
-    pub(super) ledger: Ledger,
+    pub(super) user_set: UserSet,
     /// The users as a Java master last listed them, so that a slave can detect what has changed there.
     #[serde(rename = "javaMaster")]
     pub(super) java_master_users: JavaUserDigests,
@@ -57,7 +57,7 @@ impl Content {
     /// Passes the content as compact JSON to `write`, piece by piece.
     fn write_json(&self, write: &mut dyn FnMut(&[u8])) {
         write(br#"{"users":"#);
-        self.ledger.write_json(write);
+        self.user_set.write_json(write);
         write(br#","javaMaster":"#);
         write(&to_json(&self.java_master_users));
         write(b"}");
@@ -146,12 +146,13 @@ mod tests {
     use super::*;
     use crate::protocol::ids::Millis;
 
-    /// Replicas compare the hashes of their ledgers, and the checksum covers the encoded content, so the bytes matter.
+    /// Replicas compare the hashes of their user sets, and the checksum covers the encoded content, so the bytes
+    /// matter.
     #[test]
     fn the_encoding_is_that_of_format_version_1() {
         let mut content = Content::default();
-        content.ledger.put(content.ledger.next_stamp(Millis(1)), &user("u", "p", &["a"]));
-        content.ledger.delete(content.ledger.next_stamp(Millis(2)), "x\"y");
+        content.user_set.put(content.user_set.next_stamp(Millis(1)), &user("u", "p", &["a"]));
+        content.user_set.delete(content.user_set.next_stamp(Millis(2)), "x\"y");
         let json = concat!(
             r#"{"users":{"u":{"since":1,"user":{"password":{"at":1,"value":"p"},"userType":{"at":1,"value":"Normal"},"#,
             r#""userStatus":{"at":1,"value":"enable"},"entries":{"Custom Topic:a":{"at":1,"value":{"entries":["#,
@@ -165,7 +166,7 @@ mod tests {
     #[test]
     fn every_truncation_and_flipped_bit_is_detected_without_quoting_the_password() {
         let mut content = Content::default();
-        content.ledger.put(content.ledger.next_stamp(Millis(1)), &user("u", "hunter2", &["a"]));
+        content.user_set.put(content.user_set.next_stamp(Millis(1)), &user("u", "hunter2", &["a"]));
         let bytes = encode(&content);
         assert!(decode(&bytes).unwrap() == content);
         for index in 0..bytes.len() {

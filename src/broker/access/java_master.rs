@@ -1,5 +1,5 @@
 //! Replication of users from a Java master. As its slave, this broker polls the master with AUTH_LIST_USER and
-//! AUTH_LIST_ACL. The listed users are applied to the ledger, which holds this broker's users with a stamp (time of
+//! AUTH_LIST_ACL. The listed users are applied to the user set, which holds this broker's users with a stamp (time of
 //! change) on each value. This module does no I/O.
 //!
 //! The master's listing cannot simply replace the local users. It has no versions that would show which side is newer,
@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Ledger, to_json};
 use super::storage::digest;
+use super::user_set::{UserSet, to_json};
 use crate::auth::AccessTable;
 use crate::protocol::body::access::{AclInfo, UserInfo};
 use crate::protocol::ids::Millis;
@@ -22,9 +22,9 @@ use crate::protocol::ids::Millis;
 pub(super) struct JavaUserDigests(BTreeMap<String, String>);
 
 impl JavaUserDigests {
-    /// Applies the differences between the last listing and this one to the ledger.
-    pub(super) fn adopt(&mut self, ledger: &mut Ledger, now: Millis, users: &[UserInfo], acls: &[AclInfo]) {
-        let stamp = ledger.next_stamp(now);
+    /// Applies the differences between the last listing and this one to the user set.
+    pub(super) fn adopt(&mut self, user_set: &mut UserSet, now: Millis, users: &[UserInfo], acls: &[AclInfo]) {
+        let stamp = user_set.next_stamp(now);
         let acls: HashMap<_, _> = acls.iter().map(|acl| (acl.subject.as_str(), acl.policies.as_slice())).collect();
         let mut previous_digests = std::mem::take(&mut self.0);
         for info in users {
@@ -34,17 +34,17 @@ impl JavaUserDigests {
             if previous_digests.remove(name).as_ref() != Some(&user_digest) {
                 let mut table = AccessTable::default();
                 match table.import(info, policies) {
-                    Ok(()) => table.users().for_each(|user| ledger.put(stamp, user)),
+                    Ok(()) => table.users().for_each(|user| user_set.put(stamp, user)),
                     Err(error) => {
                         tracing::warn!(user = ?name, %error, "a user of the Java master is invalid and has no access to this broker");
-                        ledger.delete(stamp, name);
+                        user_set.delete(stamp, name);
                     }
                 }
             }
             self.0.insert(name.clone(), user_digest);
         }
         // The users that remain were in the previous listing but not in this one, so the master has deleted them.
-        previous_digests.keys().for_each(|name| ledger.delete(stamp, name));
+        previous_digests.keys().for_each(|name| user_set.delete(stamp, name));
     }
 }
 
@@ -56,23 +56,23 @@ mod tests {
 
     #[test]
     fn only_changes_on_the_java_master_are_adopted() {
-        let (mut java_users, mut ledger) = (JavaUserDigests::default(), Ledger::default());
-        let mut poll = |ledger: &mut Ledger, users: &[User]| {
+        let (mut java_users, mut user_set) = (JavaUserDigests::default(), UserSet::default());
+        let mut poll = |user_set: &mut UserSet, users: &[User]| {
             let with_password = true;
             let infos: Vec<_> = users.iter().map(|user| user.to_info(with_password)).collect();
             java_users.adopt(
-                ledger,
+                user_set,
                 Millis(1),
                 &infos,
                 &users.iter().filter_map(User::to_acl_info).collect::<Vec<_>>(),
             );
-            describe_users(ledger)
+            describe_users(user_set)
         };
-        ledger.put(ledger.next_stamp(Millis(1)), &user("own", "p", &[]));
+        user_set.put(user_set.next_stamp(Millis(1)), &user("own", "p", &[]));
         let listed = [user("a", "p", &["t"]), user("b", "p", &["t"]), user("c", "p", &[])];
         // `a:p Topic:t` describes user `a` with password `p` and a policy entry for topic `t`.
-        assert_eq!(poll(&mut ledger, &listed), ["a:p Topic:t", "b:p Topic:t", "c:p", "own:p"]);
-        ledger.delete(ledger.next_stamp(Millis(1)), "a");
-        assert_eq!(poll(&mut ledger, &[listed[0].clone(), user("b", "p", &[])]), ["b:p", "own:p"]);
+        assert_eq!(poll(&mut user_set, &listed), ["a:p Topic:t", "b:p Topic:t", "c:p", "own:p"]);
+        user_set.delete(user_set.next_stamp(Millis(1)), "a");
+        assert_eq!(poll(&mut user_set, &[listed[0].clone(), user("b", "p", &[])]), ["b:p", "own:p"]);
     }
 }

@@ -2,7 +2,7 @@
 //! (Java: `AuthenticationMetadataManager` and `AuthorizationMetadataManager`, which replicate nothing).
 //!
 //! ```text
-//! 3001-3010 --caller.rs, edit.rs--> Ledger --storage.rs--> users.json, and the SharedAccessTable for request checks
+//! 3001-3010 --caller.rs, edit.rs--> UserSet --storage.rs--> users.json and the SharedAccessTable for request checks
 //!                                    ^  |
 //!     handler/slave.rs: long poll ---+  +--> handler/master.rs: responds, and counts the slaves' acks (replicas.rs)
 //! ```
@@ -11,11 +11,11 @@
 //! task that handles its other requests). The broker's entry point for requests, [`Handle`](super::Handle), passes
 //! requests about users and policies to separate tasks.
 //!
-//! The ledger (`ledger.rs`, unrelated to DLedger) holds the users and policies. It stamps every field and policy entry
-//! with the time of its last change, and remembers deletions. Two ledgers can therefore be merged in any order, and the
-//! newer value always wins. A slave and its master exchange ledgers in both directions, so it does not matter which of
-//! them was down or lost its disk. A slave forwards admin changes to its master. A new master holds client requests
-//! until it has merged the ledgers of enough replicas.
+//! The user set (`user_set.rs`) holds the users and policies. It stamps every field and policy entry
+//! with the time of its last change, and remembers deletions. Two user sets can therefore be merged in any order, and
+//! the newer value always wins. A slave and its master exchange user sets in both directions, so it does not matter
+//! which of them was down or lost its disk. A slave forwards admin changes to its master. A new master holds client
+//! requests until it has merged the user sets of enough replicas.
 //!
 //! Invariants:
 //! - A change is acknowledged only when it is on disk here and on the replicas that `replicas.rs` requires.
@@ -28,17 +28,16 @@ mod edit;
 mod file;
 pub(crate) mod handler;
 mod java_master;
-mod ledger;
 mod replicas;
 mod seeds;
 mod storage;
 #[cfg(test)]
 mod testing;
+mod user_set;
 
 pub use file::LoadError;
-pub use ledger::merge_user_ledgers;
 pub(crate) use replicas::ReplicaGroupView;
-pub(crate) use storage::Storage;
+pub use user_set::merge_user_sets;
 
 use crate::auth::{Credentials, SharedAccessTable};
 

@@ -9,9 +9,9 @@
 //! that has replicated the commit log for a while without requesting users, and does not wait for it. DLedger makes no
 //! such exception: a majority must always save the change.
 //!
-//! A *ledger* is a broker's users and policies in a form that can be merged (`ledger.rs`); it is unrelated to DLedger.
-//! A *revision* is the master's count of changes to its ledger. A replica has *reported* once the master has merged
-//! that replica's ledger into its own. A new master waits for these reports before it serves clients.
+//! A *user set* is a broker's users and policies in a form that can be merged (`user_set.rs`).
+//! A *revision* is the master's count of changes to its user set. A replica has *reported* once the master has merged
+//! that replica's user set into its own. A new master waits for these reports before it serves clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,9 +48,9 @@ pub(super) enum HaMode {
 }
 
 impl ReplicaGroupView {
-    /// Returns whether a new master may serve clients after its wait for the replicas' ledgers has timed out. A DLedger
-    /// leader may do so only if a majority has had the chance to send their ledgers: enough followers must have
-    /// replicated the leader's commit log for `FIRST_REQUEST_TIMEOUT`.
+    /// Returns whether a new master may serve clients after its wait for the replicas' user sets has timed out. A
+    /// DLedger leader may do so only if a majority has had the chance to send their user sets: enough followers must
+    /// have replicated the leader's commit log for `FIRST_REQUEST_TIMEOUT`.
     pub(super) fn may_give_up_on_reports(&self) -> bool {
         let HaMode::Dledger { voters } = &self.mode else { return true };
         let has_had_time_to_report = |voter: &&BrokerId| {
@@ -124,7 +124,7 @@ impl Replicas {
         }
     }
 
-    /// Returns whether a new master has merged the ledgers of enough replicas to know every acknowledged change.
+    /// Returns whether a new master has merged the user sets of enough replicas to know every acknowledged change.
     /// `started_empty` is whether the master started without its file of users.
     pub(super) fn enough_have_reported(&self, view: &ReplicaGroupView, started_empty: bool) -> bool {
         match &view.mode {

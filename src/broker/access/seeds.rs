@@ -5,11 +5,11 @@
 //! As in Java, an existing user is not changed. Unlike in Java, a deleted user is not created again, because a restart
 //! of any replica would otherwise undo the revocation for the whole group.
 //!
-//! The ledger holds the broker's users and remembers deletions. When replicas merge their ledgers, the entry with the
-//! higher stamp (version) wins. A seed's stamp is lower than that of any change made by an admin request.
+//! The user set holds the broker's users and remembers deletions. When replicas merge their user sets, the entry with
+//! the higher stamp (version) wins. A seed's stamp is lower than that of any change made by an admin request.
 
 use super::file::LoadError;
-use super::ledger::{Ledger, Stamp};
+use super::user_set::{Stamp, UserSet};
 use crate::auth::{AccessTable, PlainAcl};
 use crate::config::Broker;
 use crate::env::Disk;
@@ -18,13 +18,13 @@ use crate::protocol::ids::Millis;
 
 /// Adds the configured users, except those that already exist or were deleted. Blocks on disk I/O.
 pub(super) fn add_configured_users(
-    ledger: &mut Ledger,
+    user_set: &mut UserSet,
     config: &Broker,
     disk: &dyn Disk,
     now: Millis,
 ) -> Result<(), LoadError> {
     let broker = &config.identity;
-    let (mut table, _) = ledger.to_table();
+    let (mut table, _) = user_set.to_table();
     let configured = configured_users(config)?;
     let migrated = migrated_users(config, disk).map_err(LoadError::Migration)?;
     for user in configured.users().chain(migrated.users()) {
@@ -32,18 +32,18 @@ pub(super) fn add_configured_users(
         if table.user(name).is_some() {
             continue;
         }
-        if ledger.has_user_or_deletion(name) {
+        if user_set.has_user_or_deletion(name) {
             tracing::warn!(%broker, user = name, "a user of the configuration was deleted and is not created again; use createUser or remove it from the configuration");
             continue;
         }
         table
             .add(user.clone())
             .map_err(|error| LoadError::InvalidConfiguredUser { name: name.to_owned(), reason: error.to_string() })?;
-        ledger.put(Stamp::seed(now), user);
+        user_set.put(Stamp::seed(now), user);
         tracing::info!(%broker, user = name, is_super = user.is_super, "created a user from the configuration");
     }
     // `IDENTITY` is a file of the RocksDB database in which a Java broker keeps its users.
-    if !ledger.has_admin_changes() && disk.exists(&config.store.config_dir().join("users/IDENTITY")) {
+    if !user_set.has_admin_changes() && disk.exists(&config.store.config_dir().join("users/IDENTITY")) {
         tracing::warn!(
             %broker,
             "this store holds users and policies in RocksDB (config/users/, config/acls/), which are not read. Copy \

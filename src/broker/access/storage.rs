@@ -1,4 +1,4 @@
-//! Keeps a broker's *ledger* in memory and in `users.json`. The ledger holds the users and policies in a form that
+//! Keeps a broker's *user set* in memory and in `users.json`. The user set holds the users and policies in a form that
 //! replicas can merge. Changes run one at a time on the I/O pool, because each one rewrites the file.
 
 use std::path::PathBuf;
@@ -11,22 +11,22 @@ use sha1::{Digest, Sha1};
 use tokio::sync::{Mutex, watch};
 
 use super::file::{self, Content, LoadError};
-use super::ledger::Ledger;
 use super::seeds::add_configured_users;
+use super::user_set::UserSet;
 use crate::auth::{AccessTable, SharedAccessTable};
 use crate::broker::error::Error;
 use crate::config::Broker;
 use crate::env::{Disk, PoolShare};
 use crate::protocol::ids::Millis;
 
-/// The ledger at one moment. It has no `Debug` because it holds passwords.
+/// The user set at one moment. It has no `Debug` because it holds passwords.
 #[derive(Default)]
 pub(super) struct Snapshot {
     /// Counts the changes since the broker started.
     pub(super) revision: i64,
     pub(super) table: Arc<AccessTable>,
-    pub(super) ledger: Ledger,
-    /// The SHA-1 hash of the ledger's JSON, in Base64.
+    pub(super) user_set: UserSet,
+    /// The SHA-1 hash of the user set's JSON, in Base64.
     pub(super) digest: String,
 }
 
@@ -44,30 +44,30 @@ struct State {
     is_closed: bool,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// The table that requests are checked against. It is derived from the ledger.
+    /// The table that requests are checked against. It is derived from the user set.
     table: SharedAccessTable,
     snapshots: watch::Sender<Arc<Snapshot>>,
 }
 
 impl State {
-    /// Puts the ledger into effect by publishing a new access table and snapshot, unless the ledger is unchanged since
-    /// the last snapshot.
+    /// Puts the user set into effect by publishing a new access table and snapshot, unless the user set is unchanged
+    /// since the last snapshot.
     fn publish(&self) {
         let previous = Arc::clone(&self.snapshots.borrow());
-        if previous.revision > 0 && self.content.ledger == previous.ledger {
+        if previous.revision > 0 && self.content.user_set == previous.user_set {
             return;
         }
-        let (table, omitted) = self.content.ledger.to_table();
+        let (table, omitted) = self.content.user_set.to_table();
         if let Some((user, error)) = omitted.first() {
             tracing::error!(dir = %self.dir.display(), count = omitted.len(), ?user, %error, "some stored users are not in effect and have no access");
         }
         let table = Arc::new(table);
         self.table.publish(Arc::clone(&table));
-        let ledger = self.content.ledger.clone();
+        let user_set = self.content.user_set.clone();
         let mut hasher = Sha1::new();
-        ledger.write_json(&mut |piece| hasher.update(piece));
+        user_set.write_json(&mut |piece| hasher.update(piece));
         let digest = BASE64_STANDARD.encode(hasher.finalize());
-        let snapshot = Snapshot { revision: previous.revision + 1, table, ledger, digest };
+        let snapshot = Snapshot { revision: previous.revision + 1, table, user_set, digest };
         self.snapshots.send_replace(Arc::new(snapshot));
     }
 
@@ -84,7 +84,7 @@ impl State {
     }
 }
 
-/// The handle to the ledger and its file.
+/// The handle to the user set and its file.
 pub(crate) struct Storage {
     state: Arc<Mutex<State>>,
     snapshots: watch::Receiver<Arc<Snapshot>>,
@@ -109,7 +109,7 @@ impl Storage {
         // The file is stored in two copies. It is intact if both are valid and equal.
         let (stored, is_intact) = loaded.unwrap_or((Content::default(), true));
         let mut content = stored.clone();
-        add_configured_users(&mut content.ledger, config, &*disk, now)?;
+        add_configured_users(&mut content.user_set, config, &*disk, now)?;
         let (sender, snapshots) = watch::channel(Arc::default());
         let is_saved = is_intact && content == stored;
         let mut state = State { content, is_saved, is_closed: false, disk, dir, table, snapshots: sender };
@@ -139,7 +139,7 @@ impl Storage {
         self.run(move |state| {
             let (before, table) = (state.content.clone(), state.table.get());
             let result = change(&mut state.content, &table);
-            state.content.ledger.forget_oldest_deletions();
+            state.content.user_set.forget_oldest_deletions();
             if state.content != before {
                 state.is_saved = false;
                 state.publish();
@@ -151,10 +151,10 @@ impl Storage {
         .await
     }
 
-    /// Merges a peer's ledger, given as JSON.
+    /// Merges a peer's user set, given as JSON.
     pub(super) async fn merge(&self, json: Bytes) -> Result<Arc<Snapshot>, Error> {
         let merge = move |content: &mut Content, _: &AccessTable| {
-            serde_json::from_slice(&json).map(|ledger| content.ledger.merge(ledger)).is_ok()
+            serde_json::from_slice(&json).map(|user_set| content.user_set.merge(user_set)).is_ok()
         };
         match self.update(merge).await? {
             (true, snapshot) => Ok(snapshot),

@@ -1,6 +1,6 @@
 //! Helpers for the unit tests of access control, which create and describe ACL users.
 
-use super::ledger::Ledger;
+use super::user_set::UserSet;
 use crate::auth::{AccessTable, User};
 use crate::protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo};
 
@@ -18,10 +18,10 @@ pub(super) fn user(name: &str, password: &str, topics: &[&str]) -> User {
     table.user(name).unwrap().clone()
 }
 
-/// Describes each user in `ledger` (a broker's mergeable users and policies) by its name, password and resources, such
-/// as `ann:secret Topic:a Topic:b`.
-pub(super) fn describe_users(ledger: &Ledger) -> Vec<String> {
-    let (table, omitted) = ledger.to_table();
+/// Describes each user in `user_set` (a broker's mergeable users and policies) by its name, password and resources,
+/// such as `ann:secret Topic:a Topic:b`.
+pub(super) fn describe_users(user_set: &UserSet) -> Vec<String> {
+    let (table, omitted) = user_set.to_table();
     assert_eq!(omitted, []);
     let describe_user = |user: &User| {
         let resources: String = user.entries.iter().map(|entry| format!(" {}", entry.resource)).collect();

@@ -3,7 +3,7 @@
 //! `host` provides access to the machine and the real `Env`. `fd_budget` divides file descriptors between stores and
 //! connections. `banner` prints the table of brokers after startup, and `shutdown_deadline` decides how long a shutdown
 //! may take. `reporter` periodically publishes the state of the process and sends `notifications` to systemd. `health`
-//! reads that state for `mqcontainer health`. `heartbeat` runs periodically on the runtime, so a missing heartbeat
+//! reads that state for `mqcontainer health`. `watchdog` runs a callback periodically, so a missing call
 //! shows that the runtime is stuck. `orphans` reaps child processes if this process is PID 1.
 //!
 //! Invariants:
@@ -15,12 +15,12 @@
 mod banner;
 pub(super) mod fd_budget;
 pub(super) mod health;
-mod heartbeat;
 pub(super) mod host;
 mod notifications;
 mod orphans;
 mod reporter;
 pub(super) mod shutdown_deadline;
+mod watchdog;
 
 use std::io;
 use std::path::Path;

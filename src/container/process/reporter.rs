@@ -11,8 +11,8 @@ use crate::container::supervisor::status::{BrokerStatus, State};
 use crate::env::{Env, StatusFile, notify_systemd, systemd_watchdog_timeout};
 use crate::protocol::ids::BrokerIdentity;
 
-use super::heartbeat::with_periodic_callback;
 use super::notifications::{Notifier, Phase};
+use super::watchdog::with_periodic_callback;
 
 /// Interval between reports, unless systemd's watchdog needs a shorter one.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,17 +2,16 @@
 //!
 //! ```text
 //! request --authenticate--> Requester --authorize--> Requester --authorize_and_sign--> signed request to one broker
-//!           (arrival)                    (arrival)                     (departure)
+//!           (inbound)                    (inbound)                     (outbound)
 //!
-//! arrival       admits a request if the user table of at least one broker allows it
-//! departure     checks it against the users of its target broker, applies quotas, and signs it
+//! inbound       admits a request if the user table of at least one broker allows it
+//! outbound      checks it against the users of its target broker, applies quotas, and signs it
 //! revocation    ends long polls and streams whose user has lost a right
 //! remote_users  caches the users of brokers in other processes
 //! ```
 //!
-//! *Arrival* is when a client's request reaches the Proxy, and *departure* is when the Proxy sends a resulting request
-//! to a broker. Each broker has its own users, and the target broker is not yet known on arrival. The request is
-//! therefore admitted if at least one broker would allow it, and is checked again on departure.
+//! Each broker has its own users, and the target broker is not yet known when a request arrives. The request is
+//! therefore admitted if at least one broker would allow it, and is checked again before it is sent to a broker.
 //!
 //! The Proxy or a broker is *closed* if its own settings require credentials, and otherwise *open*.
 //!
@@ -23,9 +22,9 @@
 //! - An open Proxy signs its clients' requests with its own credentials only if `enableAclRpcHookForClusterMode` is
 //!   set.
 
-mod arrival;
 mod decision;
-mod departure;
+mod inbound;
+mod outbound;
 mod remote_users;
 mod requester;
 mod revocation;
@@ -52,7 +51,7 @@ use remote_users::{LOOKUP_TIMEOUT, RemoteUsers};
 use requester::ClientRequester;
 
 pub(super) use decision::RequestName;
-pub(super) use departure::Signing;
+pub(super) use outbound::Signing;
 pub(super) use requester::Requester;
 
 /// The Proxy's name in the audit log.

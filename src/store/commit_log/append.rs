@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::prepared::PreparedMessages;
+use super::prehashed::PrehashedMessages;
 use crate::env::File;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties;
@@ -188,7 +188,7 @@ impl Writer {
             let (with_lmq_offsets, body_max) = match entry {
                 AppendItem::Messages(append) => (lmq::with_queue_offsets(&self.shared, append), body_max),
                 AppendItem::Copies(append) => (lmq::with_queue_offsets(&self.shared, append), usize::MAX),
-                AppendItem::Prepared { .. } => (None, body_max),
+                AppendItem::Prehashed { .. } => (None, body_max),
             };
             let entry = with_lmq_offsets.as_ref().map_or(entry, AppendItem::Messages);
             let admitted = admission.check(&self.shared, &entry, self.position(), || priority(index));
@@ -214,8 +214,8 @@ impl Writer {
                 AppendItem::Messages(append) | AppendItem::Copies(append) => {
                     self.encode(append, with_lmq_offsets.is_some(), now, &mut pending)
                 }
-                AppendItem::Prepared { topic, template, messages } => {
-                    self.encode_prepared((topic, template, messages), now, &mut pending)
+                AppendItem::Prehashed { topic, template, messages } => {
+                    self.encode_prehashed((topic, template, messages), now, &mut pending)
                 }
             }));
             if std::mem::take(&mut pending.has_zero_sector) {
@@ -266,7 +266,7 @@ impl Writer {
                     size += checked_size(&record, body_max)?;
                 }
             }
-            AppendItem::Prepared { template, messages, .. } => {
+            AppendItem::Prehashed { template, messages, .. } => {
                 check_topic_and_queue_id(template)?;
                 for (record, _) in messages.records(template) {
                     size += checked_size(&record, body_max)?;
@@ -349,11 +349,11 @@ impl Writer {
         }
     }
 
-    /// Encodes messages whose CRCs and dispatch values were computed beforehand (`prepared.rs`). `template` holds the
+    /// Encodes messages whose CRCs and dispatch values were computed beforehand (`prehashed.rs`). `template` holds the
     /// record fields that they share.
-    fn encode_prepared(
+    fn encode_prehashed(
         &mut self,
-        (topic, template, messages): (&Arc<str>, &NewRecord<'_>, &PreparedMessages),
+        (topic, template, messages): (&Arc<str>, &NewRecord<'_>, &PrehashedMessages),
         store_time: Millis,
         pending: &mut PendingWrite,
     ) -> Appended {

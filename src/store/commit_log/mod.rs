@@ -1,6 +1,6 @@
 //! The commit log: the append-only sequence of files that holds the messages of all topics (Java: `CommitLog`).
 //!
-//! `append` assigns offsets to a batch and writes it; `prepared` does the part of that work that can be done
+//! `append` assigns offsets to a batch and writes it; `prehashed` does the part of that work that can be done
 //! beforehand, outside the broker's actor. `flush` decides when to fsync, and `durable_offset` persists how far the log
 //! is known to be fsynced. `segments` reads the files, `record` validates a record and `iter` iterates over records.
 //! `prefault` allocates page cache ahead of the writer, and `tail_cache` keeps the latest write in memory for readers.
@@ -21,7 +21,7 @@ pub(super) mod durable_offset;
 pub(super) mod flush;
 pub(super) mod iter;
 pub(super) mod prefault;
-pub(super) mod prepared;
+pub(super) mod prehashed;
 pub(crate) mod record;
 pub(super) mod segments;
 mod tail_cache;

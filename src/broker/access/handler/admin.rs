@@ -95,7 +95,7 @@ impl UserService {
                 let (container_credentials, now) =
                     (self.context.container_credentials.clone(), self.env.clock.now_millis());
                 let pending_update = self.storage.update(move |content, table| {
-                    edit::apply(&command, (&mut content.ledger, table), &container_credentials, Millis(now))
+                    edit::apply(&command, (&mut content.user_set, table), &container_credentials, Millis(now))
                 });
                 let (result, saved) = pending_update.await?;
                 result?;

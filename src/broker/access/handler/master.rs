@@ -2,7 +2,7 @@
 //! only mqcontainer has. Outside DLedger and Controller mode, every slave serves the request too, because it may be the
 //! acting master.
 //!
-//! A ledger is a broker's users and policies in a form that can be merged. Its digest identifies its content, and its
+//! A user set is a broker's users and policies in a form that can be merged. Its digest identifies its content, and its
 //! revision counts the master's changes. A session lasts while this broker keeps one role, and revisions are comparable
 //! only within one session.
 
@@ -25,8 +25,8 @@ pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl UserService {
-    /// Handles SYNC_USERS. Merges the replica's ledger if it has sent one. If the replica is up to date, holds the
-    /// request until the ledger or the session changes, or the long poll times out.
+    /// Handles SYNC_USERS. Merges the replica's user set if it has sent one. If the replica is up to date, holds the
+    /// request until the user set or the session changes, or the long poll times out.
     pub(super) async fn respond_to_replica(
         &self,
         command: &Command,
@@ -47,17 +47,17 @@ impl UserService {
         // is in that snapshot or waits for this replica in `await_replicas`.
         let (mut snapshot_watch, mut session_watch) = (self.storage.subscribe(), self.session.subscribe());
         let snapshot = self.storage.snapshot();
-        let (has_same_ledger, knows_session) = (request.digest == snapshot.digest, request.session == Some(session));
-        // The revision that the replica is known to have saved. If the ledgers differ, that is the revision in the
+        let (has_same_user_set, knows_session) = (request.digest == snapshot.digest, request.session == Some(session));
+        // The revision that the replica is known to have saved. If the user sets differ, that is the revision in the
         // request, which is meaningful only if it is from this session.
         let saved_revision =
-            if has_same_ledger { Some(snapshot.revision) } else { knows_session.then_some(request.revision) };
+            if has_same_user_set { Some(snapshot.revision) } else { knows_session.then_some(request.revision) };
         self.session.send_modify(|current| {
             if current.id == session {
                 current.replicas.on_request(self.env.clock.monotonic(), request.broker_id, saved_revision);
             }
         });
-        if has_same_ledger && knows_session {
+        if has_same_user_set && knows_session {
             // Mark the request as a long poll, so that its latency is recorded separately.
             reply.suspend();
             tokio::select! {
@@ -69,7 +69,7 @@ impl UserService {
         if connection.is_closed() {
             self.session.send_modify(|current| current.replicas.on_disconnected(request.broker_id));
         }
-        let snapshot_of_replica = has_same_ledger.then_some(snapshot);
+        let snapshot_of_replica = has_same_user_set.then_some(snapshot);
         let snapshot = self.storage.snapshot();
         // The change that ended the wait may have revoked the credentials that signed this request.
         self.authenticate_super_user(command)?;
@@ -78,9 +78,9 @@ impl UserService {
         let mut response = ok();
         SyncUsersResponse { session, revision: snapshot.revision, digest: &snapshot.digest }.encode(&mut response.ext);
         if request.digest != snapshot.digest {
-            // The replica merges what it receives, so it needs only the changes if its ledger is known.
-            let changes = snapshot_of_replica.map(|known| snapshot.ledger.changes_since(&known.ledger));
-            response.body = changes.as_ref().unwrap_or(&snapshot.ledger).encode().into();
+            // The replica merges what it receives, so it needs only the changes if its user set is known.
+            let changes = snapshot_of_replica.map(|known| snapshot.user_set.changes_since(&known.user_set));
+            response.body = changes.as_ref().unwrap_or(&snapshot.user_set).encode().into();
         }
         // The signature proves to the replica that this broker knows the same secret key.
         response_credentials(&credentials, request.nonce).sign(&mut response);

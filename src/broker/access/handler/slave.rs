@@ -1,10 +1,10 @@
 //! The slave's side of the replication of users and policies. It long-polls its master with `own::SYNC_USERS`, a
 //! request that only mqcontainer has, or polls the user list of a Java master.
 //!
-//! A ledger is a broker's users and policies in a form that can be merged. The first request carries only a digest of
-//! the slave's ledger. A ledger holds passwords, so the master must first prove its identity by signing a response.
-//! Only then does the slave send its own ledger and merge the master's. Each later request confirms what the slave has
-//! saved.
+//! A user set is a broker's users and policies in a form that can be merged. The first request carries only a digest of
+//! the slave's user set. A user set holds passwords, so the master must first prove its identity by signing a response.
+//! Only then does the slave send its own user set and merge the master's. Each later request confirms what the slave
+//! has saved.
 
 use std::time::Duration;
 
@@ -52,14 +52,14 @@ struct MasterState {
     /// A random id that the master generates whenever its role changes. Two revisions are comparable only if they have
     /// the same `session`.
     session: i64,
-    /// The master's count of changes to its ledger.
+    /// The master's count of changes to its user set.
     revision: i64,
     digest: String,
 }
 
 /// The reason why a request to the master failed.
 enum Failure {
-    /// A temporary failure: the master is unreachable or busy, or this slave could not merge or save its ledger.
+    /// A temporary failure: the master is unreachable or busy, or this slave could not merge or save its user set.
     Unavailable(String),
     /// The master has rejected the request, or its response is unusable. The fields are a response code and a reason.
     /// The code is `SUCCESS` if a successful response has no valid signature.
@@ -106,7 +106,7 @@ impl UserService {
         self.users_synced_with.send_replace(master.filter(|_| state != UserSyncState::Down).map(str::to_owned));
     }
 
-    /// Sends one `own::SYNC_USERS` request and returns the master's new state. If this slave's ledger changes during
+    /// Sends one `own::SYNC_USERS` request and returns the master's new state. If this slave's user set changes during
     /// the long poll, the request is abandoned and `master_state` is returned unchanged.
     async fn sync_once(
         &self,
@@ -115,15 +115,15 @@ impl UserService {
         master_state: Option<MasterState>,
     ) -> Result<Option<MasterState>, Failure> {
         let to_unavailable = |error: Error| Failure::Unavailable(error.to_string());
-        let mut ledger_changes = self.storage.subscribe();
-        let saved_ledger = self.storage.ensure_saved().await.map_err(to_unavailable)?;
+        let mut user_set_changes = self.storage.subscribe();
+        let saved_user_set = self.storage.ensure_saved().await.map_err(to_unavailable)?;
         let nonce = self.env.entropy.next_u64().cast_signed();
-        let command = self.sync_request(id, nonce, &saved_ledger, master_state.as_ref());
-        let has_sent_ledger = !command.body.is_empty();
+        let command = self.sync_request(id, nonce, &saved_user_set, master_state.as_ref());
+        let has_sent_user_set = !command.body.is_empty();
         let timeout = if master_state.is_some() { LONG_POLL_TIMEOUT + RESPONSE_TIMEOUT } else { RESPONSE_TIMEOUT };
         let response = tokio::select! {
             response = self.call(master, credentials, command, timeout) => response?,
-            Ok(()) = ledger_changes.changed(), if master_state.is_some() => return Ok(master_state),
+            Ok(()) = user_set_changes.changed(), if master_state.is_some() => return Ok(master_state),
         };
         let secret = response_credentials(credentials, nonce).secret_key;
         let is_signed =
@@ -133,8 +133,8 @@ impl UserService {
         };
         if !response.body.is_empty() {
             let merged = self.storage.merge(response.body.to_bytes()).await.map_err(to_unavailable)?;
-            // The ledgers still differ, perhaps because two releases merge differently. Pause to avoid a busy loop.
-            if has_sent_ledger && merged.digest != header.digest {
+            // The user sets still differ, perhaps because two releases merge differently. Pause to avoid a busy loop.
+            if has_sent_user_set && merged.digest != header.digest {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
@@ -145,7 +145,7 @@ impl UserService {
         &self,
         id: BrokerId,
         nonce: i64,
-        saved_ledger: &Snapshot,
+        saved_user_set: &Snapshot,
         master_state: Option<&MasterState>,
     ) -> Command {
         let mut command = Command { code: own::SYNC_USERS, ..Command::default() };
@@ -154,13 +154,13 @@ impl UserService {
             broker_name: &self.config.identity.name,
             broker_id: id,
             nonce,
-            digest: &saved_ledger.digest,
+            digest: &saved_user_set.digest,
             session: master_state.map(|master| master.session),
             revision: master_state.map_or(0, |master| master.revision),
         }
         .encode(&mut command.ext);
-        if master_state.is_some_and(|master| master.digest != saved_ledger.digest) {
-            command.body = saved_ledger.ledger.encode().into();
+        if master_state.is_some_and(|master| master.digest != saved_user_set.digest) {
+            command.body = saved_user_set.user_set.encode().into();
         }
         command
     }
@@ -230,7 +230,7 @@ impl UserService {
         let adopted = self.storage.update(move |content, _| {
             let (users, acls) = (decode_list::<UserInfo>(&users)?, decode_list::<AclInfo>(&acls)?);
             let has_passwords = users.iter().all(|user| user.password.is_some());
-            has_passwords.then(|| content.java_master_users.adopt(&mut content.ledger, now, &users, &acls))
+            has_passwords.then(|| content.java_master_users.adopt(&mut content.user_set, now, &users, &acls))
         });
         match adopted.await {
             Ok((Some(()), _)) => Ok(true),

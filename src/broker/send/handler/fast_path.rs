@@ -40,7 +40,7 @@ use crate::protocol::short_text::ShortText;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 use crate::remoting::LazyResponse;
-use crate::store::{AppendError, AppendItem, Appended, PreparedMessages};
+use crate::store::{AppendError, AppendItem, Appended, PrehashedMessages};
 
 /// The state of a fast-path send, passed from the connection task to the broker actor and back in a single allocation.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub struct FastPathSend {
     /// The message's `WAIT` property: whether the response waits for the configured flush and replication.
     waits_for_store: bool,
     is_batch: bool,
-    messages: PreparedMessages,
+    messages: PrehashedMessages,
     response_draft: SendResponseDraft,
     /// Filled in after the append.
     append_fields: AppendResponseFields,
@@ -99,9 +99,10 @@ impl FastPathSend {
             {
                 return None;
             }
-            true => (PreparedMessages::batch(header.topic, body)?, MessageKind::Normal, None),
+            true => (PrehashedMessages::batch(header.topic, body)?, MessageKind::Normal, None),
             false => {
-                let messages = PreparedMessages::single(header.topic, header.flag, client_properties.as_bytes(), body)?;
+                let messages =
+                    PrehashedMessages::single(header.topic, header.flag, client_properties.as_bytes(), body)?;
                 let delay_level = 0;
                 (messages, handler::message_kind(&directives, delay_level), directives.unique_key)
             }
@@ -192,7 +193,7 @@ impl AcceptedSend {
             body: &[],
             properties: &[],
         };
-        AppendItem::Prepared { topic: &self.topic, template, messages: &send.messages }
+        AppendItem::Prehashed { topic: &self.topic, template, messages: &send.messages }
     }
 }
 

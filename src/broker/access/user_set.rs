@@ -1,9 +1,9 @@
-//! The ledger: users and policies in a form that replicas can merge. It is unrelated to DLedger. This module does no
+//! The user set: users and policies in a form that replicas can merge. This module does no
 //! I/O.
 //!
 //! Every value carries a stamp, and the higher stamp wins a merge. A change is stamped with the wall clock time, raised
-//! if necessary above every stamp in the ledger. It therefore wins against everything that its broker knew, regardless
-//! of clocks. Clocks only decide between changes made on replicas that could not reach each other.
+//! if necessary above every stamp in the user set. It therefore wins against everything that its broker knew,
+//! regardless of clocks. Clocks only decide between changes made on replicas that could not reach each other.
 //!
 //! Each field and each policy entry of a user is stamped separately. If one replica revokes a right and an outdated
 //! replica later grants the same user another right, the merge therefore keeps both changes. A value that a request
@@ -13,8 +13,8 @@
 //! A user from the configuration (a seed) is stamped with the negative of its creation time. It therefore loses against
 //! every real change, including a deletion, and against an earlier seed.
 //!
-//! The ledger keeps each user encoded, and its clones share these records. A change therefore decodes and encodes only
-//! the user that it concerns.
+//! The user set keeps each user encoded, and its clones share these records. A change therefore decodes and encodes
+//! only the user that it concerns.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -148,7 +148,7 @@ impl UserRecord {
     }
 }
 
-/// A [`UserRecord`] as JSON, with the facts that operations on the whole ledger need.
+/// A [`UserRecord`] as JSON, with the facts that operations on the whole user set need.
 struct EncodedRecord {
     json: Box<[u8]>,
     since: Stamp,
@@ -212,16 +212,16 @@ impl PartialEq for EncodedRecord {
 
 /// All users and remembered deletions, by name. It has no `Debug` because it holds passwords.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Ledger(BTreeMap<Arc<str>, Arc<EncodedRecord>>);
+pub(super) struct UserSet(BTreeMap<Arc<str>, Arc<EncodedRecord>>);
 
-impl Ledger {
-    /// Returns a stamp that is higher than every stamp in the ledger.
+impl UserSet {
+    /// Returns a stamp that is higher than every stamp in the user set.
     pub(super) fn next_stamp(&self, now: Millis) -> Stamp {
         let newest = self.0.values().map(|record| record.newest_stamp).fold(Stamp(0), Stamp::max);
         Stamp(now.0.max(newest.0.saturating_add(1)))
     }
 
-    /// Returns whether the ledger has anything other than users from the configuration.
+    /// Returns whether the user set has anything other than users from the configuration.
     pub(super) fn has_admin_changes(&self) -> bool {
         self.0.values().any(|record| record.newest_stamp > Stamp(0))
     }
@@ -268,7 +268,7 @@ impl Ledger {
     }
 
     /// Stamps the values that a request set explicitly, even if they did not change. It is called after
-    /// [`Ledger::put`], which stamps only changed values.
+    /// [`UserSet::put`], which stamps only changed values.
     pub(super) fn stamp_explicit_values(&mut self, at: Stamp, name: &str, explicit: &ExplicitValues) {
         let Some(mut record) = self.record(name) else { return };
         let Some(fields) = &mut record.user else { return };
@@ -300,7 +300,7 @@ impl Ledger {
     }
 
     /// Adopts everything that is newer in `other`.
-    pub(super) fn merge(&mut self, other: Ledger) {
+    pub(super) fn merge(&mut self, other: UserSet) {
         for (name, theirs) in other.0 {
             match self.0.get(&name) {
                 None => drop(self.0.insert(name, theirs)),
@@ -315,8 +315,8 @@ impl Ledger {
     }
 
     /// Returns the records that differ from those in `earlier`. For a replica that has `earlier`, merging them has the
-    /// same result as merging this whole ledger.
-    pub(super) fn changes_since(&self, earlier: &Ledger) -> Ledger {
+    /// same result as merging this whole user set.
+    pub(super) fn changes_since(&self, earlier: &UserSet) -> UserSet {
         let mut changes = self.clone();
         changes.0.retain(|name, record| earlier.0.get(name) != Some(&*record));
         changes
@@ -361,7 +361,7 @@ impl Ledger {
         (table, omitted)
     }
 
-    /// Passes the ledger's JSON to `write`, piece by piece.
+    /// Passes the user set's JSON to `write`, piece by piece.
     pub(super) fn write_json(&self, write: &mut dyn FnMut(&[u8])) {
         write(b"{");
         for (index, (name, record)) in self.0.iter().enumerate() {
@@ -375,7 +375,7 @@ impl Ledger {
         write(b"}");
     }
 
-    /// Returns the ledger as JSON.
+    /// Returns the user set as JSON.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut json = Vec::new();
         self.write_json(&mut |piece| json.extend_from_slice(piece));
@@ -384,36 +384,36 @@ impl Ledger {
 }
 
 /// Encodes each record as soon as it is read, because a decoded record takes several times as much memory.
-impl<'de> Deserialize<'de> for Ledger {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Ledger, D::Error> {
-        deserializer.deserialize_map(LedgerVisitor)
+impl<'de> Deserialize<'de> for UserSet {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<UserSet, D::Error> {
+        deserializer.deserialize_map(UserSetVisitor)
     }
 }
 
-struct LedgerVisitor;
+struct UserSetVisitor;
 
-impl<'de> Visitor<'de> for LedgerVisitor {
-    type Value = Ledger;
+impl<'de> Visitor<'de> for UserSetVisitor {
+    type Value = UserSet;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object of users")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Ledger, A::Error> {
-        let mut ledger = Ledger::default();
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<UserSet, A::Error> {
+        let mut user_set = UserSet::default();
         while let Some((name, record)) = map.next_entry::<String, UserRecord>()? {
-            ledger.set_record(&name, &record);
+            user_set.set_record(&name, &record);
         }
-        Ok(ledger)
+        Ok(user_set)
     }
 }
 
-/// Returns the users that a replica has after it has received `ledgers` as JSON, or `None` if one is malformed. This is
-/// the entry point of the fuzz target.
+/// Returns the users that a replica has after it has received `user_sets` as JSON, or `None` if one is malformed. This
+/// is the entry point of the fuzz target.
 #[must_use]
-pub fn merge_user_ledgers(ledgers: &[&[u8]]) -> Option<AccessTable> {
-    let mut merged = Ledger::default();
-    for json in ledgers {
+pub fn merge_user_sets(user_sets: &[&[u8]]) -> Option<AccessTable> {
+    let mut merged = UserSet::default();
+    for json in user_sets {
         merged.merge(serde_json::from_slice(json).ok()?);
     }
     merged.forget_oldest_deletions();
@@ -447,15 +447,15 @@ mod tests {
     use super::super::testing::{describe_users, user};
     use super::*;
 
-    /// Returns a copy of the ledger in which `user` was put with the stamp `at`. The tests build users with `user(name,
-    /// password, topics)`, and `describe_users` prints each as `name:password resources`.
-    fn with_user(ledger: &Ledger, at: i64, user: &User) -> Ledger {
-        let mut ledger = ledger.clone();
-        ledger.put(Stamp(at), user);
-        ledger
+    /// Returns a copy of the user set in which `user` was put with the stamp `at`. The tests build users with
+    /// `user(name, password, topics)`, and `describe_users` prints each as `name:password resources`.
+    fn with_user(user_set: &UserSet, at: i64, user: &User) -> UserSet {
+        let mut user_set = user_set.clone();
+        user_set.put(Stamp(at), user);
+        user_set
     }
 
-    fn merged(a: &Ledger, b: &Ledger) -> Ledger {
+    fn merged(a: &UserSet, b: &UserSet) -> UserSet {
         let (mut ab, mut ba) = (a.clone(), b.clone());
         ab.merge(b.clone());
         ba.merge(a.clone());
@@ -465,7 +465,7 @@ mod tests {
 
     #[test]
     fn later_grant_on_an_outdated_replica_does_not_undo_a_revocation() {
-        let shared = with_user(&Ledger::default(), 1, &user("u", "leaked", &["a", "b"]));
+        let shared = with_user(&UserSet::default(), 1, &user("u", "leaked", &["a", "b"]));
         let revoked = with_user(&shared, 2, &user("u", "new", &["b"]));
         let outdated = with_user(&shared, 3, &user("u", "leaked", &["a", "b", "c"]));
         assert_eq!(describe_users(&merged(&revoked, &outdated)), ["u:new Topic:b Topic:c"]);
@@ -479,7 +479,7 @@ mod tests {
 
     #[test]
     fn explicit_edit_on_an_outdated_replica_overrides_changes_that_it_has_not_seen() {
-        let shared = with_user(&Ledger::default(), 1, &user("u", "p", &[]));
+        let shared = with_user(&UserSet::default(), 1, &user("u", "p", &[]));
         let ahead = with_user(&shared, 2, &user("u", "unseen", &["a", "b"]));
         let merge_edit = |explicit: ExplicitValues| {
             let mut outdated = shared.clone();
@@ -502,11 +502,12 @@ mod tests {
 
     #[test]
     fn seed_loses_against_changes_and_earlier_seeds() {
-        let seed = |now, password| with_user(&Ledger::default(), Stamp::seed(Millis(now)).0, &user("u", password, &[]));
+        let seed =
+            |now, password| with_user(&UserSet::default(), Stamp::seed(Millis(now)).0, &user("u", password, &[]));
         let (first, second) = (seed(100, "first"), seed(200, "second"));
         assert_eq!(describe_users(&merged(&first, &second)), ["u:first"]);
         assert_eq!(describe_users(&merged(&first, &with_user(&second, 1, &user("u", "changed", &[])))), ["u:changed"]);
-        let mut deleted = Ledger::default();
+        let mut deleted = UserSet::default();
         deleted.delete(Stamp(1), "u");
         assert_eq!(describe_users(&merged(&first, &deleted)), [""; 0]);
         assert!(deleted.has_admin_changes() && !first.has_admin_changes());
@@ -514,43 +515,43 @@ mod tests {
 
     #[test]
     fn change_wins_even_if_the_clock_is_behind() {
-        let ahead = with_user(&Ledger::default(), 1_000, &user("u", "old", &[]));
+        let ahead = with_user(&UserSet::default(), 1_000, &user("u", "old", &[]));
         let behind = with_user(&ahead, ahead.next_stamp(Millis(5)).0, &user("u", "new", &[]));
         assert_eq!(describe_users(&merged(&ahead, &behind)), ["u:new"]);
     }
 
     #[test]
     fn only_the_oldest_deletions_are_forgotten() {
-        let mut ledger = with_user(&Ledger::default(), 1, &user("u", "p", &["a", "b"]));
-        ledger.delete(Stamp(2), "x");
-        ledger.put(Stamp(3), &user("u", "p", &["b"]));
-        ledger.delete(Stamp(4), "y");
-        ledger.trim_tombstones_to(TOMBSTONE_OVERHEAD_BYTES + 1);
-        assert_eq!(describe_users(&ledger), ["u:p Topic:b"]);
-        assert!(!ledger.has_user_or_deletion("x") && ledger.has_user_or_deletion("y"));
-        assert_eq!(ledger.record("u").unwrap().user.unwrap().entries.len(), 1);
+        let mut user_set = with_user(&UserSet::default(), 1, &user("u", "p", &["a", "b"]));
+        user_set.delete(Stamp(2), "x");
+        user_set.put(Stamp(3), &user("u", "p", &["b"]));
+        user_set.delete(Stamp(4), "y");
+        user_set.trim_tombstones_to(TOMBSTONE_OVERHEAD_BYTES + 1);
+        assert_eq!(describe_users(&user_set), ["u:p Topic:b"]);
+        assert!(!user_set.has_user_or_deletion("x") && user_set.has_user_or_deletion("y"));
+        assert_eq!(user_set.record("u").unwrap().user.unwrap().entries.len(), 1);
     }
 
     #[test]
     fn a_change_shares_the_other_users_with_the_previous_table() {
-        let before = with_user(&Ledger::default(), 1, &user("u", "p", &["a"]));
+        let before = with_user(&UserSet::default(), 1, &user("u", "p", &["a"]));
         let old_table = before.to_table().0;
         let changed = with_user(&before, 2, &user("v", "p", &[]));
-        for ledger in [merged(&before, &changed), changed] {
-            assert!(std::ptr::eq(old_table.user("u").unwrap(), ledger.to_table().0.user("u").unwrap()));
+        for user_set in [merged(&before, &changed), changed] {
+            assert!(std::ptr::eq(old_table.user("u").unwrap(), user_set.to_table().0.user("u").unwrap()));
         }
     }
 
     proptest! {
         /// Three replicas make changes with arbitrary clocks and merge at random. A master then merges all their
-        /// ledgers twice. After that, further merges must change nothing, and the master's next change must win.
+        /// user sets twice. After that, further merges must change nothing, and the master's next change must win.
         ///
         /// One pass is not enough. While the master holds a user as deleted, it discards other replicas' changes to
         /// that user. If it then merges a re-creation of the user, the discarded changes that are newer than the
         /// re-creation apply after all, and only the second pass picks them up.
         #[test]
         fn replicas_converge(steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..6_usize, 0..20_i64), 0..40)) {
-            let mut replicas = [Ledger::default(), Ledger::default(), Ledger::default()];
+            let mut replicas = [UserSet::default(), UserSet::default(), UserSet::default()];
             for (own, other, kind, now) in steps {
                 let earlier = replicas[own].clone();
                 let (at, name) = (replicas[own].next_stamp(Millis(now)), ["u", "v", "u"][other]);
@@ -565,7 +566,7 @@ mod tests {
                 let received = serde_json::from_slice(&changes.encode()).unwrap();
                 prop_assert!(merged(&earlier, &received) == merged(&earlier, &replicas[own]));
             }
-            let mut master = replicas.iter().chain(&replicas).fold(Ledger::default(), |master, replica| merged(&master, replica));
+            let mut master = replicas.iter().chain(&replicas).fold(UserSet::default(), |master, replica| merged(&master, replica));
             prop_assert!(replicas.iter().all(|replica| merged(&master, replica) == master));
             master.put(master.next_stamp(Millis(0)), &user("u", "last", &[]));
             for replica in &replicas {

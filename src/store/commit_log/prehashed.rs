@@ -1,8 +1,7 @@
-//! Prepared messages: messages for which the work that needs no access to the store is done before the append. That
-//! work locates each message's body and properties, and computes its CRC, tags code and index key hashes. The term is
-//! unrelated to prepared (half) transactional messages.
+//! Prehashed messages: messages for which the work that needs no access to the store is done before the append. That
+//! work locates each message's body and properties, and computes its CRC, tags code and index key hashes.
 //!
-//! Any task can prepare messages. The task that owns the store then only assigns offsets and copies bytes, and dispatch
+//! Any task can do that work. The task that owns the store then only assigns offsets and copies bytes, and dispatch
 //! (the building of consume queue entries and index keys) does not parse the records again.
 
 use std::ops::Range;
@@ -15,8 +14,8 @@ use crate::protocol::properties::{self, PAIR_SEPARATOR, key};
 use crate::protocol::record::{self, NewRecord};
 use crate::store::dispatch::dispatcher::DispatchHashes;
 
-/// The maximum number of messages in a prepared batch. Larger batches are not prepared, because for tiny messages the
-/// `PreparedMessage` values would take more memory than the request itself.
+/// The maximum number of messages in a prehashed batch. Larger batches are not prehashed, because for tiny messages the
+/// `PrehashedMessage` values would take more memory than the request itself.
 const MESSAGES_MAX: usize = 4096;
 
 /// Properties up to this size need no heap allocation. The size suffices for the properties that standard clients and
@@ -26,40 +25,40 @@ const USUAL_PROPERTIES_BYTES: usize = 256;
 /// One message or a client's batch, without the record fields that all its messages share, such as the topic, the queue
 /// and the hosts.
 #[derive(Debug)]
-pub struct PreparedMessages {
+pub struct PrehashedMessages {
     /// The body of the request.
     bytes: Bytes,
     /// The properties of a single message. `None` for a batch, whose properties are inside `bytes`.
     properties: Option<SmallVec<[u8; USUAL_PROPERTIES_BYTES]>>,
-    messages: SmallVec<[PreparedMessage; 1]>,
+    messages: SmallVec<[PrehashedMessage; 1]>,
 }
 
 #[derive(Debug)]
-pub(crate) struct PreparedMessage {
+pub(crate) struct PrehashedMessage {
     flag: i32,
-    /// The position of the body in `PreparedMessages::bytes`.
+    /// The position of the body in `PrehashedMessages::bytes`.
     body: Range<usize>,
-    /// The position of the properties in `PreparedMessages::bytes`. Only a batch uses it.
+    /// The position of the properties in `PrehashedMessages::bytes`. Only a batch uses it.
     properties: Range<usize>,
     pub(crate) crc: u32,
     /// The tags code and index key hashes.
     pub(crate) dispatch_hashes: DispatchHashes,
 }
 
-impl PreparedMessages {
+impl PrehashedMessages {
     /// Prepares one message. Returns `None` if dispatch must parse the record anyway, as for light message queues and
     /// some system topics.
     #[must_use]
-    pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PreparedMessages> {
+    pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PrehashedMessages> {
         let dispatch_hashes = DispatchHashes::new(topic, properties)?;
-        let message = PreparedMessage {
+        let message = PrehashedMessage {
             flag,
             body: 0..body.len(),
             properties: 0..0,
             crc: record::body_crc(&body),
             dispatch_hashes,
         };
-        Some(PreparedMessages {
+        Some(PrehashedMessages {
             bytes: body,
             properties: Some(SmallVec::from_slice(properties)),
             messages: smallvec![message],
@@ -69,7 +68,7 @@ impl PreparedMessages {
     /// Prepares a batch. Returns `None` if it is malformed, empty or longer than `MESSAGES_MAX` messages, or if
     /// dispatch must parse one of its messages.
     #[must_use]
-    pub fn batch(topic: &str, bytes: Bytes) -> Option<PreparedMessages> {
+    pub fn batch(topic: &str, bytes: Bytes) -> Option<PrehashedMessages> {
         let range_of = |part: &[u8]| {
             let start = part.as_ptr().addr() - bytes.as_ptr().addr();
             start..start + part.len()
@@ -79,7 +78,7 @@ impl PreparedMessages {
         for message in batch::messages(&bytes) {
             let batch::BatchMessage { flag, body, properties } = message.ok()?;
             let (crc, dispatch_hashes) = (record::body_crc(body), DispatchHashes::new(topic, properties)?);
-            messages.push(PreparedMessage {
+            messages.push(PrehashedMessage {
                 flag,
                 body: range_of(body),
                 properties: range_of(properties),
@@ -87,7 +86,7 @@ impl PreparedMessages {
                 dispatch_hashes,
             });
         }
-        Some(PreparedMessages { bytes, properties: None, messages })
+        Some(PrehashedMessages { bytes, properties: None, messages })
     }
 
     /// Adds the encoded properties `extra` to a single message, and does nothing for a batch. The properties must not
@@ -115,7 +114,7 @@ impl PreparedMessages {
     pub(crate) fn records<'a>(
         &'a self,
         template: &'a NewRecord<'a>,
-    ) -> impl ExactSizeIterator<Item = (NewRecord<'a>, &'a PreparedMessage)> {
+    ) -> impl ExactSizeIterator<Item = (NewRecord<'a>, &'a PrehashedMessage)> {
         self.messages.iter().map(|message| {
             let properties = self.properties.as_deref().unwrap_or_else(|| &self.bytes[message.properties.clone()]);
             (

@@ -1,5 +1,5 @@
-//! The process's liveness heartbeat: a periodic callback that is no longer called when the async runtime is stuck, so
-//! that an observer can detect the hang. It is unrelated to RocketMQ's HEART_BEAT request.
+//! A periodic callback that is no longer called when the async runtime is stuck, so that an observer such as systemd's
+//! watchdog can detect the hang.
 
 use std::pin::pin;
 use std::time::Duration;

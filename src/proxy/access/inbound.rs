@@ -1,6 +1,6 @@
 //! The Proxy's access checks on a client request that has just arrived. Each broker has its own users, and the
 //! request's destination is not known yet. The request is therefore admitted if any broker would allow it, and is
-//! checked again for its destination later (`departure.rs`).
+//! checked again for its destination later (`outbound.rs`).
 //!
 //! A `Right` is an action on a resource. A `RemoteUser` caches the accounts that brokers in other processes have for
 //! one user name. The container's credentials are those with which mqcontainer processes sign their own requests.

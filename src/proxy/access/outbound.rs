@@ -1,4 +1,4 @@
-//! Access checks, quotas and signing on "departure", that is, when the Proxy is about to send a request to one broker.
+//! Access checks, quotas and signing when the Proxy is about to send a request to one broker.
 //!
 //! A broker or Proxy is "protected" if it requires credentials. A local broker is one that runs in this process, and
 //! `master` is the destination broker. A `Requester` says on whose behalf the request is sent. An account is a client's
