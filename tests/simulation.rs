@@ -13,6 +13,7 @@ mod simulation {
     // Code that several of the suites above share.
     pub mod disk;
     pub mod light_queues;
+    pub mod runner;
 }
 
 use simulation::*;

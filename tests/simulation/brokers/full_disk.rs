@@ -14,6 +14,7 @@ use mqcontainer::store::{ReadMode, ScanLimit};
 
 use crate::brokers::timers::broker::{Broker, START_MILLIS, TOPIC};
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 
 /// Disk size, equal to 64 commit log files.
 const DISK_BYTES: usize = 2 << 20;
@@ -212,11 +213,7 @@ fn run(seed: u64) {
 
 #[test]
 fn pending_work_survives_a_nearly_full_disk() {
-    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    env_number("SIM_SEED")
-        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(4), |seed| seed..seed + 1)
-        .for_each(run);
+    runner::run_panicking_seeds(4, run);
 }
 
 /// Before retention deletes a commit log file, the broker copies the file's pending delayed messages to the end of the

@@ -2,12 +2,10 @@
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::world::{self, Coverage, StartupMode};
+use crate::runner::{catch_panic, env_number, run_seeds};
 
 /// Default number of seeds.
 const SEEDS: u64 = 300;
-
-/// Number of violations after which a seed range is abandoned.
-const VIOLATIONS_MAX: usize = 20;
 
 /// Number of seeds within which each injected bug must be caught.
 const BUG_SEEDS: u64 = 100;
@@ -53,10 +51,6 @@ const REGRESSION_SEEDS: [(u64, StartupMode); 15] = [
     (46_394, StartupMode::FromSeed),
 ];
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 /// Returns the startup mode: every seed uses the pre-online phase with `SIM_JOINS=1`, and none with `SIM_JOINS=0`.
 fn startup_mode() -> StartupMode {
     match env_number("SIM_JOINS") {
@@ -68,39 +62,15 @@ fn startup_mode() -> StartupMode {
 
 /// Runs one seed. A panic counts as a violation.
 fn run_seed(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Coverage, String> {
-    let outcome = std::panic::catch_unwind(|| world::run(seed, startup_mode, bug));
-    outcome.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or("a panic".to_owned()))
-    })
+    catch_panic(|| world::run(seed, startup_mode, bug))
 }
 
 #[test]
 fn seeds() {
-    let range = match env_number("SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => {
-            let from = env_number("SIM_FROM").unwrap_or(0);
-            from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS)
-        }
-    };
-    let (mut total_coverage, mut violations) = (Coverage::default(), Vec::new());
-    let count = range.end - range.start;
-    for seed in range {
-        match run_seed(seed, startup_mode(), None) {
-            Ok(coverage) => total_coverage.add(coverage),
-            Err(violation) => violations.push(format!("seed {seed}: {violation}")),
-        }
-        if violations.len() == VIOLATIONS_MAX {
-            break;
-        }
-    }
-    let violations = violations.join("\n");
-    assert!(
-        violations.is_empty(),
-        "{violations}\nrepeat one with SIM_SEED=n cargo test --test simulation brokers::seeds::seeds"
-    );
-    println!("{count} seeds clean: {total_coverage:?}");
+    let mut total_coverage = Coverage::default();
+    let count =
+        run_seeds(SEEDS, |seed| world::run(seed, startup_mode(), None).map(|coverage| total_coverage.add(coverage)));
+    println!("{total_coverage:?}");
     if count >= SEEDS {
         total_coverage.assert_complete();
     }

@@ -14,8 +14,8 @@
 //! fsynced. Messages are lost, duplicated, delayed and reordered, and network paths fail in one direction. Clocks drift
 //! by up to 4%. Processes pause, crash and lose power.
 //!
-//! `RAFT_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and prints its trace.
-//! `RAFT_SEEDS=n` runs n seeds, starting at `RAFT_FROM`. `RAFT_BUG=Name` searches those seeds for the first that
+//! `SIM_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and prints its trace.
+//! `SIM_SEEDS=n` runs n seeds, starting at `SIM_FROM`. `SIM_BUG=Name` searches those seeds for the first that
 //! catches the named bug, one of the deliberate bugs in `bugs.rs`. docs/development/simulation.md lists the invariants.
 
 mod bugs;

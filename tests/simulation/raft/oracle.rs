@@ -22,6 +22,7 @@ use raft_oracle::{Config, RawNode, StateRole};
 
 use crate::raft::log::Log;
 use crate::raft::member::index;
+use crate::runner;
 use crate::support::rng::SeededRng;
 
 /// The state of one member on which both implementations must agree.
@@ -401,7 +402,7 @@ fn run(seed: u64) -> (i32, u64) {
         steps.push(step);
         for member in 0..count {
             let (native, oracle) = (pair.native.status(member), pair.oracle.status(member));
-            assert_eq!(native, oracle, "seed {seed}: n{member} after {steps:?}; repeat it with RAFT_SEED={seed}");
+            assert_eq!(native, oracle, "seed {seed}: n{member} after {steps:?}; repeat it with SIM_SEED={seed}");
         }
     }
     let terms = pair.native.members.iter().map(|member| member.raft.term().0).max().unwrap();
@@ -410,16 +411,13 @@ fn run(seed: u64) -> (i32, u64) {
 
 #[test]
 fn core_agrees_with_the_raft_crate_on_every_step() {
-    let env_number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let seeds = match env_number("RAFT_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..env_number("RAFT_SEEDS").unwrap_or(300),
-    };
-    let (mut terms, mut truncations, count) = (0, 0, seeds.end - seeds.start);
-    for seed in seeds {
+    let mut terms = 0;
+    let mut truncations = 0;
+    let count = runner::run_panicking_seeds(300, |seed| {
         let (new_terms, new_truncations) = run(seed);
-        (terms, truncations) = (terms + new_terms, truncations + new_truncations);
-    }
-    println!("{count} schedules, {terms} terms, {truncations} logs aligned with a leader's");
+        terms += new_terms;
+        truncations += new_truncations;
+    });
+    println!("{terms} terms, {truncations} logs aligned with a leader's");
     assert!(terms > 0 && (truncations > 0 || count < 10));
 }

@@ -4,6 +4,7 @@
 use crate::raft::bugs::Bug;
 use crate::raft::coverage::Coverage;
 use crate::raft::world;
+use crate::runner::{catch_panic, env_number, is_replay, run_seeds};
 
 /// The default number of seeds.
 const SEEDS: u64 = 400;
@@ -18,43 +19,16 @@ const BUG_SEEDS: u64 = 20_000;
 /// - 96,350: a candidate won a pre-vote in a membership to which it no longer belonged.
 const REGRESSION_SEEDS: [u64; 3] = [511, 1_202, 96_350];
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 /// Runs one seed. A panic also counts as a violation.
 fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    let verbose = env_number("RAFT_SEED").is_some() && bug.is_none();
-    let outcome = std::panic::catch_unwind(|| world::run(seed, bug, verbose));
-    outcome.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or("a panic".to_owned()))
-    })
+    catch_panic(|| world::run(seed, bug, is_replay() && bug.is_none()))
 }
 
 #[test]
 fn seeds() {
-    let range = match env_number("RAFT_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => {
-            let from = env_number("RAFT_FROM").unwrap_or(0);
-            from..from + env_number("RAFT_SEEDS").unwrap_or(SEEDS)
-        }
-    };
     let mut total_coverage = Coverage::default();
-    let count = range.end - range.start;
-    for seed in range {
-        match run_seed(seed, None) {
-            Ok(coverage) => total_coverage.merge(&coverage),
-            Err(violation) => {
-                panic!(
-                    "seed {seed}: {violation}; repeat it with RAFT_SEED={seed} cargo test --test simulation \
-                     raft::seeds::seeds"
-                )
-            }
-        }
-    }
-    println!("{count} seeds clean\n{}", total_coverage.report());
+    let count = run_seeds(SEEDS, |seed| run_seed(seed, None).map(|coverage| total_coverage.merge(&coverage)));
+    println!("{}", total_coverage.report());
     if count >= SEEDS {
         total_coverage.assert_complete();
     }
@@ -68,15 +42,15 @@ fn regression_seeds() {
     }
 }
 
-/// With `RAFT_BUG=Name`, searches `RAFT_SEEDS` seeds for the first that catches that bug.
+/// With `SIM_BUG=Name`, searches `SIM_SEEDS` seeds for the first that catches that bug.
 #[test]
 fn planted_bugs_are_caught() {
-    let selected_bug = std::env::var("RAFT_BUG").ok();
+    let selected_bug = std::env::var("SIM_BUG").ok();
     let mut missed = Vec::new();
     for bug in Bug::ALL {
         let seeds = match (&selected_bug, bug.exposing_seed()) {
             (Some(selected_bug), _) if format!("{bug:?}") == *selected_bug => {
-                0..env_number("RAFT_SEEDS").unwrap_or(BUG_SEEDS)
+                0..env_number("SIM_SEEDS").unwrap_or(BUG_SEEDS)
             }
             (None, Some(first)) => first..first + 1,
             _ => continue,
@@ -85,7 +59,7 @@ fn planted_bugs_are_caught() {
         match caught {
             Some((seed, violation)) => println!("{bug:?}: seed {seed}: {violation}"),
             None => missed.push(format!(
-                "{bug:?} is not caught by seeds {seeds:?}; run with RAFT_BUG={bug:?} to search for a seed that \
+                "{bug:?} is not caught by seeds {seeds:?}; run with SIM_BUG={bug:?} to search for a seed that \
                      catches it"
             )),
         }

@@ -10,6 +10,7 @@ use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer::store::{Event, KeyQuery};
 
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 use crate::store::replication::bytes_at;
 use crate::store::seeds;
 use crate::store::world::{StoredMessage, World, random_batches};
@@ -19,7 +20,7 @@ const SEEDS: u64 = 100;
 
 #[test]
 fn copy_seeds() {
-    seeds::run("copy_seeds", SEEDS, simulate);
+    runner::run_panicking_seeds(SEEDS, simulate);
 }
 
 /// A leader store and the follower store that replicates it.

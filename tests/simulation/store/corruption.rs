@@ -14,6 +14,7 @@ use mqcontainer::protocol::topic_name::SCHEDULE;
 use mqcontainer::store::{ReadMode, ReadRequest};
 
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 use crate::store::seeds::run;
 use crate::store::world::{LOG_FILE_BYTES, World, path, random_batches};
 
@@ -103,7 +104,7 @@ fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
 /// Flips one random bit of the commit log. At most the message that contains it may become unreadable.
 #[test]
 fn a_turned_bit_costs_one_message() {
-    run("a_turned_bit_costs_one_message", 400, |seed| {
+    runner::run_panicking_seeds(400, |seed| {
         let mut rng = SimRng::new(seed ^ 0xB17);
         let mut world = filled_world(seed, &mut rng);
         let end = world.model.last().unwrap().end;

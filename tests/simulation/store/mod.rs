@@ -1,7 +1,7 @@
 //! Simulation of the store on a faulty disk. Data reported as durable must survive, and rejected or truncated data must
 //! not reappear.
 //!
-//! `STORE_SEED=n cargo test --test simulation store::seeds` repeats one seed. `STORE_SEEDS=n` runs n seeds.
+//! `SIM_SEED=n cargo test --test simulation store::seeds` repeats one seed. `SIM_SEEDS=n` runs n seeds.
 
 mod copy_seeds;
 mod corruption;

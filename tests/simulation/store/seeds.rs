@@ -7,31 +7,15 @@ use mqcontainer::config::FlushDiskType;
 
 use crate::disk::{Crash, SimRng};
 use crate::light_queues::{self, Restarts};
+use crate::runner;
 use crate::store::world::{World, random_batches};
 
 /// The default number of seeds.
 const SEEDS: u64 = 300;
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 #[test]
 fn seeds() {
-    run("seeds", SEEDS, simulate);
-}
-
-/// Runs `simulate` for a range of seeds, or only for the seed in `STORE_SEED`. `test` is the test's name, for the
-/// failure message.
-pub fn run(test: &str, default_count: u64, simulate: fn(u64)) {
-    let seeds = match env_number("STORE_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..env_number("STORE_SEEDS").unwrap_or(default_count),
-    };
-    for seed in seeds {
-        let outcome = std::panic::catch_unwind(|| simulate(seed));
-        assert!(outcome.is_ok(), "seed {seed}: repeat it with STORE_SEED={seed} cargo test --test simulation {test}");
-    }
+    runner::run_panicking_seeds(SEEDS, simulate);
 }
 
 /// Runs one store through several rounds of work, stop or crash, and recovery.

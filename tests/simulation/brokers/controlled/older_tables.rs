@@ -82,7 +82,7 @@ impl ReplicaGroup for World {
 fn run(seed: u64) -> Result<u64, String> {
     let mut rng = SimRng::new(seed);
     let scenario = Scenario::new(&mut rng);
-    let mut world = World::with_scenario(rng, scenario, None, std::env::var("SIM_SEED").is_ok());
+    let mut world = World::with_scenario(rng, scenario, None, crate::runner::is_replay());
     world.copies_tables = true;
     world.schedule(FAULTS_FROM, World::inject_faults);
     world.schedule(FAULTS_FROM, World::produce);

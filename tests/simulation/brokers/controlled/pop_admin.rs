@@ -70,7 +70,7 @@ fn run(number: u64) -> Result<AdminClient, String> {
     // and a slave that lacks its metadata could then replace it.
     world.scenario.lost_or_late_percent = 0;
     world.may_crash_in_disk_jobs = false;
-    world.is_tracing = std::env::var("SIM_SEED").is_ok();
+    world.is_tracing = crate::runner::is_replay();
     let (mut client, mut all_up_since) = (AdminClient::new(seed, None), 0);
     let responses = Rc::new(RefCell::new(Vec::new()));
     while world.now < RECOVERY_DEADLINE && (world.now < ADMIN_OPERATIONS_UNTIL || client.check_done().is_err()) {

@@ -16,7 +16,7 @@ const SEEDS: u64 = 4;
 /// invariants. Returns the consumers for their statistics.
 fn run(number: u64) -> Result<Consumers, String> {
     let (mut world, seed) = World::durable_with_faults(number);
-    world.is_tracing = std::env::var("SIM_SEED").is_ok();
+    world.is_tracing = crate::runner::is_replay();
     let mut consumers = Consumers::new(seed, None);
     let responses = Rc::new(RefCell::new(Vec::new()));
     while world.now < RECOVERY_DEADLINE && (world.is_fault_phase() || consumers.check_done().is_err()) {

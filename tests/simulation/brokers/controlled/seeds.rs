@@ -2,6 +2,7 @@
 //! deliberately injected bugs.
 
 use super::{Bug, Coverage, run};
+use crate::runner::{catch_panic, is_replay, run_panicking_seeds};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 30;
@@ -41,15 +42,8 @@ const REQUIRED_COVERAGE: [&str; 15] = [
     "graceful shutdowns",
 ];
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    std::panic::catch_unwind(|| run(seed, bug, env_number("SIM_SEED").is_some())).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        format!("seed {seed}: {}", text.unwrap_or("a panic"))
-    })
+    catch_panic(|| Ok(run(seed, bug, is_replay()))).map_err(|violation| format!("seed {seed}: {violation}"))
 }
 
 #[test]
@@ -85,22 +79,15 @@ fn a_restarted_replica_grants_no_lease_to_a_master_that_it_replaced() {
     run_seed(2057, None).unwrap();
 }
 
-/// Runs `SIM_SEEDS` seeds, starting at `SIM_FROM`. `SIM_SEED=n` runs only seed `n` and traces it.
 #[test]
 fn controlled_seeds() {
-    let range = (env_number("SIM_FROM").unwrap_or(0), env_number("SIM_SEEDS").unwrap_or(SEEDS));
-    let (from, count) = env_number("SIM_SEED").map_or(range, |seed| (seed, 1));
-    let (mut total_coverage, mut failed) = (Coverage::new(), Vec::new());
-    for seed in from..from + count {
-        match run_seed(seed, None) {
-            Ok(coverage) => {
-                coverage.into_iter().for_each(|(name, times)| *total_coverage.entry(name).or_default() += times)
-            }
-            Err(violation) => failed.push(violation),
+    let mut total_coverage = Coverage::new();
+    let count = run_panicking_seeds(SEEDS, |seed| {
+        for (name, times) in run(seed, None, is_replay()) {
+            *total_coverage.entry(name).or_default() += times;
         }
-    }
-    println!("{count} seeds, {} failed: {total_coverage:#?}", failed.len());
-    assert!(failed.is_empty(), "{failed:#?}; set SIM_SEED=n to trace one seed");
+    });
+    println!("{total_coverage:#?}");
     assert!(
         count < FULL_COVERAGE_SEEDS || REQUIRED_COVERAGE.iter().all(|what| total_coverage.contains_key(what)),
         "the seeds did not cover all of {REQUIRED_COVERAGE:?}"

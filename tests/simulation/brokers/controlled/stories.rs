@@ -22,7 +22,7 @@ const SAVE_MILLIS: i64 = 2_000;
 impl World {
     /// Returns a world without faults in which one group is ready and has some messages.
     fn calm(scenario: Scenario) -> World {
-        let mut world = World::with_scenario(SimRng::new(1), scenario, None, std::env::var("SIM_SEED").is_ok());
+        let mut world = World::with_scenario(SimRng::new(1), scenario, None, crate::runner::is_replay());
         world.may_crash_in_disk_jobs = false;
         world.settle();
         world.send(3);

@@ -328,7 +328,7 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
         coverage: Coverage::default(),
         is_fault_phase: true,
         bug,
-        is_tracing: std::env::var("SIM_SEED").is_ok(),
+        is_tracing: crate::runner::is_replay(),
     }
 }
 

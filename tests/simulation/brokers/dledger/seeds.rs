@@ -5,6 +5,7 @@ use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::scenario::{COPY_AND_ADDRESS_FAULTS, Fault};
 use super::{SimRng, World, new_world, run, run_world};
+use crate::runner::{catch_panic, env_number, run_seeds};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 40;
@@ -57,19 +58,6 @@ const RARE_BUGS: [RareBug; 8] = [
 /// - 100050: the committed log contained a corrupt topic change.
 const REGRESSION_SEEDS: [u64; 10] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 3_518, 4_950, 100_050];
 
-pub(super) fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-/// Runs one simulation. A panic also counts as a violation.
-fn catch_panic(simulation: impl FnOnce() -> Result<Coverage, String>) -> Result<Coverage, String> {
-    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(simulation));
-    outcome.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or("a panic".to_owned()))
-    })
-}
-
 #[test]
 fn dledger_injected_bugs_are_caught() {
     let selected_bug = std::env::var("SIM_BUG").ok();
@@ -104,34 +92,12 @@ fn dledger_regression_seeds() {
 
 #[test]
 fn dledger_seeds() {
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let range = match env_number("SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS),
-    };
-    let (mut total_coverage, mut failed) = (Coverage::default(), Vec::new());
-    let count = range.end - range.start;
-    // With `SIM_KEEP_GOING=1`, the remaining seeds still run after a violation.
-    let keeps_going = env_number("SIM_KEEP_GOING").is_some();
-    for seed in range {
+    let mut total_coverage = Coverage::default();
+    let count = run_seeds(SEEDS, |seed| {
         let added_faults: &[Fault] = if seed % 3 == 0 { &[] } else { &COPY_AND_ADDRESS_FAULTS };
-        match catch_panic(|| run(seed, None, added_faults)) {
-            Ok(coverage) => total_coverage.add(&coverage),
-            Err(violation) => {
-                let line = format!(
-                    "seed {seed}: {violation}; repeat it with SIM_SEED={seed} cargo test --test simulation \
-                     dledger_seeds"
-                );
-                println!("{line}");
-                failed.push(line);
-                if !keeps_going {
-                    break;
-                }
-            }
-        }
-    }
-    println!("{count} seeds, {} failed:\n{}", failed.len(), total_coverage.report());
-    assert!(failed.is_empty(), "{failed:#?}");
+        run(seed, None, added_faults).map(|coverage| total_coverage.add(&coverage))
+    });
+    println!("{}", total_coverage.report());
     if count >= FULL_COVERAGE_SEEDS {
         total_coverage.assert_complete();
     }

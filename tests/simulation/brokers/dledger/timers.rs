@@ -23,6 +23,7 @@ use super::member::SEGMENT_BYTES;
 use super::scenario::Fault;
 use super::topic_changes::TopicChanges;
 use super::{SimEvent, World, new_world, run_world};
+use crate::runner;
 
 const TOPIC: &str = "X";
 /// Number of seeds that run by default.
@@ -236,33 +237,23 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
 
 #[test]
 fn timers_of_a_group_come_once() {
-    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds =
-        env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
-    let (mut delivered, mut recalled, mut stored_again, mut cancelled, mut failed) = (0, 0, 0, 0, Vec::new());
-    for seed in seeds.clone() {
-        match run(seed, None) {
-            Ok(timers) => {
-                (delivered, recalled, stored_again) = (
-                    delivered + timers.delivered.len(),
-                    recalled + timers.recalled.len(),
-                    stored_again + timers.stored_again,
-                );
-                cancelled += timers.cancelled.len();
-            }
-            Err(violation) => {
-                println!("{violation}");
-                failed.push(seed);
-            }
-        }
-    }
+    let mut delivered = 0;
+    let mut recalled = 0;
+    let mut stored_again = 0;
+    let mut cancelled = 0;
+    let count = runner::run_seeds(SEEDS, |seed| {
+        let timers = run(seed, None)?;
+        delivered += timers.delivered.len();
+        recalled += timers.recalled.len();
+        stored_again += timers.stored_again;
+        cancelled += timers.cancelled.len();
+        Ok(())
+    });
     println!(
         "{delivered} timers delivered, {recalled} recalled, {stored_again} rolled forward, {cancelled} deleted \
          with their topic"
     );
-    assert!(failed.is_empty(), "seeds that failed: {failed:?}");
-    assert!(seeds.end - seeds.start < SEEDS || delivered.min(recalled).min(stored_again).min(cancelled) > 0);
+    assert!(count < SEEDS || delivered.min(recalled).min(stored_again).min(cancelled) > 0);
 }
 
 #[test]

@@ -20,9 +20,9 @@ use mqcontainer::protocol::{message_id, sys_flag, topic_name};
 
 use super::clients::RequestKind;
 use super::member::SEGMENT_BYTES;
-use super::seeds::env_number;
 use super::topic_changes::TopicChanges;
 use super::{SimEvent, World, new_world, run_world};
+use crate::runner;
 
 /// Destination topic of committed messages.
 pub const TOPIC: &str = "X";
@@ -289,18 +289,16 @@ fn run(seed: u64, bug: Option<TransactionBug>) -> Result<[usize; 2], String> {
 
 #[test]
 fn transaction_seeds() {
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds =
-        env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
-    let (mut commits, mut check_backs, mut failed) = (0, 0, Vec::new());
-    for seed in seeds {
-        match run(seed, None) {
-            Ok(counts) => (commits, check_backs) = (commits + counts[0], check_backs + counts[1]),
-            Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
-        }
-    }
+    let mut commits = 0;
+    let mut check_backs = 0;
+    let count = runner::run_seeds(SEEDS, |seed| {
+        let counts = run(seed, None)?;
+        commits += counts[0];
+        check_backs += counts[1];
+        Ok(())
+    });
     println!("{commits} commits, {check_backs} checks");
-    assert!(failed.is_empty() && commits > 0 && check_backs > 0, "{failed:#?}");
+    assert!(commits > 0 && check_backs > 0 || count < SEEDS);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use mqcontainer::store::Store;
 
 use crate::brokers::timers::broker::Broker;
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 use clients::{Clients, EXPIRATION_MILLIS, LiteBug};
 
 /// Configuration that lets lite topics expire within a run.
@@ -30,28 +31,20 @@ const DRAIN_STEPS_MAX: usize = 5_000;
 /// A simulation that runs one seed, optionally with an injected bug, and returns its clients or a violation.
 pub type RunSeed = fn(u64, Option<LiteBug>) -> Result<Clients, String>;
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds.
-pub fn run_seeds(default_count: u64, run: RunSeed) {
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED")
-        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
-    let (mut consumed, mut expiries, mut late_acks, mut failed) = (0, 0, 0, Vec::new());
-    for seed in seeds {
-        match run(seed, None) {
-            Ok(clients) => {
-                consumed += clients.consumed();
-                expiries += clients.expiries();
-                late_acks += clients.late_acks;
-            }
-            Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
-        }
-    }
+/// Runs the selected seeds, and checks that a full set had the situations of interest.
+pub fn run_seeds(full_count: u64, run: RunSeed) {
+    let mut consumed = 0;
+    let mut expiries = 0;
+    let mut late_acks = 0;
+    let count = runner::run_seeds(full_count, |seed| {
+        let clients = run(seed, None)?;
+        consumed += clients.consumed();
+        expiries += clients.expiries();
+        late_acks += clients.late_acks;
+        Ok(())
+    });
     println!("{consumed} messages consumed, {expiries} lite topics expired, {late_acks} acks of evicted clients");
-    assert!(failed.is_empty() && consumed > 0 && expiries > 0, "{failed:#?}");
+    assert!(consumed > 0 && expiries > 0 || count < full_count);
 }
 
 /// Asserts that at least one seed violates the invariant that `bug` is meant to break.

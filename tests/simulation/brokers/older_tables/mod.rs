@@ -20,6 +20,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
 use crate::disk::{FileSnapshot, SimDisk, SimRng};
+use crate::runner;
 use oracle::{Oracle, Tables};
 use table_sync::TableSync;
 
@@ -208,21 +209,11 @@ fn change_command(name: &str, queues: Option<i32>) -> Command {
     command
 }
 
-/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds. `run` returns how often a
+/// Runs the selected seeds, and checks that a full set had the situations of interest. `run` returns how often a
 /// member has returned without an acknowledged change.
-pub fn run_seeds(default_count: u64, run: fn(u64) -> Result<u64, String>) {
-    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED")
-        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
-    let (mut losses, mut failed) = (0, Vec::new());
-    for seed in seeds.clone() {
-        match std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| Err("a panic".to_owned())) {
-            Ok(count) => losses += count,
-            Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
-        }
-    }
+pub fn run_seeds(full_count: u64, run: fn(u64) -> Result<u64, String>) {
+    let mut losses = 0;
+    let count = runner::run_seeds(full_count, |seed| run(seed).map(|count| losses += count));
     println!("members returned {losses} times without an acknowledged change");
-    assert!(failed.is_empty(), "{failed:#?}");
-    assert!(losses > 0 || seeds.end - seeds.start < default_count, "no seed had the fault");
+    assert!(losses > 0 || count < full_count, "no seed had the fault");
 }

@@ -22,6 +22,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use super::consumers::command;
 use crate::brokers::timers::broker::Broker;
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 
 /// Pairs of consumer group and topic that map to the same retry topic name. A `pair` in this file is an index into this
 /// array.
@@ -125,7 +126,7 @@ impl AdminClient {
         AdminClient {
             rng: SimRng::new(seed ^ 0xAD31),
             bug,
-            is_tracing: std::env::var("SIM_SEED").is_ok(),
+            is_tracing: crate::runner::is_replay(),
             plan: (0..GROUP_TOPIC_PAIRS.len()).flat_map(|pair| setup.map(|operation| (pair, operation))).collect(),
             requests: 0,
             waiting: None,
@@ -366,23 +367,18 @@ impl AdminClient {
     }
 }
 
-/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds.
-pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<AdminClient, String>) {
-    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED")
-        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
-    let (mut operations, mut late_acks, mut failed) = (0, 0, Vec::new());
-    for seed in seeds {
-        match run(seed) {
-            Ok(client) => {
-                (operations, late_acks) = (operations + client.operations_with_in_flight, late_acks + client.late_acks)
-            }
-            Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
-        }
-    }
+/// Runs the selected seeds, and checks that a full set had the situations of interest.
+pub fn run_seeds(full_count: u64, run: impl Fn(u64) -> Result<AdminClient, String>) {
+    let mut operations = 0;
+    let mut late_acks = 0;
+    let count = runner::run_seeds(full_count, |seed| {
+        let client = run(seed)?;
+        operations += client.operations_with_in_flight;
+        late_acks += client.late_acks;
+        Ok(())
+    });
     println!("{operations} operations affected in-flight messages, {late_acks} acks were late");
-    assert!(failed.is_empty() && operations > 0 && late_acks > 0, "{failed:#?}");
+    assert!(operations > 0 && late_acks > 0 || count < full_count);
 }
 
 fn run(seed: u64, bug: Option<PopAdminBug>) -> Result<AdminClient, String> {

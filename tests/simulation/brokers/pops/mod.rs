@@ -14,6 +14,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 
 use crate::brokers::timers::broker::Broker;
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 use consumers::{Consumers, PopBug, RequestPurpose};
 
 /// Number of seeds within which each injected bug must be caught.
@@ -23,24 +24,18 @@ const MESSAGES: usize = 150;
 /// Number of requests during which crashes are injected.
 const FAULT_PHASE_STEPS: usize = 600;
 
-/// Runs the seeds selected by the `SIM_*` environment variables, or `default_count` seeds.
-pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<Consumers, String>) {
-    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED")
-        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
-    let (mut finished, mut redeliveries, mut failed) = (0, 0, Vec::new());
-    for seed in seeds {
-        match run(seed) {
-            Ok(consumers) => {
-                (finished, redeliveries) =
-                    (finished + consumers.confirmed_ack_count(), redeliveries + consumers.redeliveries)
-            }
-            Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
-        }
-    }
+/// Runs the selected seeds, and checks that a full set had the situations of interest.
+pub fn run_seeds(full_count: u64, run: impl Fn(u64) -> Result<Consumers, String>) {
+    let mut finished = 0;
+    let mut redeliveries = 0;
+    let count = runner::run_seeds(full_count, |seed| {
+        let consumers = run(seed)?;
+        finished += consumers.confirmed_ack_count();
+        redeliveries += consumers.redeliveries;
+        Ok(())
+    });
     println!("{finished} messages acknowledged in time, {redeliveries} redeliveries");
-    assert!(failed.is_empty() && finished > 0 && redeliveries > 0, "{failed:#?}");
+    assert!(finished > 0 && redeliveries > 0 || count < full_count);
 }
 
 /// Asserts that at least one seed violates the invariant that `bug` is meant to break.

@@ -17,6 +17,7 @@ use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 use broker::{Broker, START_MILLIS, TOPIC};
 
 const DAY_MILLIS: i64 = 86_400_000;
@@ -343,9 +344,5 @@ fn run(seed: u64) {
 
 #[test]
 fn timers_of_a_master_come_once() {
-    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    env_number("SIM_SEED")
-        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(15), |seed| seed..seed + 1)
-        .for_each(run);
+    runner::run_panicking_seeds(15, run);
 }

@@ -20,6 +20,7 @@ use mqcontainer::store::{ReadMode, ScanLimit};
 
 use super::broker::Broker;
 use crate::disk::{Crash, SimRng};
+use crate::runner;
 
 const SEEDS: u64 = 10;
 const TOPIC: &str = "changing";
@@ -190,11 +191,8 @@ fn run(seed: u64) -> usize {
 
 #[test]
 fn topic_changes_of_a_master_apply_to_pending_messages() {
-    let env_number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds =
-        env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
-    let cancelled: usize = seeds.map(run).sum();
+    let mut cancelled = 0;
+    let count = runner::run_panicking_seeds(SEEDS, |seed| cancelled += run(seed));
     println!("{cancelled} pending messages were cancelled");
-    assert!(cancelled > 0);
+    assert!(cancelled > 0 || count < SEEDS);
 }

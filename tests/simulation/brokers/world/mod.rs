@@ -333,7 +333,7 @@ impl World {
         let members: Vec<Member> = (0..).zip(&flush_types).map(member).collect();
         World {
             now: START_MILLIS,
-            is_tracing: std::env::var("SIM_SEED").is_ok(),
+            is_tracing: crate::runner::is_replay(),
             event_queue: BTreeMap::new(),
             last_event_id: 0,
             events_handled: 0,

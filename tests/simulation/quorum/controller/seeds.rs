@@ -7,19 +7,16 @@ use mqcontainer::raft::MemberId;
 
 use super::elections::NATIVE_HEARTBEAT;
 use super::world::{Node, World, command};
+use crate::runner;
 
-/// The default number of seeds. To run more:
-/// `CONTROLLER_SEEDS=2000 cargo test --test simulation quorum::controller::seeds`.
 const SEEDS: u64 = 16;
 
 #[test]
 fn acknowledged_changes_are_never_lost() {
-    let seeds = std::env::var("CONTROLLER_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
     let (mut acknowledged, mut epochs) = (0, 0);
     let mut restores = 0;
     let mut refused_copies = 0;
-    for seed in 0..seeds {
-        println!("seed {seed}");
+    let seeds = runner::run_panicking_seeds(SEEDS, |seed| {
         // The seed selects the number of Controllers. The group has three mqcontainer brokers.
         let mut world = World::with_group([3, 5, 3, 1][seed as usize % 4], seed, &[NATIVE_HEARTBEAT; 3]);
         (world.loss_permille, world.delay_max) = (world.rng.between(0, 100), world.rng.between(0, 120));
@@ -52,6 +49,9 @@ fn acknowledged_changes_are_never_lost() {
         }
         refused_copies += world.refused_copies;
         epochs += world.master_by_epoch.len() as u64;
+    });
+    if seeds < SEEDS {
+        return;
     }
     assert!(
         acknowledged > 10 * seeds && epochs > 2 * seeds,

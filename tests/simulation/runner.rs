@@ -1,0 +1,55 @@
+//! Selects and runs the seeds of every simulation.
+//!
+//! | Environment | Seeds |
+//! |---|---|
+//! | None | The first tenth of the test's full set |
+//! | `SIM_FULL=1` | The full set |
+//! | `SIM_SEEDS=n`, `SIM_FROM=first` | Any range |
+//! | `SIM_SEED=n` | Only that seed, with a trace |
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// A plain `cargo test` runs one seed for this many of the full set.
+const QUICK_DIVISOR: u64 = 10;
+
+/// A run ends early after this many failed seeds.
+const FAILURES_MAX: usize = 20;
+
+pub fn env_number(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
+}
+
+/// Returns whether a single seed is being replayed, which makes the simulations print their trace.
+pub fn is_replay() -> bool {
+    env_number("SIM_SEED").is_some()
+}
+
+/// Runs a simulation, and reports a panic as a violation.
+pub fn catch_panic<T>(simulation: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(simulation)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(text.unwrap_or("a panic").to_owned())
+    })
+}
+
+/// Runs the selected seeds of a test whose full set is `0..full_count`, and fails if any of them does. Returns the
+/// number of seeds. A test asserts that its seeds covered every situation only if that is at least `full_count`.
+pub fn run_seeds(full_count: u64, mut run: impl FnMut(u64) -> Result<(), String>) -> u64 {
+    let default_count = if env_number("SIM_FULL").is_some() { full_count } else { full_count.div_ceil(QUICK_DIVISOR) };
+    let first = env_number("SIM_SEED").or(env_number("SIM_FROM")).unwrap_or(0);
+    let count = if is_replay() { 1 } else { env_number("SIM_SEEDS").unwrap_or(default_count) };
+    let failure = |seed| catch_panic(|| run(seed)).err().map(|violation| format!("SIM_SEED={seed}: {violation}"));
+    let failures: Vec<String> = (first..first + count).filter_map(failure).take(FAILURES_MAX).collect();
+    assert!(failures.is_empty(), "{}\nset SIM_SEED to replay one of these seeds", failures.join("\n"));
+    println!("{count} seeds from {first} on passed");
+    count
+}
+
+/// Like [`run_seeds`], for a simulation that reports a violation by panicking.
+pub fn run_panicking_seeds(full_count: u64, mut run: impl FnMut(u64)) -> u64 {
+    run_seeds(full_count, |seed| {
+        run(seed);
+        Ok(())
+    })
+}
