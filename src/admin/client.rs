@@ -145,7 +145,14 @@ impl AdminClient {
     /// # Errors
     /// The NameServer does not respond, or responds with a code other than `SUCCESS`.
     pub async fn call_namesrv(&self, address: &str, command: Command) -> Result<Command, Error> {
-        let (server, code) = (format!("NameServer {address}"), command.code);
+        self.call_server("NameServer", address, command).await
+    }
+
+    /// Sends a request to a server other than a broker, and returns its successful response. `kind` names the server in
+    /// errors.
+    pub(super) async fn call_server(&self, kind: &str, address: &str, command: Command) -> Result<Command, Error> {
+        let server = format!("{kind} {address}");
+        let code = command.code;
         match self.call_address(address, command, self.timeout).await {
             Ok(response) => ensure_success(&server, code, response),
             Err(source) => Err(Error::Unreachable { server, source }),

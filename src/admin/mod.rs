@@ -26,6 +26,7 @@
 mod brokers;
 mod client;
 mod compression;
+mod containers;
 mod dead_letters;
 mod error;
 mod groups;
