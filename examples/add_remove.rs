@@ -1,41 +1,45 @@
 //! Example of adding a broker to a running container and removing it, as `mqadmin addBroker` and `removeBroker` do
 //! (request codes 902 and 903).
 //!
-//! `cargo run --example add_remove`
+//! `cargo run --example add_remove [FIRST_PORT]`
 #![allow(clippy::disallowed_methods, reason = "an example writes its own file")]
 
 mod support;
 
-use support::{ExampleResult, RunningContainer, TestClient, broker_table, free_port, java_conf};
+use mqcontainer::admin::{AdminClient, Scope};
+use support::{ExampleResult, Ports, broker_table, create_topic, java_conf, launch, read, send, shut_down};
+
+const TOPIC: &str = "Added";
 
 #[tokio::main]
 async fn main() -> ExampleResult<()> {
-    let running = RunningContainer::start(&broker_table("broker-a", free_port())).await?;
-    let client = TestClient::new();
-    let port = free_port();
-    let broker = format!("127.0.0.1:{port}");
+    let dir = tempfile::tempdir()?;
+    let mut ports = Ports::from_arguments()?;
+    let broker_a = broker_table("broker-a", ports.take());
+    let (container, admin) = launch(dir.path(), &mut ports, &broker_a).await?;
+    let address = container.addresses().container.ok_or("the container has no admin port")?.to_string();
 
-    let conf = running.file("broker-b.conf");
-    std::fs::write(&conf, java_conf("broker-b", port, &running.file("store-b")))?;
-    // Code 0 is SUCCESS and 1 is SYSTEM_ERROR. Every broker has the topic TBW102, so its route lists all masters.
-    let added = client.add_broker(&running.admin, &conf).await?;
-    println!("ADD_BROKER {}: code {} {:?}", conf.display(), added.code, added.remark);
-    println!("masters now: {:?}", client.route(&running.namesrv, "TBW102").await?);
-    client.send(&broker, "Added", "sent to the added broker").await?;
+    let conf = dir.path().join("broker-b.conf").display().to_string();
+    std::fs::write(&conf, java_conf("broker-b", ports.take(), &dir.path().join("store-b")))?;
+    println!("added {conf}: {:?}", admin.add_broker(&address, &conf).await?);
+    print_masters(&admin).await?;
+    create_topic(&admin, TOPIC).await?;
+    send(&admin, TOPIC, "broker-b", "sent to the added broker").await?;
 
-    let duplicate = client.add_broker(&running.admin, &conf).await?;
-    println!("duplicate ADD_BROKER: code {} {:?}", duplicate.code, duplicate.remark);
+    let refusal = admin.add_broker(&address, &conf).await.err().ok_or("the broker was added twice")?;
+    println!("adding it again fails: {refusal}");
 
-    let removed = client.remove_broker(&running.admin, "broker-b").await?;
-    println!("REMOVE_BROKER broker-b: code {}", removed.code);
-    println!("masters now: {:?}", client.route(&running.namesrv, "TBW102").await?);
+    admin.remove_broker(&address, "DefaultCluster", "broker-b", 0).await?;
+    println!("removed broker-b");
+    print_masters(&admin).await?;
 
-    let added_again = client.add_broker(&running.admin, &conf).await?;
-    println!("added again: code {}, it still has {:?}", added_again.code, client.pull_all(&broker, "Added", 1).await?);
-    if (added.code, duplicate.code, removed.code, added_again.code) != (0, 1, 0, 0) {
-        return Err("unexpected response codes".into());
-    }
+    admin.add_broker(&address, &conf).await?;
+    println!("added again, it still has {:?}", read(&admin, TOPIC, "broker-b", 1).await?);
+    shut_down(container).await
+}
 
-    running.stop().await;
+async fn print_masters(admin: &AdminClient) -> ExampleResult<()> {
+    let masters = admin.masters(&Scope::default()).await?.into_complete()?;
+    println!("masters now: {:?}", masters.iter().map(ToString::to_string).collect::<Vec<_>>());
     Ok(())
 }

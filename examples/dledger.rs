@@ -5,68 +5,65 @@
 //! container: NameServer, broker-d n0, broker-d n1, broker-d n2      one of them is the leader, and is removed
 //! ```
 //!
-//! `cargo run --example dledger`
+//! `cargo run --example dledger [FIRST_PORT]`
 #![allow(clippy::disallowed_methods, reason = "an example reads the clock")]
 
 mod support;
 
 use std::time::Instant;
 
-use support::{ExampleResult, RunningContainer, TestClient, free_port, member_tables, wait_until};
+use mqcontainer::admin::{AdminClient, Scope};
+use support::{ExampleResult, Ports, broker_table, create_topic, launch, local_address, read, retry, send, shut_down};
 
 const TOPIC: &str = "Elected";
+const BROKER: &str = "broker-d";
 
 #[tokio::main]
 async fn main() -> ExampleResult<()> {
-    let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
-    let tables = member_tables("broker-d", &ports, dir.path()).concat();
-    let running = RunningContainer::start_in(dir, &tables).await?;
-    let client = TestClient::new();
+    let dir = tempfile::tempdir()?;
+    let mut ports = Ports::from_arguments()?;
+    let member_ports = [ports.take(), ports.take(), ports.take()];
+    let (container, admin) = launch(dir.path(), &mut ports, &member_tables(&member_ports)).await?;
 
-    let first_leader = wait_for_leader(&running, &client).await?;
+    let first_leader = retry(async || leader_address(&admin).await).await?;
     println!("the leader is {first_leader}");
+    create_topic(&admin, TOPIC).await?;
     for number in 1..=3 {
-        client.send(&first_leader, TOPIC, &number.to_string()).await?;
+        send(&admin, TOPIC, BROKER, &number.to_string()).await?;
     }
     println!("SEND_OK: two of three members have the message");
-    // `/readyz` returns 503 until the group can tolerate the loss of any one member.
-    wait_until("the group can tolerate the loss of one member", || async {
-        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
-    })
-    .await;
+    // The container is ready once the group can tolerate the loss of any one member.
+    container.ready().await?;
 
-    let member = ports.iter().position(|port| first_leader.ends_with(&format!(":{port}"))).ok_or("not a member")?;
+    let member = member_ports.iter().position(|port| local_address(*port) == first_leader).ok_or("not a member")?;
+    let address = container.addresses().container.ok_or("the container has no admin port")?.to_string();
     let removed_at = Instant::now();
-    let response = client.remove_broker_id(&running.admin, "broker-d", i64::try_from(member)?).await?;
-    println!("REMOVE_BROKER DefaultCluster:broker-d:{member}: code {}", response.code);
-    let next_leader = wait_for_other_leader(&running, &client, &first_leader).await?;
-    wait_until("the next leader accepts messages", || async { client.send(&next_leader, TOPIC, "4").await.is_ok() })
-        .await;
-    println!("producers continue on {next_leader} after {} ms", removed_at.elapsed().as_millis());
-    println!("the new leader has {:?}", client.pull_all(&next_leader, TOPIC, 4).await?);
+    admin.remove_broker(&address, "DefaultCluster", BROKER, i64::try_from(member)?).await?;
+    println!("removed member n{member}");
+    retry(async || send(&admin, TOPIC, BROKER, "4").await).await?;
+    println!("producers continue on {} after {} ms", leader_address(&admin).await?, removed_at.elapsed().as_millis());
+    println!("the new leader has {:?}", read(&admin, TOPIC, BROKER, 4).await?);
 
-    let (_, ready) = running.http_get("/readyz").await?;
-    print!("{ready}");
-    running.stop().await;
-    Ok(())
+    for broker in container.brokers() {
+        println!("{} is {}", broker.display_name(), broker.role_now());
+    }
+    shut_down(container).await
 }
 
-/// Returns the leader's address. The leader is the member that is registered under broker id 0.
-async fn wait_for_leader(running: &RunningContainer, client: &TestClient) -> ExampleResult<String> {
-    wait_for_other_leader(running, client, "").await
-}
-
-/// Waits for a leader whose address is not `previous`. Every broker has the topic TBW102, so its route lists the
-/// leader.
-async fn wait_for_other_leader(
-    running: &RunningContainer,
-    client: &TestClient,
-    previous: &str,
-) -> ExampleResult<String> {
-    let find_leader = || async {
-        let route = client.route(&running.namesrv, "TBW102").await.unwrap_or_default();
-        route.into_iter().find(|(name, address)| name == "broker-d" && address != previous).map(|(_, address)| address)
+/// Returns the `[[broker]]` tables of the group. Member `i` serves clients on `ports[i]`, and the other members on the
+/// next higher port.
+fn member_tables(ports: &[u16]) -> String {
+    let peer = |(number, port): (usize, &u16)| format!("n{number}-{}", local_address(port + 1));
+    let peers = ports.iter().enumerate().map(peer).collect::<Vec<_>>().join(";");
+    let table = |(number, port): (usize, &u16)| {
+        broker_table(BROKER, *port)
+            + &format!("enableDLegerCommitLog = true\ndLegerPeers = \"{peers}\"\ndLegerSelfId = \"n{number}\"\n")
     };
-    wait_until("a leader is registered", || async { find_leader().await.is_some() }).await;
-    Ok(find_leader().await.ok_or("the leader is no longer registered")?)
+    ports.iter().enumerate().map(table).collect()
+}
+
+/// Returns the address of the leader, which registers as the master.
+async fn leader_address(admin: &AdminClient) -> ExampleResult<String> {
+    let mut masters = admin.masters(&Scope::default()).await?.into_complete()?;
+    Ok(masters.pop().ok_or("no leader is registered")?.address)
 }

@@ -1,36 +1,32 @@
 //! Example of using an unmodified Java `.conf` file. The TOML configuration includes it, and GET_BROKER_CONFIG reports
 //! its values as a Java broker would.
 //!
-//! `cargo run --example java_conf`
+//! `cargo run --example java_conf [FIRST_PORT]`
 #![allow(clippy::disallowed_methods, reason = "an example writes its own file")]
 
 mod support;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use support::{ExampleResult, RunningContainer, TestClient, free_port, java_conf};
+use mqcontainer::admin::Broker;
+use support::{ExampleResult, Ports, create_topic, java_conf, launch, local_address, read, send, shut_down};
+
+const TOPIC: &str = "FromJava";
 
 #[tokio::main]
 async fn main() -> ExampleResult<()> {
     let dir = tempfile::tempdir()?;
-    let port = free_port();
+    let mut ports = Ports::from_arguments()?;
+    let port = ports.take();
     let conf = java_conf("broker-j", port, &dir.path().join("store"));
     println!("broker-j.conf:\n{conf}");
     std::fs::write(dir.path().join("broker-j.conf"), &conf)?;
+    let (container, admin) = launch(dir.path(), &mut ports, "[[broker]]\ninclude = \"broker-j.conf\"").await?;
 
-    let running = RunningContainer::start_in(dir, "[[broker]]\ninclude = \"broker-j.conf\"\n").await?;
-    let client = TestClient::new();
-    let broker = format!("127.0.0.1:{port}");
-
-    let reported = client.call(&broker, Command { code: request::GET_BROKER_CONFIG, ..Command::default() }).await?;
-    let reported = String::from_utf8(reported.body.to_bytes().to_vec())?;
+    let reported = admin.broker_config(&Broker::from_address(&local_address(port))).await?;
     for key in ["brokerName", "brokerRole", "flushDiskType", "mappedFileSizeCommitLog"] {
-        let line = reported.lines().find(|line| line.starts_with(&format!("{key}="))).ok_or(key)?;
-        println!("the broker reports {line}");
+        println!("the broker reports {key}={}", reported.get(key).ok_or(key)?);
     }
-    let offset = client.send(&broker, "FromJava", "a message").await?;
-    println!("sent to queue offset {offset}, read back {:?}", client.pull_all(&broker, "FromJava", 1).await?);
-
-    running.stop().await;
-    Ok(())
+    create_topic(&admin, TOPIC).await?;
+    send(&admin, TOPIC, "broker-j", "a message").await?;
+    println!("read back {:?}", read(&admin, TOPIC, "broker-j", 1).await?);
+    shut_down(container).await
 }

@@ -1,32 +1,38 @@
 //! Example of the HTTP endpoints: one `/metrics` scrape for all brokers of the process, plus `/livez`, `/readyz` and
 //! `/brokers`.
 //!
-//! `cargo run --example scrape`
+//! `cargo run --example scrape [FIRST_PORT]`
 
 mod support;
 
-use support::{ExampleResult, RunningContainer, TestClient, broker_table, free_port};
+use std::net::SocketAddr;
+
+use support::{ExampleResult, Ports, broker_table, create_topic, launch, send, shut_down};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+const TOPIC: &str = "Orders";
 
 #[tokio::main]
 async fn main() -> ExampleResult<()> {
-    let (port_a, port_b) = (free_port(), free_port());
-    let running =
-        RunningContainer::start(&(broker_table("broker-a", port_a) + &broker_table("broker-b", port_b))).await?;
-    let client = TestClient::new();
+    let dir = tempfile::tempdir()?;
+    let mut ports = Ports::from_arguments()?;
+    let brokers = broker_table("broker-a", ports.take()) + &broker_table("broker-b", ports.take());
+    let (container, admin) = launch(dir.path(), &mut ports, &brokers).await?;
+    create_topic(&admin, TOPIC).await?;
     for number in 0..5 {
-        client.send(&format!("127.0.0.1:{port_a}"), "Orders", &format!("order {number}")).await?;
+        send(&admin, TOPIC, "broker-a", &format!("order {number}")).await?;
     }
-    client.send(&format!("127.0.0.1:{port_b}"), "Orders", "another").await?;
+    send(&admin, TOPIC, "broker-b", "another").await?;
 
+    let http = container.addresses().http.ok_or("the configuration has no [http] table")?;
     for path in ["/livez", "/readyz", "/brokers"] {
-        let (status, body) = running.http_get(path).await?;
+        let (status, body) = get(http, path).await?;
         println!("{path} {status}\n{body}");
     }
-    let (status, metrics) = running.http_get("/metrics").await?;
-    println!(
-        "/metrics {status}, {} series; some of them:",
-        metrics.lines().filter(|line| !line.starts_with('#')).count()
-    );
+    let (status, metrics) = get(http, "/metrics").await?;
+    let series_count = metrics.lines().filter(|line| !line.starts_with('#')).count();
+    println!("/metrics {status}, {series_count} series; some of them:");
     let wanted =
         ["rocketmq_messages_in_total{", "rocketmq_storage_size_bytes{", "mqcontainer_broker_up{", "process_threads"];
     for line in metrics.lines().filter(|line| wanted.iter().any(|name| line.starts_with(name))) {
@@ -35,7 +41,16 @@ async fn main() -> ExampleResult<()> {
     if status != 200 || !metrics.contains("topic=\"Orders\"") {
         return Err("the scrape does not show the messages".into());
     }
+    shut_down(container).await
+}
 
-    running.stop().await;
-    Ok(())
+/// Sends an HTTP GET and returns the status and body.
+async fn get(address: SocketAddr, path: &str) -> ExampleResult<(u16, String)> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    let (header, body) = response.split_once("\r\n\r\n").ok_or("not HTTP")?;
+    let status = header.split(' ').nth(1).ok_or("no status")?.parse()?;
+    Ok((status, body.to_owned()))
 }

@@ -1,32 +1,33 @@
 //! Example of two masters in one process. A client finds them through the embedded NameServer, sends messages to both
 //! and reads them back.
 //!
-//! `cargo run --example two_masters`
+//! `cargo run --example two_masters [FIRST_PORT]`
 
 mod support;
 
-use support::{ExampleResult, RunningContainer, TestClient, broker_table, free_port};
+use mqcontainer::admin::Scope;
+use support::{ExampleResult, Ports, broker_table, create_topic, launch, read, send, shut_down};
+
+const TOPIC: &str = "Greetings";
 
 #[tokio::main]
 async fn main() -> ExampleResult<()> {
-    let brokers = broker_table("broker-a", free_port()) + &broker_table("broker-b", free_port());
-    let running = RunningContainer::start(&brokers).await?;
-    let client = TestClient::new();
+    let dir = tempfile::tempdir()?;
+    let mut ports = Ports::from_arguments()?;
+    let brokers = broker_table("broker-a", ports.take()) + &broker_table("broker-b", ports.take());
+    let (container, admin) = launch(dir.path(), &mut ports, &brokers).await?;
 
-    // TBW102 is the topic every broker has from the start; new topics inherit its settings.
-    let masters = client.route(&running.namesrv, "TBW102").await?;
-    println!("the NameServer at {} knows {} masters:", running.namesrv, masters.len());
-    for (name, address) in &masters {
+    let masters = admin.masters(&Scope::default()).await?.into_complete()?;
+    println!("the NameServer at {} knows {} masters:", admin.namesrvs()[0], masters.len());
+    create_topic(&admin, TOPIC).await?;
+    for master in &masters {
         for number in 0..3 {
-            client.send(address, "Greetings", &format!("hello {number} from {name}")).await?;
+            send(&admin, TOPIC, &master.name, &format!("hello {number} from {}", master.name)).await?;
         }
-        println!("  {name} at {address}: {:?}", client.pull_all(address, "Greetings", 3).await?);
-    }
-    if masters.len() != 2 {
-        return Err(format!("two masters were expected, not {masters:?}").into());
+        println!("  {master}: {:?}", read(&admin, TOPIC, &master.name, 3).await?);
     }
 
-    running.stop().await;
+    shut_down(container).await?;
     println!("both stopped");
     Ok(())
 }

@@ -1,71 +1,53 @@
 //! A container in a process of its own, which can be killed.
 
-use std::io::{BufRead, BufReader};
+use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use mqcontainer::config::Config;
-use mqcontainer::container::{self, Exit};
-use mqcontainer::observe::logs;
-use rustix::process::{Pid, Signal};
+use mqcontainer::{Configuration, Container};
 
-use super::ExampleResult;
+use super::{ExampleResult, shut_down};
 
-/// Runs a container as `mqcontainer -c FILE` does. Examples call this when they start their own binary as a child
-/// process.
-pub fn run_container(file: &Path) -> ExampleResult<()> {
-    logs::start(Some("error"), None)?;
-    // The configuration loader needs the host's files, environment variables and IP address.
-    let host_env = container::host_env();
-    let (config, _warnings) = Config::load(file, &std::fs::read(file)?, &host_env)?;
-    match container::run(config, host_env) {
-        Exit::Clean => Ok(()),
-        exit => Err(format!("{exit:?}").into()),
-    }
+/// The environment variable that makes an example run a container from the file that it names.
+const FILE_VARIABLE: &str = "EXAMPLE_CONTAINER_FILE";
+
+/// If this process was started by [`Process::start`], runs its container until the parent closes its input. Otherwise
+/// runs `demonstration`.
+pub async fn run_container_or(demonstration: impl Future<Output = ExampleResult<()>>) -> ExampleResult<()> {
+    let Some(file) = std::env::var_os(FILE_VARIABLE) else { return demonstration.await };
+    let container = Container::launch(Configuration::from_file(file)?).await?;
+    tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;
+    shut_down(container).await
 }
 
-/// A running child process, which is killed when dropped.
-pub struct Process {
-    child: Child,
-}
+/// A child process that runs a container. It is killed when dropped.
+pub struct Process(Child);
 
 impl Process {
-    /// Runs `command`, which runs a container, and waits for its startup summary. Also returns the output so far.
-    ///
-    /// The summary need not report all brokers as serving, because a DLedger group may elect its leader a little later.
-    pub fn start_until_summary(command: &mut Command) -> ExampleResult<(Process, String)> {
-        let mut child = command.stdout(Stdio::piped()).spawn()?;
-        let stdout = child.stdout.take();
-        let process = Process { child };
-        let mut lines = BufReader::new(stdout.ok_or("no stdout")?);
-        let mut output = String::new();
-        while lines.read_line(&mut output)? > 0 {
-            if output.lines().last().is_some_and(|last| last.contains(" brokers serve after ")) {
-                return Ok((process, output));
-            }
-        }
-        Err(format!("the process ended before its brokers served:\n{output}").into())
+    /// Starts this program again, as a container with the configuration `file`.
+    pub fn start(file: &Path) -> ExampleResult<Process> {
+        let child = Command::new(std::env::current_exe()?).env(FILE_VARIABLE, file).stdin(Stdio::piped()).spawn()?;
+        Ok(Process(child))
     }
 
     /// Kills the process with SIGKILL, so it can neither flush data nor notify its peers.
     pub fn kill(mut self) -> ExampleResult<()> {
-        self.child.kill()?;
-        self.child.wait()?;
+        self.0.kill()?;
+        self.0.wait()?;
         Ok(())
     }
 
-    /// Sends SIGTERM and waits. Fails unless the process exits successfully.
+    /// Shuts the container down gracefully.
     pub fn stop(mut self) -> ExampleResult<()> {
-        rustix::process::kill_process(Pid::from_child(&self.child), Signal::TERM)?;
-        let status = self.child.wait()?;
-        if status.success() { Ok(()) } else { Err(format!("not a clean stop: {status}").into()) }
+        // Waiting closes the child's input.
+        let status = self.0.wait()?;
+        if status.success() { Ok(()) } else { Err(format!("the container ended with {status}").into()) }
     }
 }
 
 impl Drop for Process {
-    /// Kills the process, so that a failing example does not leave it running.
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }

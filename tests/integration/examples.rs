@@ -6,13 +6,13 @@ use std::process::Command;
 
 use crate::support::ports;
 
-/// Reserves the ten ports that an example uses from its argument on, and returns the first.
+/// Reserves the ports that an example uses from its argument on, and returns the first.
 fn free_ports() -> u16 {
-    ports::claim(&Vec::from_iter(0..10))
+    ports::claim(&Vec::from_iter(0..50))
 }
 
 fn assert_example_prints(name: &str, expected: &[&str]) {
-    assert_run_prints(name, &[], expected);
+    assert_run_prints(name, &[&free_ports().to_string()], expected);
 }
 
 fn assert_run_prints(name: &str, arguments: &[&str], expected: &[&str]) {
@@ -49,7 +49,7 @@ fn embed() {
 fn admin_client() {
     let expected =
         ["broker-a stored a message at offset 1", "read [\"first order\", \"second order\"]", "problems: []"];
-    assert_run_prints("admin_client", &[&free_ports().to_string()], &expected);
+    assert_example_prints("admin_client", &expected);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn crossed() {
         "consumers of broker-b continue on its slave: [\"1 to broker-b\", \"2 to broker-b\"]",
         "producers of broker-a continue, SEND_OK: [\"1 to broker-a\", \"2 to broker-a\", \"3 to broker-a\"]",
         "is back: broker-a's slave is 0 bytes behind, broker-b's slave is 0 bytes behind",
-        "sends to broker-a and broker-b after the restart: code 0",
+        "sends to broker-a and broker-b after the restart: SEND_OK",
     ];
     assert_example_prints("crossed", &expected);
 }
@@ -92,7 +92,7 @@ fn controller() {
 fn dledger() {
     let expected = [
         "SEND_OK: two of three members have the message",
-        ": code 0\nproducers continue on 127.0.0.1:",
+        "\nproducers continue on 127.0.0.1:",
         "the new leader has [\"1\", \"2\", \"3\", \"4\"]",
         "DefaultCluster_broker-d_",
     ];
