@@ -10,6 +10,7 @@
 //! | The holder responds after the newcomer has started | It is a copy, and must apply for a new id. A copy with the holder's address waits instead. |
 //! | The holder's heartbeats have timed out | It is admitted, but in doubt until it has caught up in a new epoch. |
 //! | The same, but the holder is alone in the SyncStateSet and the newcomer's store is older | It waits for the holder or an operator. |
+//! | The holder is alone in the SyncStateSet at another address, and had data that the newcomer lacks | It waits likewise, even if the holder has ended. |
 //!
 //! The new epoch shuts out a holder that is only cut off from the Controllers. Such a holder could otherwise keep
 //! acknowledging messages in the name of the newcomer, which lacks them. Nothing shuts out a master without slaves.
@@ -124,8 +125,12 @@ impl Election<'_> {
         let holder_deadline = holder_heartbeat.map_or(self.context.first_heartbeat_deadline, Heartbeat::expires_at);
         // A master without slaves writes without a lease. Restored Controllers do not know whether it is alone.
         let may_write_alone = self.group.in_sync == [id] && !self.group.is_in_sync_unknown;
-        let must_wait = now < holder_deadline || may_write_alone && is_older_copy(newcomer, replica);
-        if (has_holder_ended || !must_wait)
+        let may_holder_run = now < holder_deadline || may_write_alone && is_older_copy(newcomer, replica);
+        // Only the holder's store has the missing data, and nothing suggests that this store has replaced it.
+        let awaits_holder_data =
+            may_write_alone && newcomer.address != replica.address && lacks_data(newcomer, replica);
+        if (has_holder_ended || !may_holder_run)
+            && !awaits_holder_data
             && let Some(newcomer) = self.liveness.newcomers.remove(&id)
         {
             self.admit(id, newcomer, has_holder_ended);
@@ -180,9 +185,15 @@ impl Election<'_> {
 
 /// Returns whether the newcomer's store lacks a start or data of the replica that no power failure explains.
 fn is_older_copy(newcomer: &Heartbeat, replica: &Replica) -> bool {
-    let lacks_data = Some(newcomer.log_end) < replica.confirmed && !newcomer.report_satisfies(|report| report.in_doubt);
     let is_successor = replica.incarnation.and_then(|holder| is_successor(newcomer, holder));
-    is_successor.is_some_and(|is_successor| !is_successor || lacks_data)
+    is_successor.is_some_and(|is_successor| !is_successor || lacks_data(newcomer, replica))
+}
+
+/// Returns whether the newcomer's log lacks confirmed data of the replica, and no power failure explains that.
+fn lacks_data(newcomer: &Heartbeat, replica: &Replica) -> bool {
+    newcomer.incarnation_report.is_some()
+        && Some(newcomer.log_end) < replica.confirmed
+        && !newcomer.report_satisfies(|report| report.in_doubt)
 }
 
 /// Returns whether the holder has opened the newcomer's store, or `None` if one of them does not record its starts.

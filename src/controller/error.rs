@@ -86,9 +86,9 @@ pub(super) enum Error {
     #[error("id {0} is not available; request the next free id")]
     IdTaken(i64),
     #[error(
-        "replica {id} may still be running at {address}, so this process gets no role yet. If this store is a copy, \
-         stop the broker, delete its file brokerIdentity and give it an address of its own. If this state lasts \
-         although the other process is gone for good, run mqadmin cleanBrokerMetadata -b {id}"
+        "replica {id} may still be running at {address}, or has newer messages there, so this process gets no role \
+         yet. If this store is a copy, stop the broker, delete its file brokerIdentity and give it an address of its \
+         own. If the other store is gone for good, run mqadmin cleanBrokerMetadata -b {id}"
     )]
     IdInUse { id: i64, address: String },
     #[error("replica {id} is running at {address}, so this process is a copy and needs an id of its own")]

@@ -561,8 +561,10 @@ async fn a_replica_in_a_copied_directory_waits_for_the_other_member() -> TestRes
 async fn a_sole_master_that_an_older_copy_has_replaced_logs_an_error_when_it_returns() -> TestResult<()> {
     let (port, copy_dir) = (free_port(), tempfile::tempdir()?);
     let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
+    // At the original's address, the Controller cannot tell the copy from a restart.
+    let tables = replica_tables(Path::new("STORE"), port, 1, "");
     let run_and_send = async |dir: TempDir, body: &str| {
-        let running = start(dir, |dir| replica_tables(dir, port, 1, "")).await.unwrap();
+        let running = start(dir, |dir| tables.replace("STORE", &dir.to_string_lossy())).await.unwrap();
         send(&running, body).await;
         running
     };

@@ -366,6 +366,21 @@ fn an_older_copy_does_not_replace_a_sole_master_that_may_still_be_running() {
 }
 
 #[test]
+fn an_older_copy_does_not_replace_a_stopped_sole_master_that_has_more_data() {
+    let mut world = World::calm(Scenario::calm(&[1]));
+    let backup = world.back_up(0).unwrap();
+    world.send(3);
+    world.advance(SAVE_MILLIS);
+    world.stop([0]);
+    let copy = world.start_copy(0, &backup);
+    world.advance(LONG_MILLIS);
+    assert!(world.masters(0).is_empty(), "the copy was elected without the acknowledged messages");
+    world.release(0);
+    world.assert_recovers();
+    assert_eq!((world.master(), world.id(0), world.id(copy)), (0, 1, 2));
+}
+
+#[test]
 fn an_operator_lets_an_older_copy_replace_a_sole_master_that_is_gone() {
     let (mut world, copy) = start_copy_of_silent_sole_master();
     world.stop([0]);
