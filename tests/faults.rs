@@ -17,7 +17,6 @@ mod faults {
     pub mod disk;
     pub mod journal;
     pub mod load;
-    pub mod rng;
 }
 
 use faults::*;

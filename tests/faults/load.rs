@@ -14,7 +14,7 @@ use mqcontainer::protocol::json;
 use tokio::task::JoinHandle;
 
 use crate::journal::{AckedMessage, Journal, Queue};
-use crate::rng::SeededRng;
+use crate::support::rng::SeededRng;
 use crate::support::{TestClient, TestResult};
 
 /// Number of concurrent producers. Each has its own connection to one of the brokers.
@@ -34,7 +34,7 @@ impl Load {
             let broker = (index % brokers.len() as u64) as usize;
             let (address, journal) = (brokers[broker].clone(), Arc::clone(journal));
             let producer = Producer { broker, address, journal, name: format!("{seed:x}-{index}"), sent: 0 };
-            tokio::spawn(producer.run(SeededRng::from_seed(seed ^ index)))
+            tokio::spawn(producer.run(SeededRng::new(seed ^ index)))
         };
         Load { producers: (0..PRODUCERS).map(producer).collect() }
     }
@@ -62,12 +62,8 @@ impl Producer {
     async fn run(mut self, mut rng: SeededRng) {
         let client = TestClient::new();
         loop {
-            let queue = Queue {
-                broker: self.broker,
-                topic: topic(rng.between(0, TOPICS - 1)),
-                id: rng.between(0, QUEUES - 1) as i32,
-            };
-            let count = if rng.between(0, 3) == 0 { rng.between(2, 6) } else { 1 };
+            let queue = Queue { broker: self.broker, topic: topic(rng.index(TOPICS)), id: rng.index(QUEUES) as i32 };
+            let count = if rng.within(0..=3) == 0 { rng.within(2..=6) } else { 1 };
             let bodies: Vec<Vec<u8>> = (0..count).map(|_| self.next_body(&mut rng)).collect();
             // Any transport error means that the broker process was killed.
             let Ok(response) = client.call_any_code(&self.address, send_command(&queue, &bodies)).await else { return };
@@ -90,7 +86,7 @@ impl Producer {
     fn next_body(&mut self, rng: &mut SeededRng) -> Vec<u8> {
         self.sent += 1;
         let mut body = format!("{}-{}-", self.name, self.sent).into_bytes();
-        let padding = if rng.between(0, 9) == 0 { rng.between(4_000, 40_000) } else { rng.between(0, 300) };
+        let padding = if rng.within(0..=9) == 0 { rng.within(4_000..=40_000) } else { rng.within(0..=300) };
         body.resize(body.len() + padding, rng.next() as u8);
         body
     }

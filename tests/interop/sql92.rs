@@ -71,8 +71,8 @@ struct ExpressionGenerator {
 impl ExpressionGenerator {
     /// Appends a separator and `word`, sometimes in lower case.
     fn push_word(&mut self, word: &str) {
-        self.text.push_str(SEPARATORS[self.rng.below(SEPARATORS.len())]);
-        match self.rng.below(3) {
+        self.text.push_str(SEPARATORS[self.rng.index(SEPARATORS.len())]);
+        match self.rng.index(3) {
             0 if !word.contains('\'') => self.text.push_str(&word.to_lowercase()),
             _ => self.text.push_str(word),
         }
@@ -80,14 +80,14 @@ impl ExpressionGenerator {
 
     /// Appends a separator and a random one of `words`.
     fn push_one_of(&mut self, words: &[&str]) {
-        let word = words[self.rng.below(words.len())];
-        self.text.push_str(SEPARATORS[self.rng.below(SEPARATORS.len())]);
+        let word = words[self.rng.index(words.len())];
+        self.text.push_str(SEPARATORS[self.rng.index(SEPARATORS.len())]);
         self.text.push_str(word);
     }
 
     /// Appends a random operand. `depth` is the number of further nesting levels allowed.
     fn operand(&mut self, depth: usize) {
-        match self.rng.below(if depth == 0 { 40 } else { 46 }) {
+        match self.rng.index(if depth == 0 { 40 } else { 46 }) {
             0..=22 => self.push_one_of(&NAMES),
             23..=32 => self.push_one_of(&NUMBERS),
             33..=38 => self.push_one_of(&OTHER_LITERALS),
@@ -106,7 +106,7 @@ impl ExpressionGenerator {
 
     /// Appends an operand that is usually valid in an ordering comparison such as `<`.
     fn numeric_operand(&mut self, depth: usize) {
-        match self.rng.below(20) {
+        match self.rng.index(20) {
             0 => self.operand(depth),
             1..=3 => {
                 self.push_word("-");
@@ -122,7 +122,7 @@ impl ExpressionGenerator {
             self.push_word("NOT");
         }
         let negated = self.rng.permille(300);
-        match self.rng.below(12) {
+        match self.rng.index(12) {
             0..=2 => {
                 self.operand(depth);
                 self.push_one_of(&["=", "<>"]);
@@ -161,7 +161,7 @@ impl ExpressionGenerator {
         self.push_word(if negated { "NOT IN" } else { "IN" });
         self.push_word("(");
         self.push_one_of(&["'1'", "'abc'", "'it''s'"]);
-        for _ in 0..self.rng.below(7) {
+        for _ in 0..self.rng.index(7) {
             self.push_word(",");
             self.push_one_of(&["'5'", "'ä'", "''", "'true'", "' 7 '"]);
         }
@@ -178,8 +178,8 @@ impl ExpressionGenerator {
 
     fn insert_noise(&mut self) {
         let positions: Vec<usize> = self.text.char_indices().map(|(at, _)| at).collect();
-        let at = positions[self.rng.below(positions.len())];
-        self.text.insert_str(at, NOISE[self.rng.below(NOISE.len())]);
+        let at = positions[self.rng.index(positions.len())];
+        self.text.insert_str(at, NOISE[self.rng.index(NOISE.len())]);
     }
 }
 
@@ -192,7 +192,7 @@ fn generate_case(seed: u64) -> (String, String) {
     }
     let ExpressionGenerator { mut rng, text } = generator;
     let present = NAMES[..5].iter().filter(|_| rng.permille(700)).copied().collect::<Vec<_>>();
-    let pairs = present.into_iter().map(|name| (name, VALUES[rng.below(VALUES.len())]));
+    let pairs = present.into_iter().map(|name| (name, VALUES[rng.index(VALUES.len())]));
     (text, properties::from_pairs(pairs))
 }
 

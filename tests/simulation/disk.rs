@@ -18,6 +18,7 @@ use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use crate::support::rng::SeededRng;
 use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
 use mqcontainer::protocol::record::RecordHeader;
 
@@ -25,34 +26,6 @@ const SECTOR_BYTES: usize = 512;
 const PAGE_BYTES: usize = 4_096;
 /// Linux's error number for an I/O error.
 const EIO: i32 = 5;
-
-/// Seeded pseudo-random number generator (SplitMix64).
-#[derive(Clone, Debug)]
-pub struct SimRng(u64);
-
-impl SimRng {
-    pub fn new(seed: u64) -> SimRng {
-        SimRng(seed)
-    }
-
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    /// Returns a random number below `limit`.
-    pub fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit.max(1)
-    }
-
-    /// Returns true with a probability of `percent` percent.
-    pub fn percent(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 /// The kind of crash that ends the simulated process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +45,7 @@ pub struct SimDisk {
 }
 
 struct State {
-    rng: SimRng,
+    rng: SeededRng,
     /// The number of crashes so far. File handles that were opened before the latest crash no longer work.
     incarnation: u64,
     /// The parts of the boot id: the seed, which differs between machines, and the number of power losses so far.
@@ -138,7 +111,7 @@ fn pages(start: usize, len: usize) -> Range<usize> {
 impl SimDisk {
     pub fn new(seed: u64) -> SimDisk {
         let state = State {
-            rng: SimRng::new(seed ^ 0xD15C),
+            rng: SeededRng::new(seed ^ 0xD15C),
             incarnation: 0,
             boot: (seed, 0),
             inodes: BTreeMap::new(),

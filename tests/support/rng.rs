@@ -1,10 +1,22 @@
 //! A seeded random number generator (SplitMix64).
 
+use std::ops::RangeInclusive;
+use std::time::{SystemTime, UNIX_EPOCH};
+
 #[derive(Clone, Debug)]
 pub struct SeededRng(u64);
 
 impl SeededRng {
     pub fn new(seed: u64) -> SeededRng {
+        SeededRng(seed)
+    }
+
+    /// Takes the seed from `CRASH_SEED`, or else from the clock, and prints it so that a failure can be reproduced.
+    pub fn from_environment() -> SeededRng {
+        let chosen = std::env::var("CRASH_SEED").ok().and_then(|seed| seed.parse().ok());
+        let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |time| time.subsec_nanos().into());
+        let seed = chosen.unwrap_or(clock);
+        println!("CRASH_SEED={seed}");
         SeededRng(seed)
     }
 
@@ -22,8 +34,22 @@ impl SeededRng {
     }
 
     /// Returns a number in `0..limit`, or 0 if `limit` is 0.
-    pub fn below(&mut self, limit: usize) -> usize {
-        usize::try_from(self.next() % u64::try_from(limit.max(1)).unwrap()).unwrap()
+    pub fn below(&mut self, limit: u64) -> u64 {
+        self.next() % limit.max(1)
+    }
+
+    /// Returns an index into `length` items, or 0 if there are none.
+    pub fn index(&mut self, length: usize) -> usize {
+        usize::try_from(self.below(length as u64)).unwrap()
+    }
+
+    pub fn within(&mut self, range: RangeInclusive<usize>) -> usize {
+        range.start() + self.index(range.end() - range.start() + 1)
+    }
+
+    /// Returns true with a probability of `percent` / 100.
+    pub fn percent(&mut self, percent: u64) -> bool {
+        self.below(100) < percent
     }
 
     /// Returns true with a probability of `permille` / 1,000.

@@ -23,8 +23,8 @@ use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::cluster::pair::{Pair, PairHosts};
 use crate::journal::Journal;
 use crate::load::Load;
-use crate::rng::SeededRng;
 use crate::support::namespaces;
+use crate::support::rng::SeededRng;
 use crate::support::{TestClient, TestResult, until};
 
 /// Settings that make the brokers detect a silent replication connection quickly.
@@ -107,14 +107,14 @@ impl Scenario {
         ];
         let mut victims = [Victim::Neither, Victim::Master, Victim::Master, Victim::Slave, Victim::Slave];
         for last in (1..faults.len()).rev() {
-            faults.swap(last, self.rng.between(0, last));
-            victims.swap(last, self.rng.between(0, last));
+            faults.swap(last, self.rng.within(0..=last));
+            victims.swap(last, self.rng.within(0..=last));
         }
         faults.into_iter().zip(victims).collect()
     }
 
     async fn run_fault(&mut self, fault: Fault, victim: Victim) -> TestResult<()> {
-        let target_count = self.journal.count() + self.rng.between(1, 200);
+        let target_count = self.journal.count() + self.rng.within(1..=200);
         self.journal.wait_for(target_count).await;
         let (to_slave, to_master) = self.link_conditions(fault);
         println!(
@@ -124,11 +124,11 @@ impl Scenario {
         );
         self.network.set_link(MASTER, SLAVE, to_slave);
         self.network.set_link(SLAVE, MASTER, to_master);
-        let responses = self.rng.between(6, 30);
+        let responses = self.rng.within(6..=30);
         self.wait_for_responses(responses).await;
         until("a packet is dropped or delayed", || async { self.network.has_affected_packets() }).await;
         if to_slave == LinkCondition::BLOCKED || to_master == LinkCondition::BLOCKED {
-            let unconfirmed = self.journal.unconfirmed() + self.rng.between(1, 6);
+            let unconfirmed = self.journal.unconfirmed() + self.rng.within(1..=6);
             self.journal.wait_for_unconfirmed(unconfirmed).await;
             until("both brokers notice the blocked link", || async {
                 self.ha_connection_state().await == Some((false, false))
@@ -136,7 +136,7 @@ impl Scenario {
             .await;
         }
         self.kill_and_restart(victim).await?;
-        let responses = self.rng.between(1, 20);
+        let responses = self.rng.within(1..=20);
         self.wait_for_responses(responses).await;
         println!("  healing: {} acknowledged, {} unconfirmed", self.journal.count(), self.journal.unconfirmed());
         let affected_packets = self.network.heal();
@@ -159,11 +159,11 @@ impl Scenario {
             Fault::MasterToSlaveBlocked => (LinkCondition::BLOCKED, healthy),
             Fault::SlaveToMasterBlocked => (healthy, LinkCondition::BLOCKED),
             Fault::PacketLoss => {
-                let condition = LinkCondition { loss_percent: self.rng.between(20, 40), ..healthy };
+                let condition = LinkCondition { loss_percent: self.rng.within(20..=40), ..healthy };
                 (condition, condition)
             }
             Fault::PacketDelay => {
-                let condition = LinkCondition { delay_millis: (20, self.rng.between(40, 80)), ..healthy };
+                let condition = LinkCondition { delay_millis: (20, self.rng.within(40..=80)), ..healthy };
                 (condition, condition)
             }
         }
@@ -190,7 +190,7 @@ impl Scenario {
             Victim::Neither => {}
             Victim::Slave => {
                 self.pair.slave.kill()?;
-                let unconfirmed = self.journal.unconfirmed() + self.rng.between(1, 6);
+                let unconfirmed = self.journal.unconfirmed() + self.rng.within(1..=6);
                 self.journal.wait_for_unconfirmed(unconfirmed).await;
                 self.pair.slave.start()?;
             }

@@ -28,8 +28,8 @@ use pair::{Pair, PairHosts};
 
 use crate::journal::Journal;
 use crate::load::Load;
-use crate::rng::SeededRng;
 use crate::support::TestResult;
+use crate::support::rng::SeededRng;
 
 #[derive(Clone, Copy, Debug)]
 enum Victim {
@@ -58,7 +58,7 @@ async fn kill_under_load(flush_disk_type: &str) -> TestResult<()> {
     let journal = Arc::new(Journal::default());
     let mut load = Load::start(&pair.master.address, &journal, rng.next());
     for victim in victims(&mut rng) {
-        journal.wait_for(journal.count() + rng.between(1, 300)).await;
+        journal.wait_for(journal.count() + rng.within(1..=300)).await;
         println!(
             "{flush_disk_type}: killing {victim:?} after {} acknowledged and {} unconfirmed sends",
             journal.count(),
@@ -67,13 +67,13 @@ async fn kill_under_load(flush_disk_type: &str) -> TestResult<()> {
         match victim {
             Victim::Slave => {
                 pair.slave.kill()?;
-                journal.wait_for_unconfirmed(journal.unconfirmed() + rng.between(1, 12)).await;
+                journal.wait_for_unconfirmed(journal.unconfirmed() + rng.within(1..=12)).await;
                 pair.slave.start()?;
                 continue;
             }
             Victim::Master => pair.master.kill()?,
             Victim::Both => {
-                let slave_first = rng.between(0, 1) == 0;
+                let slave_first = rng.within(0..=1) == 0;
                 let (first, second) = pair.members(slave_first);
                 first.kill()?;
                 second.kill()?;
@@ -103,7 +103,7 @@ fn victims(rng: &mut SeededRng) -> Vec<Victim> {
     let mut victims: Vec<Victim> =
         VICTIMS.into_iter().flat_map(|(victim, times)| std::iter::repeat_n(victim, times)).collect();
     for last in (1..victims.len()).rev() {
-        victims.swap(last, rng.between(0, last));
+        victims.swap(last, rng.within(0..=last));
     }
     victims
 }

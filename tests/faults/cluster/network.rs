@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio_tun::Tun;
 
 use crate::cluster::member::NetworkHost;
-use crate::rng::SeededRng;
 use crate::support::TestResult;
+use crate::support::rng::SeededRng;
 
 /// A host of the simulated network, identified by its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Network {
             host.configure(namespace.as_ref().map(Child::id))?;
             namespace_holders.extend(namespace);
         }
-        let rng = Mutex::new(SeededRng::from_seed(seed));
+        let rng = Mutex::new(SeededRng::new(seed));
         let conditions = Mutex::new(vec![vec![LinkCondition::default(); interfaces.len()]; interfaces.len()]);
         let relay = Arc::new(PacketRelay { interfaces, conditions, rng, affected_packets: AtomicUsize::new(0) });
         for host in hosts() {
@@ -205,8 +205,8 @@ impl PacketRelay {
     fn pick_delay(&self, from: Host, to: Host) -> Option<Duration> {
         let condition = self.conditions.lock().unwrap()[from.0][to.0];
         let mut rng = self.rng.lock().unwrap();
-        let lost = rng.between(0, 99) < condition.loss_percent;
-        let millis = rng.between(condition.delay_millis.0, condition.delay_millis.1) as u64;
+        let lost = rng.within(0..=99) < condition.loss_percent;
+        let millis = rng.within(condition.delay_millis.0..=condition.delay_millis.1) as u64;
         self.affected_packets.fetch_add(usize::from(lost || millis > 0), Ordering::Relaxed);
         (!lost).then_some(Duration::from_millis(millis))
     }

@@ -12,8 +12,8 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 
 use crate::load::create_topic;
-use crate::rng::SeededRng;
 use crate::support::process::Process;
+use crate::support::rng::SeededRng;
 use crate::support::{
     DEADLINE, TestClient, TestResult, broker_table, configuration, free_port, get, member_tables, pull_command,
     send_command, until,
@@ -36,21 +36,21 @@ struct TestMessage {
 impl TestMessage {
     fn random(rng: &mut SeededRng) -> TestMessage {
         let mut properties = String::new();
-        for _ in 0..rng.between(0, 5) {
-            let name = if rng.between(0, 1) == 0 {
-                PROPERTY_NAMES[rng.between(0, 7)].to_owned()
+        for _ in 0..rng.within(0..=5) {
+            let name = if rng.within(0..=1) == 0 {
+                PROPERTY_NAMES[rng.within(0..=7)].to_owned()
             } else {
                 random_text(rng, 1, 20)
             };
-            let value = match rng.between(0, 3) {
-                0 => PROPERTY_VALUES[rng.between(0, 5)].to_owned(),
-                1 => "\0".repeat(rng.between(1, 3000)),
+            let value = match rng.within(0..=3) {
+                0 => PROPERTY_VALUES[rng.within(0..=5)].to_owned(),
+                1 => "\0".repeat(rng.within(1..=3000)),
                 _ => random_text(rng, 0, 600),
             };
             properties.push_str(&format!("{name}\u{1}{value}\u{2}"));
         }
-        let len = [rng.between(1, 50), rng.between(1, 9000)][rng.between(0, 1)];
-        let body = match rng.between(0, 3) {
+        let len = [rng.within(1..=50), rng.within(1..=9000)][rng.within(0..=1)];
+        let body = match rng.within(0..=3) {
             0 => vec![0; len],
             _ => (0..len).map(|_| rng.next() as u8).collect(),
         };
@@ -64,19 +64,19 @@ impl TestMessage {
 
 /// Returns random text that may contain any character except the two property separators.
 fn random_text(rng: &mut SeededRng, min_len: usize, max_len: usize) -> String {
-    let character = |rng: &mut SeededRng| match rng.between(0, 3) {
+    let character = |rng: &mut SeededRng| match rng.within(0..=3) {
         0 => char::from_u32(rng.next() as u32 % 0x11_0000).unwrap_or('\u{FFFD}'),
-        1 => char::from(rng.between(0, 31) as u8),
-        _ => char::from(rng.between(32, 126) as u8),
+        1 => char::from(rng.within(0..=31) as u8),
+        _ => char::from(rng.within(32..=126) as u8),
     };
-    let characters = (0..rng.between(min_len, max_len)).map(|_| character(rng));
+    let characters = (0..rng.within(min_len..=max_len)).map(|_| character(rng));
     characters.filter(|character| !matches!(character, '\u{1}' | '\u{2}')).collect()
 }
 
 /// Returns a random valid topic name, which the store also uses as a directory name.
 fn random_topic_name(rng: &mut SeededRng) -> String {
     const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-%|";
-    (0..rng.between(1, 127)).map(|_| char::from(LETTERS[rng.between(0, LETTERS.len() - 1)])).collect()
+    (0..rng.within(1..=127)).map(|_| char::from(LETTERS[rng.index(LETTERS.len())])).collect()
 }
 
 /// Sends the message to the first broker that accepts it, and adds it to `sent` once per stored copy. There may be

@@ -19,7 +19,7 @@ use program::Program;
 
 use crate::journal::Journal;
 use crate::load::{self, Load};
-use crate::rng::SeededRng;
+use crate::support::rng::SeededRng;
 use crate::support::{TestClient, TestResult};
 
 /// Number of kills in one test run.
@@ -45,7 +45,7 @@ async fn kill_under_load(flush_disk_type: &str, kills: usize) -> TestResult<()> 
         program.start()?;
         acknowledged = journal.check(&program.brokers).await?;
         let load = Load::start(&program.brokers, &journal, rng.next());
-        journal.wait_for(acknowledged + rng.between(1, 400)).await;
+        journal.wait_for(acknowledged + rng.within(1..=400)).await;
         program.kill()?;
         load.join().await;
     }

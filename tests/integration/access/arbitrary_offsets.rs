@@ -37,7 +37,7 @@ const TOPICS: [&str; 8] =
 const GROUPS: [&str; 2] = [GROUP, NAMESAKE];
 
 fn pick<T: Copy>(rng: &mut SeededRng, choices: &[T]) -> T {
-    choices[rng.below(choices.len())]
+    choices[rng.index(choices.len())]
 }
 
 fn contains(bytes: &[u8], text: &str) -> bool {
@@ -71,7 +71,7 @@ struct Knowledge {
 async fn store_forgery(tenancy: &Tenancy, rng: &mut SeededRng) -> [i64; 2] {
     let broker = tenancy.routes()[0];
     let host = broker.parse().unwrap();
-    let overhang = vec![0; 400 + rng.below(400)];
+    let overhang = vec![0; 400 + rng.index(400)];
     let forged = NewRecord {
         topic: pick(rng, &[TOPIC, TOPIC, OWN_RETRIES, OWN_DEAD_LETTERS]),
         queue_id: QueueId(0),
@@ -127,7 +127,7 @@ async fn fill_log(tenancy: &Tenancy, rng: &mut SeededRng) -> Knowledge {
 }
 
 fn arbitrary_offset(rng: &mut SeededRng, known: &Knowledge) -> i64 {
-    match rng.below(10) {
+    match rng.index(10) {
         0 => rng.next().cast_signed(),
         1 => pick(rng, &known.offsets) + rng.between(-100, 100),
         _ => pick(rng, &known.offsets),
@@ -140,11 +140,11 @@ fn arbitrary_request(rng: &mut SeededRng, known: &Knowledge) -> Command {
     let topic = pick(rng, &TOPICS);
     let group = pick(rng, &GROUPS);
     let queue_offset = rng.between(0, 3);
-    let request = match rng.below(10) {
+    let request = match rng.index(10) {
         0 | 1 => command(VIEW_MESSAGE_BY_ID, &[("offset", &offset.to_string())]),
         2 | 3 => send_back(offset, group, "-1"),
         4 => command(pick(rng, &[CONSUME_MESSAGE_DIRECTLY, RESUME_CHECK_HALF_MESSAGE]), &[("msgId", &id)]),
-        5 => known.commits[rng.below(known.commits.len())].clone(),
+        5 => known.commits[rng.index(known.commits.len())].clone(),
         6 => query(topic, SECRET),
         7 => light_queues::pull(topic, group, queue_offset),
         8 => Command { code: pick(rng, &[POP_MESSAGE, PEEK_MESSAGE]), ..pop(topic, group) },
@@ -181,8 +181,8 @@ async fn run(seed: u64) {
         assert!(request.code != END_TRANSACTION || response.code != response::SUCCESS, "seed {seed}: {request:?}");
         own_messages_received += usize::from(contains(&body, "own"));
         if rng.permille(200) {
-            let handle = format!("0 1 1000 0 {} b0 0 0 {}", rng.below(3), arbitrary_offset(&mut rng, &known));
-            let client = &grpc_clients[rng.below(grpc_clients.len())];
+            let handle = format!("0 1 1000 0 {} b0 0 0 {}", rng.index(3), arbitrary_offset(&mut rng, &known));
+            let client = &grpc_clients[rng.index(grpc_clients.len())];
             client.call_for_code("ForwardMessageToDeadLetterQueue", &dead_letter_request(&handle)).await;
         }
     }

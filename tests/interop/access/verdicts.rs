@@ -157,7 +157,7 @@ impl Step {
 }
 
 fn pick<T: Copy>(rng: &mut SeededRng, items: &[T]) -> T {
-    items[rng.below(items.len())]
+    items[rng.index(items.len())]
 }
 
 /// Returns all request codes that a broker's port serves.
@@ -250,7 +250,7 @@ fn random_acl(rng: &mut SeededRng, subject: &str) -> AclInfo {
     let canonical = |entry: &PolicyEntryInfo| entry.resource.replace("topic", "Topic").replace("a*c*", "a*");
     let entries: BTreeMap<_, _> = (0..4).map(|_| random_entry(rng)).map(|entry| (canonical(&entry), entry)).collect();
     let mut entries: Vec<_> = entries.into_values().collect();
-    match rng.below(40) {
+    match rng.index(40) {
         0 => entries.clear(),
         1 => entries[0].actions.push("Any".to_owned()),
         2 => entries[0].source_ips.push("10.0.0.0/33".to_owned()),
@@ -271,7 +271,7 @@ fn random_edit(rng: &mut SeededRng, table: &mut AccessTable, name: &str, is_firs
         user_type: rng.permille(100).then(|| pick(rng, &["super", "Normal"]).to_owned()),
         username: name.to_owned(),
     };
-    match if is_first { 0 } else { rng.below(60) } {
+    match if is_first { 0 } else { rng.index(60) } {
         0..3 => Step::edit(&["createUser", &json!(user).to_string()], table.create_user(&user, true)),
         3..8 => Step::edit(&["updateUser", &json!(user).to_string()], table.update_user(&user, true)),
         8 => Step::edit(&["deleteUser", name], table.delete_user(name, true)),

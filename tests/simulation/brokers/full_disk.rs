@@ -13,8 +13,9 @@ use mqcontainer::protocol::ids::{QueueId, QueueOffset};
 use mqcontainer::store::{ReadMode, ScanLimit};
 
 use crate::brokers::timers::broker::{Broker, START_MILLIS, TOPIC};
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
+use crate::support::rng::SeededRng;
 
 /// Disk size, equal to 64 commit log files.
 const DISK_BYTES: usize = 2 << 20;
@@ -184,7 +185,7 @@ fn a_disk_that_holds_only_pending_work_refuses_sends_and_drains() {
 }
 
 fn run(seed: u64) {
-    let (mut rng, mut world) = (SimRng::new(seed), World::new(seed));
+    let (mut rng, mut world) = (SeededRng::new(seed), World::new(seed));
     let all = [
         MessageKind::Ordinary,
         MessageKind::Transaction,
@@ -194,7 +195,7 @@ fn run(seed: u64) {
         MessageKind::Delayed(3, 10_000),
         MessageKind::Delayed(17, HOUR_MILLIS),
     ];
-    let random_kinds = |rng: &mut SimRng| [(); 3].map(|()| all[rng.below(all.len() as u64) as usize]);
+    let random_kinds = |rng: &mut SeededRng| [(); 3].map(|()| all[rng.below(all.len() as u64) as usize]);
     world.fill(&random_kinds(&mut rng), 75 + rng.below(15) as usize);
     for _ in 0..20 {
         match rng.below(6) {

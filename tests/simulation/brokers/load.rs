@@ -12,7 +12,7 @@ use crate::brokers::invariants::offset_continuity::MaxOffsets;
 use crate::brokers::invariants::single_response::PendingRequests;
 use crate::brokers::invariants::unique_offsets::AssignedOffsets;
 use crate::brokers::member::DELAY_LEVEL_MILLIS;
-use crate::disk::SimRng;
+use crate::support::rng::SeededRng;
 
 /// Returns unusual but legal properties for some messages: a disk sector's worth of zeros, or a property that looks
 /// like a record's CRC.
@@ -91,7 +91,7 @@ pub struct Load {
 
 impl Load {
     /// Generates the next message.
-    pub fn next_message(&mut self, now: i64, rng: &mut SimRng) -> Message {
+    pub fn next_message(&mut self, now: i64, rng: &mut SeededRng) -> Message {
         self.message_count += 1;
         let max_padding = if rng.percent(10) { 2_000 } else { 200 };
         let mut body = format!("{}:", self.message_count).into_bytes();

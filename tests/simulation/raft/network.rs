@@ -56,10 +56,10 @@ pub struct Network {
 
 impl Network {
     pub fn new(mut rng: SeededRng) -> Network {
-        let lost_permille = [0, 10, 100, 300][rng.below(4)];
-        let duplicated_permille = [0, 20, 200][rng.below(3)];
-        let late_permille = [0, 20, 150][rng.below(3)];
-        let stall_permille = [0, 10, 60][rng.below(3)];
+        let lost_permille = [0, 10, 100, 300][rng.index(4)];
+        let duplicated_permille = [0, 20, 200][rng.index(3)];
+        let late_permille = [0, 20, 150][rng.index(3)];
+        let stall_permille = [0, 10, 60][rng.index(3)];
         let (streams, cut) = Default::default();
         Network {
             rng,

@@ -372,8 +372,8 @@ impl Pair {
 }
 
 fn random_step(rng: &mut SeededRng, count: usize) -> Step {
-    let member = rng.below(count);
-    match rng.below(10) {
+    let member = rng.index(count);
+    match rng.index(10) {
         0..=2 => Step::Campaign(member),
         3..=6 => Step::Write(member),
         7 => Step::Restart(member),
@@ -389,7 +389,7 @@ fn random_step(rng: &mut SeededRng, count: usize) -> Step {
 /// Each alignment counts as a truncation, even if it removes nothing.
 fn run(seed: u64) -> (i32, u64) {
     let mut rng = SeededRng::new(seed);
-    let count = [1, 2, 3, 3, 5, 5][rng.below(6)];
+    let count = [1, 2, 3, 3, 5, 5][rng.index(6)];
     let mut pair = Pair {
         native: NativeCluster::new(count),
         oracle: OracleCluster::new(count),

@@ -9,11 +9,11 @@ use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer::store::{Event, KeyQuery};
 
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
 use crate::store::replication::bytes_at;
-use crate::store::seeds;
 use crate::store::world::{StoredMessage, World, random_batches};
+use crate::support::rng::SeededRng;
 
 /// The default number of seeds.
 const SEEDS: u64 = 100;
@@ -40,12 +40,12 @@ struct Pair {
     deletes_topics: bool,
 }
 
-fn random_flush_type(rng: &mut SimRng) -> FlushDiskType {
+fn random_flush_type(rng: &mut SeededRng) -> FlushDiskType {
     if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async }
 }
 
 fn simulate(seed: u64) {
-    let mut rng = SimRng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let deletes_topics = rng.percent(25);
     let follower_joins_late = rng.percent(25);
     let mut pair = Pair {
@@ -94,7 +94,7 @@ fn readable_records(history: &[StoredMessage], first: i64, end: i64) -> Vec<Stor
 }
 
 impl Pair {
-    fn step(&mut self, rng: &mut SimRng) {
+    fn step(&mut self, rng: &mut SeededRng) {
         let max_pause = if rng.percent(5) { 30_000 } else { 120 };
         let pause = i64::try_from(rng.below(max_pause)).unwrap();
         for world in [&mut self.leader, &mut self.follower] {
@@ -121,7 +121,7 @@ impl Pair {
         }
     }
 
-    fn append(&mut self, rng: &mut SimRng) {
+    fn append(&mut self, rng: &mut SeededRng) {
         let batches = random_batches(&mut self.leader, rng);
         let before = self.leader.model.len();
         self.leader.append(batches).into_iter().for_each(|result| drop(result.unwrap()));
@@ -129,7 +129,7 @@ impl Pair {
     }
 
     /// Deletes a random topic and recreates it with one message in each queue.
-    fn delete_topic(&mut self, rng: &mut SimRng) {
+    fn delete_topic(&mut self, rng: &mut SeededRng) {
         let topic = ["alpha", "%RETRY%beta", "gamma-topic"][usize::try_from(rng.below(3)).unwrap()];
         self.leader.store().delete_topic(topic);
         self.leader.model.retain(|message| message.topic != topic);
@@ -140,7 +140,7 @@ impl Pair {
     }
 
     /// Replicates one frame of random size to the follower.
-    fn replicate_frame(&mut self, rng: &mut SimRng) {
+    fn replicate_frame(&mut self, rng: &mut SeededRng) {
         let written = self.follower.store().written();
         let start = if written == PhysicalOffset(0) { self.leader.view().log_start_for_empty_slave() } else { written };
         self.queues_may_restart |= start != written;
@@ -158,7 +158,7 @@ impl Pair {
         }
     }
 
-    fn restart_leader(&mut self, rng: &mut SimRng) {
+    fn restart_leader(&mut self, rng: &mut SeededRng) {
         let power_loss = !self.queues_may_restart && rng.percent(50);
         stop_or_crash(&mut self.leader, power_loss, rng);
         self.leader.open();
@@ -181,7 +181,7 @@ impl Pair {
         self.leader.flushed = self.leader.store().flushed().0;
     }
 
-    fn restart_follower(&mut self, rng: &mut SimRng) {
+    fn restart_follower(&mut self, rng: &mut SeededRng) {
         let power_loss = rng.percent(60);
         stop_or_crash(&mut self.follower, power_loss, rng);
         self.reopen_follower();
@@ -198,7 +198,7 @@ impl Pair {
     }
 
     /// Promotes the follower, possibly before it has caught up, and makes the old leader follow it.
-    fn swap_roles(&mut self, rng: &mut SimRng) {
+    fn swap_roles(&mut self, rng: &mut SeededRng) {
         if self.follower.store().written().0 == 0 {
             return;
         }
@@ -240,7 +240,7 @@ impl Pair {
     }
 
     /// Truncates the follower's log at a random byte, and may crash the follower before the truncation finishes.
-    fn truncate_at_random(&mut self, rng: &mut SimRng) {
+    fn truncate_at_random(&mut self, rng: &mut SeededRng) {
         let (first, written) = self.follower.view().log_range();
         if self.queues_may_restart || first == written {
             return;
@@ -272,7 +272,7 @@ impl Pair {
     }
 
     fn catch_up(&mut self) {
-        let mut rng = SimRng::new(self.history.len() as u64);
+        let mut rng = SeededRng::new(self.history.len() as u64);
         while self.follower.store().written() < self.leader.store().written() {
             self.replicate_frame(&mut rng);
         }
@@ -319,7 +319,7 @@ impl Pair {
     }
 }
 
-fn stop_or_crash(world: &mut World, power_loss: bool, rng: &mut SimRng) {
+fn stop_or_crash(world: &mut World, power_loss: bool, rng: &mut SeededRng) {
     if rng.percent(25) {
         world.stop();
     } else {

@@ -13,13 +13,13 @@ use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::protocol::topic_name::SCHEDULE;
 use mqcontainer::store::{ReadMode, ReadRequest};
 
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
-use crate::store::seeds::run;
 use crate::store::world::{LOG_FILE_BYTES, World, path, random_batches};
+use crate::support::rng::SeededRng;
 
 /// Builds a store with several durable commit log files, then stops or crashes it at random.
-fn filled_world(seed: u64, rng: &mut SimRng) -> World {
+fn filled_world(seed: u64, rng: &mut SeededRng) -> World {
     let flush = if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async };
     let mut world = World::new(seed, flush);
     for _ in 0..10 + rng.below(20) {
@@ -38,7 +38,7 @@ fn filled_world(seed: u64, rng: &mut SimRng) -> World {
 }
 
 /// Deletes a random selection of the files that are derived from the commit log: queues, index and checkpoint.
-fn delete_some_derived_files(world: &World, rng: &mut SimRng) {
+fn delete_some_derived_files(world: &World, rng: &mut SeededRng) {
     let selection = rng.below(6);
     for file in world.disk.paths() {
         let is_derived = match selection {
@@ -105,7 +105,7 @@ fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
 #[test]
 fn a_turned_bit_costs_one_message() {
     runner::run_panicking_seeds(400, |seed| {
-        let mut rng = SimRng::new(seed ^ 0xB17);
+        let mut rng = SeededRng::new(seed ^ 0xB17);
         let mut world = filled_world(seed, &mut rng);
         let end = world.model.last().unwrap().end;
         let at = usize::try_from(rng.below(end.unsigned_abs())).unwrap();

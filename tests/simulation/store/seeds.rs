@@ -5,10 +5,11 @@
 
 use mqcontainer::config::FlushDiskType;
 
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::light_queues::{self, Restarts};
 use crate::runner;
 use crate::store::world::{World, random_batches};
+use crate::support::rng::SeededRng;
 
 /// The default number of seeds.
 const SEEDS: u64 = 300;
@@ -20,7 +21,7 @@ fn seeds() {
 
 /// Runs one store through several rounds of work, stop or crash, and recovery.
 fn simulate(seed: u64) {
-    let mut rng = SimRng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let flush = if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async };
     let mut world = World::new(seed, flush);
     world.uses_light_queues = seed.is_multiple_of(3);
@@ -64,7 +65,7 @@ fn simulate(seed: u64) {
 
 /// Advances the time and takes one random action: appends messages, dispatches them to the queues, or collects or runs
 /// the store's disk jobs.
-fn step(world: &mut World, rng: &mut SimRng) {
+fn step(world: &mut World, rng: &mut SeededRng) {
     let max_pause = if rng.percent(5) { 30_000 } else { 120 };
     world.now += i64::try_from(rng.below(max_pause)).unwrap();
     world.disk.set_now(world.now);

@@ -18,8 +18,9 @@ use mqcontainer::store::{
     ReadMode, ReadRequest, Store, View,
 };
 
-use crate::disk::{Crash, SimDisk, SimRng};
+use crate::disk::{Crash, SimDisk};
 use crate::light_queues::{self, Restarts};
+use crate::support::rng::SeededRng;
 
 pub const LOG_FILE_BYTES: u64 = 8192;
 /// A consume queue file holds 16 entries of 20 bytes.
@@ -304,7 +305,7 @@ impl World {
     }
 
     /// Crashes while the pending jobs are running, after each has made a random number of changes to the disk.
-    pub fn crash_during_jobs(&mut self, crash: Crash, rng: &mut SimRng) {
+    pub fn crash_during_jobs(&mut self, crash: Crash, rng: &mut SeededRng) {
         for job in std::mem::take(&mut self.pending_jobs) {
             self.disk.crash_after_changes(rng.below(DISK_CHANGES_BEFORE_CRASH_MAX), |disk| drop(job.run(disk)));
         }
@@ -312,7 +313,7 @@ impl World {
     }
 
     /// Starts to open the store and crashes after a random number of changes to the disk.
-    pub fn crash_in_recovery(&mut self, crash: Crash, rng: &mut SimRng) {
+    pub fn crash_in_recovery(&mut self, crash: Crash, rng: &mut SeededRng) {
         self.disk.crash_after_changes(rng.below(DISK_CHANGES_BEFORE_CRASH_MAX), |_| drop(self.try_open()));
         self.crash(crash);
     }
@@ -430,7 +431,7 @@ fn position_of(bytes: &[u8]) -> i64 {
 }
 
 /// Builds one to six random batches of messages.
-pub fn random_batches(world: &mut World, rng: &mut SimRng) -> Vec<Vec<NewMessage>> {
+pub fn random_batches(world: &mut World, rng: &mut SeededRng) -> Vec<Vec<NewMessage>> {
     let topics = ["alpha", "%RETRY%beta", "gamma-topic"];
     let appends = 1 + rng.below(6);
     (0..appends)

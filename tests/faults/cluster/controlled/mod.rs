@@ -21,8 +21,8 @@ use crate::cluster::dledger::clients::{Clients, LeaderWatcher};
 use crate::cluster::dledger::history::History;
 use crate::cluster::dledger::{assert_history_clean, plan, report_history};
 use crate::cluster::network::{Host, LinkCondition, Network};
-use crate::rng::SeededRng;
 use crate::support::namespaces;
+use crate::support::rng::SeededRng;
 use crate::support::{DEADLINE, TestResult};
 use group::{Group, PROCESSES};
 
@@ -81,7 +81,7 @@ fn faults_under_load(fault_types: &[Fault]) -> TestResult<()> {
         let leader_watcher = LeaderWatcher::start(group.addresses());
         let clients = Clients::start(&leader_watcher, &history, &mut rng);
         for (name, kind, hits_controller) in plan {
-            history.wait_for_accepted(rng.between(1, 200)).await;
+            history.wait_for_accepted(rng.within(1..=200)).await;
             let (master, controller) = group.wait_until_healthy(&leader_watcher).await;
             let victims = if hits_controller { vec![controller, master] } else { vec![master] };
             let started_at = history.record_fault(name, "start");
@@ -89,7 +89,7 @@ fn faults_under_load(fault_types: &[Fault]) -> TestResult<()> {
             let elected = tokio::time::timeout(DEADLINE, leader_watcher.wait_for_leader_change(master)).await;
             assert!(elected.is_ok(), "{name}: no new master was elected to replace n{master}");
             history.wait_for_accepted_after(started_at).await;
-            history.wait_for_accepted(rng.between(20, 100)).await;
+            history.wait_for_accepted(rng.within(20..=100)).await;
             if group.is_java() {
                 group.reattach_java_slave(&leader_watcher, master).await?;
             }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::history::{History, SendOutcome};
-use crate::rng::SeededRng;
+use crate::support::rng::SeededRng;
 use crate::support::{DEADLINE, Refused, TestClient, TestResult};
 
 /// Number of producers. Each has its own topic and sends one message at a time.
@@ -149,7 +149,7 @@ impl Clients {
                 leader_watcher: leader_watcher.clone(),
                 history: Arc::clone(history),
                 next_value: Arc::clone(&next_value),
-                rng: SeededRng::from_seed(rng.next()),
+                rng: SeededRng::new(rng.next()),
             };
             tokio::spawn(producer.run(Arc::clone(&stop_flag)))
         };
@@ -220,7 +220,7 @@ impl Producer {
         let mut last_offset = -1;
         while !stop_flag.load(Ordering::Relaxed) {
             let value = self.next_value.fetch_add(1, Ordering::Relaxed);
-            let padding = if self.rng.between(0, 9) == 0 { self.rng.between(1_000, 9_000) } else { 100 };
+            let padding = if self.rng.within(0..=9) == 0 { self.rng.within(1_000..=9_000) } else { 100 };
             last_offset = loop {
                 match self.send(value, padding).await {
                     Some(offset) => break offset.0,

@@ -33,8 +33,8 @@ use tokio::task::block_in_place;
 
 use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::disk;
-use crate::rng::SeededRng;
 use crate::support::namespaces;
+use crate::support::rng::SeededRng;
 use crate::support::{DEADLINE, TestResult};
 use clients::{Clients, LeaderWatcher};
 use delivery_report::DeliveryReport;
@@ -146,7 +146,7 @@ pub fn plan<F: Copy>(
     let is_wanted = |fault: &&F| only.is_empty() || only.split(',').any(|name| name == name_of(**fault));
     let mut plan: Vec<F> = kinds.iter().filter(is_wanted).flat_map(|fault| vec![*fault; count]).collect();
     for last in (1..plan.len()).rev() {
-        plan.swap(last, rng.between(0, last));
+        plan.swap(last, rng.within(0..=last));
     }
     Ok(plan)
 }
@@ -162,8 +162,8 @@ struct Scenario {
 impl Scenario {
     async fn run_fault(&mut self, fault: Fault) -> TestResult<()> {
         let leader = self.group.wait_until_healthy(&self.leader_watcher).await;
-        let follower = (leader + self.rng.between(1, MEMBERS - 1)) % MEMBERS;
-        self.history.wait_for_accepted(self.rng.between(1, 100)).await;
+        let follower = (leader + self.rng.within(1..=MEMBERS - 1)) % MEMBERS;
+        self.history.wait_for_accepted(self.rng.within(1..=100)).await;
         let started_at = self.history.record_fault(fault.name(), "start");
         self.inject(fault, leader, follower)?;
         if fault.forces_election() {
@@ -172,7 +172,7 @@ impl Scenario {
         }
         self.history.wait_for_accepted_after(started_at).await;
         // Wait for enough sends that even a link with only 5% packet loss has dropped some packets.
-        self.history.wait_for_accepted(self.rng.between(100, 600)).await;
+        self.history.wait_for_accepted(self.rng.within(100..=600)).await;
         self.undo(fault, leader, follower)?;
         let ended_at = self.history.record_fault(fault.name(), "end");
         println!("{fault:?} of n{leader}, for {} ms", ended_at - started_at);
@@ -194,11 +194,11 @@ impl Scenario {
             Fault::LeaderOutboundBlocked => self.set_links(leader, LinkCondition::BLOCKED, healthy),
             Fault::LeaderInboundBlocked => self.set_links(leader, healthy, LinkCondition::BLOCKED),
             Fault::PacketLoss => {
-                let condition = LinkCondition { loss_percent: self.rng.between(5, 20), ..healthy };
+                let condition = LinkCondition { loss_percent: self.rng.within(5..=20), ..healthy };
                 (0..MEMBERS).for_each(|member| self.set_links(member, condition, condition));
             }
             Fault::PacketDelay => {
-                let condition = LinkCondition { delay_millis: (10, self.rng.between(20, 80)), ..healthy };
+                let condition = LinkCondition { delay_millis: (10, self.rng.within(20..=80)), ..healthy };
                 (0..MEMBERS).for_each(|member| self.set_links(member, condition, condition));
             }
             Fault::DiskFull => fill_disk(self.group.dir(leader))?,

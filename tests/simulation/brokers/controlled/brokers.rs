@@ -24,7 +24,8 @@ use super::links::Links;
 use super::network::Reply;
 use super::oracle::ObservedState;
 use super::{Scenario, World, controllers, parse_config};
-use crate::disk::{Crash, SimDisk, SimRng};
+use crate::disk::{Crash, SimDisk};
+use crate::support::rng::SeededRng;
 
 pub struct Broker {
     pub group: usize,
@@ -63,7 +64,7 @@ impl RunningBroker {
 
 impl Broker {
     /// Creates the brokers of all groups of the scenario, none of them running yet.
-    pub fn from_scenario(scenario: &Scenario, rng: &mut SimRng) -> Vec<Broker> {
+    pub fn from_scenario(scenario: &Scenario, rng: &mut SeededRng) -> Vec<Broker> {
         let addresses: Vec<String> = (0..scenario.controllers).map(controllers::address).collect();
         let Scenario { heartbeat_timeout: timeout, all_ack, min_in_sync, .. } = scenario;
         let flush = if scenario.is_sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };

@@ -6,7 +6,8 @@ use mqcontainer::protocol::headers::controller::ElectMasterRequest;
 use mqcontainer::protocol::ids::BrokerId;
 
 use super::{Bug, World};
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
+use crate::support::rng::SeededRng;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -98,7 +99,7 @@ pub struct Scenario {
     pub faults: Vec<Fault>,
 }
 
-fn pick<T: Copy>(rng: &mut SimRng, choices: &[T]) -> T {
+fn pick<T: Copy>(rng: &mut SeededRng, choices: &[T]) -> T {
     choices[usize::try_from(rng.below(choices.len() as u64)).unwrap()]
 }
 
@@ -126,7 +127,7 @@ impl Scenario {
     }
 
     /// Returns this scenario with restored, copied and unreachable brokers in addition to its other faults.
-    pub fn with_restores(mut self, rng: &mut SimRng) -> Scenario {
+    pub fn with_restores(mut self, rng: &mut SeededRng) -> Scenario {
         // A sole master that is restored at another address may need an operator.
         let restore = if self.changes_address { Fault::StartCopy } else { Fault::Restore };
         let added = [restore, restore, Fault::StartCopy, Fault::Unreachable];
@@ -161,7 +162,7 @@ impl Scenario {
         self.faults.iter().any(|fault| matches!(fault, Fault::DiskFails))
     }
 
-    pub fn new(rng: &mut SimRng) -> Scenario {
+    pub fn new(rng: &mut SeededRng) -> Scenario {
         Scenario {
             has_spare_broker: false,
             rebalances: false,

@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 use mqcontainer::config::{Config, HostEnv};
 use mqcontainer::protocol::ids::{Millis, Moment, Now};
 
-use crate::disk::SimRng;
+use crate::support::rng::SeededRng;
 use brokers::Broker;
 use bugs::Bug;
 use controllers::Controller;
@@ -88,7 +88,7 @@ struct World {
     uses_light_queues: bool,
     /// Whether the slaves of group 0 copy their master's tables (`older_tables.rs`).
     copies_tables: bool,
-    rng: SimRng,
+    rng: SeededRng,
     scenario: Scenario,
     bug: Option<Bug>,
     is_tracing: bool,
@@ -113,7 +113,7 @@ struct World {
 
 /// Runs one seed and returns its coverage. Panics if an invariant is violated.
 fn run(seed: u64, bug: Option<Bug>, is_tracing: bool) -> Coverage {
-    let mut rng = SimRng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut scenario = Scenario::new(&mut rng).tuned_for_bug(bug);
     if bug.is_none() && seed.is_multiple_of(2) {
         scenario = scenario.with_restores(&mut rng);
@@ -144,7 +144,7 @@ fn parse_config(text: &str) -> Config {
 }
 
 impl World {
-    fn with_scenario(mut rng: SimRng, scenario: Scenario, bug: Option<Bug>, is_tracing: bool) -> World {
+    fn with_scenario(mut rng: SeededRng, scenario: Scenario, bug: Option<Bug>, is_tracing: bool) -> World {
         let (brokers, controllers) = (Broker::from_scenario(&scenario, &mut rng), Controller::from_scenario(&scenario));
         let first_controller_host = if scenario.shares_hosts { 0 } else { brokers.len() };
         let hosts = brokers
@@ -198,8 +198,8 @@ impl World {
     fn durable_without_faults(number: u64) -> (World, u64) {
         let is_durable = |scenario: Scenario| scenario.is_sync_flush && scenario.all_ack;
         let seed =
-            (0..).filter(|seed| is_durable(Scenario::new(&mut SimRng::new(*seed)))).nth(number as usize).unwrap();
-        let mut rng = SimRng::new(seed);
+            (0..).filter(|seed| is_durable(Scenario::new(&mut SeededRng::new(*seed)))).nth(number as usize).unwrap();
+        let mut rng = SeededRng::new(seed);
         let scenario = Scenario::new(&mut rng);
         let mut world = World::with_scenario(rng, scenario, None, false);
         // Disable clock drift, because deadlines, such as the end of a popped message's invisible time, pass from one

@@ -10,7 +10,8 @@ use super::{FAULTS_FROM, FAULTS_UNTIL, RECOVERY_DEADLINE, Scenario, World};
 use crate::brokers::older_tables::{
     CALL_TIMEOUT_MILLIS, ConfigDir, OlderTables, ReplicaGroup, ResponseSlot, STEP_MILLIS, run_seeds,
 };
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
+use crate::support::rng::SeededRng;
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 8;
@@ -80,7 +81,7 @@ impl ReplicaGroup for World {
 }
 
 fn run(seed: u64) -> Result<u64, String> {
-    let mut rng = SimRng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let scenario = Scenario::new(&mut rng);
     let mut world = World::with_scenario(rng, scenario, None, crate::runner::is_replay());
     world.copies_tables = true;

@@ -11,7 +11,8 @@ use mqcontainer::raft::HardState;
 
 use super::{Scenario, World, controllers};
 use crate::brokers::load::TOPIC;
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
+use crate::support::rng::SeededRng;
 
 /// A time that is longer than every wait of a Controller.
 const LONG_MILLIS: i64 = 15_000;
@@ -22,7 +23,7 @@ const SAVE_MILLIS: i64 = 2_000;
 impl World {
     /// Returns a world without faults in which one group is ready and has some messages.
     fn calm(scenario: Scenario) -> World {
-        let mut world = World::with_scenario(SimRng::new(1), scenario, None, crate::runner::is_replay());
+        let mut world = World::with_scenario(SeededRng::new(1), scenario, None, crate::runner::is_replay());
         world.may_crash_in_disk_jobs = false;
         world.settle();
         world.send(3);

@@ -72,7 +72,7 @@ use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
 use mqcontainer::env::Disk as _;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueOffset};
+use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use mqcontainer::protocol::raft::Content;
 use mqcontainer::raft::HardState;
 use mqcontainer::store::{Job, QueueRange};
@@ -82,8 +82,9 @@ use crate::brokers::invariants::log_agreement::CommittedLog;
 use crate::brokers::invariants::single_leader::LeadersByTerm;
 use crate::brokers::invariants::single_vote::Votes;
 use crate::brokers::invariants::visibility::VisibleEnds;
-use crate::disk::{Crash, SimDisk, SimRng};
+use crate::disk::{Crash, SimDisk};
 use crate::light_queues;
+use crate::support::rng::SeededRng;
 use bugs::Bug;
 use clients::{Clients, QUEUES, RequestKind};
 use corruption::Corruption;
@@ -267,9 +268,9 @@ struct World {
     last_probe_success: BTreeMap<(usize, usize), i64>,
     /// Additional latency of replication links, by `(from, to)`.
     extra_latency: BTreeMap<(usize, usize), i64>,
-    rng: SimRng,
+    rng: SeededRng,
     /// Separate random number generator for the faults that lose acknowledged data.
-    loss_rng: SimRng,
+    loss_rng: SeededRng,
     scenario: Scenario,
     clients: Clients,
     delayed_messages: DelayedMessages,
@@ -293,7 +294,7 @@ struct World {
 }
 
 fn new_world(seed: u64, bug: Option<Bug>) -> World {
-    let mut rng = SimRng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let scenario = Scenario::new(&mut rng);
     let flush = if scenario.is_sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
     let nodes = (0..scenario.machines).map(|member| Node::new(member, &scenario, flush, &mut rng)).collect();
@@ -310,7 +311,7 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
         last_probe_success: BTreeMap::new(),
         extra_latency: BTreeMap::new(),
         rng,
-        loss_rng: SimRng::new(seed ^ 0x10_55E5),
+        loss_rng: SeededRng::new(seed ^ 0x10_55E5),
         scenario,
         clients: Clients::new(),
         delayed_messages: DelayedMessages::default(),
@@ -364,7 +365,7 @@ fn run_world(world: &mut World) -> Result<Coverage, String> {
 impl Node {
     /// Creates an initial voter, or a spare that is configured as a learner and receives the membership when it is
     /// added.
-    fn new(member: usize, scenario: &Scenario, flush: &str, rng: &mut SimRng) -> Node {
+    fn new(member: usize, scenario: &Scenario, flush: &str, rng: &mut SeededRng) -> Node {
         let is_spare = member >= scenario.voters;
         let count = if is_spare { scenario.machines } else { scenario.voters };
         let learner_line = if is_spare { format!("raft.learners = [\"n{member}\"]") } else { String::new() };

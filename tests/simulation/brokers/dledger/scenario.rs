@@ -1,7 +1,7 @@
 //! Scenario parameters of the DLedger simulation, which are derived from the seed once per run. A member is one broker
 //! of the group.
 
-use crate::disk::SimRng;
+use crate::support::rng::SeededRng;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,8 +72,8 @@ const FAULTS: [Fault; 20] = [
     Fault::StepWallClock,
 ];
 
-/// Faults that only the open-ended search adds. They are not in `FAULTS`, because drawing them would change the scenario
-/// of every seed that is known to expose a bug.
+/// Faults that only the open-ended search adds. They are not in `FAULTS`, because drawing them would change the
+/// scenario of every seed that is known to expose a bug.
 pub const COPY_AND_ADDRESS_FAULTS: [Fault; 3] = [Fault::RestoreFromCopy, Fault::StartCopy, Fault::HideAddress];
 
 /// Parameters of one run.
@@ -120,7 +120,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    pub fn new(rng: &mut SimRng) -> Scenario {
+    pub fn new(rng: &mut SeededRng) -> Scenario {
         let voters = [3, 3, 3, 3, 3, 3, 5, 4, 2, 1][usize::try_from(rng.below(10)).unwrap()];
         let spare_machines = usize::from(rng.percent(50));
         let is_sync_flush = rng.percent(60);

@@ -4,7 +4,7 @@
 use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::scenario::{COPY_AND_ADDRESS_FAULTS, Fault};
-use super::{SimRng, World, new_world, run, run_world};
+use super::{SeededRng, World, new_world, run, run_world};
 use crate::runner::{catch_panic, env_number, run_seeds};
 
 /// Number of seeds that run by default.
@@ -26,9 +26,10 @@ struct RareBug {
 }
 
 impl RareBug {
-    /// Runs the scenario with the faults and delays of `schedule_seed`. `injected` is the bug, or `None` for a control run.
+    /// Runs the scenario with the faults and delays of `schedule_seed`. `injected` is the bug, or `None` for a control
+    /// run.
     fn run(&self, schedule_seed: u64, injected: Option<Bug>) -> Result<Coverage, String> {
-        let mut world = World { rng: SimRng::new(schedule_seed), ..new_world(self.scenario_seed, injected) };
+        let mut world = World { rng: SeededRng::new(schedule_seed), ..new_world(self.scenario_seed, injected) };
         self.bug.favor(&mut world.scenario);
         catch_panic(|| run_world(&mut world))
     }

@@ -22,7 +22,7 @@ use mqcontainer::store::{LITE_DELETIONS_QUEUE, LiteDeletion, ReadMode, ScanLimit
 use serde_json::json;
 
 use crate::brokers::pops::consumers::command;
-use crate::disk::SimRng;
+use crate::support::rng::SeededRng;
 
 const PARENT_TOPIC: &str = "chat";
 const GROUP: &str = "screens";
@@ -103,7 +103,7 @@ struct SubscriptionState {
 }
 
 pub struct Clients {
-    rng: SimRng,
+    rng: SeededRng,
     pub bug: Option<LiteBug>,
     /// Whether the parent topic and the consumer group are occasionally deleted.
     pub deletes: bool,
@@ -137,7 +137,7 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(seed: u64, bug: Option<LiteBug>) -> Clients {
-        let mut rng = SimRng::new(seed ^ 0x117E);
+        let mut rng = SeededRng::new(seed ^ 0x117E);
         Clients {
             bug,
             deletes: false,

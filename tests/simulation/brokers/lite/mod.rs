@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use mqcontainer::store::Store;
 
 use crate::brokers::timers::broker::Broker;
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
+use crate::support::rng::SeededRng;
 use clients::{Clients, EXPIRATION_MILLIS, LiteBug};
 
 /// Configuration that lets lite topics expire within a run.
@@ -65,7 +66,7 @@ pub fn expire_at_replica(store: &mut Store) {
 fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let (flush, crash) = [("ASYNC_FLUSH", Crash::Process), ("SYNC_FLUSH", Crash::Power)][seed as usize % 2];
     let config_lines = format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 1000\n{CONFIG_LINES}");
-    let (mut broker, mut rng, mut incarnation) = (Broker::new(seed, &config_lines), SimRng::new(seed), 0);
+    let (mut broker, mut rng, mut incarnation) = (Broker::new(seed, &config_lines), SeededRng::new(seed), 0);
     let (mut clients, mut pending) = (Clients::new(seed, bug), BTreeMap::new());
     clients.deletes = rng.percent(30);
     clients.evictions_are_durable = matches!(crash, Crash::Process) && !clients.deletes;

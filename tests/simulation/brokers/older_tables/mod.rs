@@ -19,8 +19,9 @@ use mqcontainer::broker::engine::machine::Machine;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
-use crate::disk::{FileSnapshot, SimDisk, SimRng};
+use crate::disk::{FileSnapshot, SimDisk};
 use crate::runner;
+use crate::support::rng::SeededRng;
 use oracle::{Oracle, Tables};
 use table_sync::TableSync;
 
@@ -67,7 +68,7 @@ struct PendingChange {
 }
 
 pub struct OlderTables {
-    rng: SimRng,
+    rng: SeededRng,
     /// Whether the operator deletes topics as well as groups.
     pub deletes_topics: bool,
     oracle: Oracle,
@@ -83,7 +84,7 @@ pub struct OlderTables {
 impl OlderTables {
     pub fn new(seed: u64) -> OlderTables {
         OlderTables {
-            rng: SimRng::new(seed ^ 0x01D_7AB1E5),
+            rng: SeededRng::new(seed ^ 0x01D_7AB1E5),
             deletes_topics: true,
             oracle: Oracle::default(),
             pending: None,

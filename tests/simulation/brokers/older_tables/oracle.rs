@@ -10,7 +10,7 @@ use mqcontainer::broker::metadata::topics::TopicsFile;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::json;
 
-use crate::disk::SimRng;
+use crate::support::rng::SeededRng;
 
 /// The queue count of each topic and group in a member's files.
 pub type Tables = BTreeMap<String, i32>;
@@ -59,7 +59,7 @@ impl Oracle {
     }
 
     /// Picks a name and its new queue count, or `None` to delete it.
-    pub fn next_change(&mut self, rng: &mut SimRng, deletes_topics: bool) -> (String, Option<i32>) {
+    pub fn next_change(&mut self, rng: &mut SeededRng, deletes_topics: bool) -> (String, Option<i32>) {
         self.request_count += 1;
         let changeable: Vec<&String> =
             self.histories.iter().filter(|(_, history)| !history.is_frozen).map(|(name, _)| name).collect();

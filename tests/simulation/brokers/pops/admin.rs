@@ -21,8 +21,9 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 
 use super::consumers::command;
 use crate::brokers::timers::broker::Broker;
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
+use crate::support::rng::SeededRng;
 
 /// Pairs of consumer group and topic that map to the same retry topic name. A `pair` in this file is an index into this
 /// array.
@@ -97,7 +98,7 @@ enum RequestPurpose {
 }
 
 pub struct AdminClient {
-    rng: SimRng,
+    rng: SeededRng,
     bug: Option<PopAdminBug>,
     is_tracing: bool,
     /// Operations that have not succeeded yet, each with the index of its pair in `GROUP_TOPIC_PAIRS`.
@@ -124,7 +125,7 @@ impl AdminClient {
     pub fn new(seed: u64, bug: Option<PopAdminBug>) -> AdminClient {
         let setup = [Operation::SetQueues(QUEUES), Operation::CreateGroup];
         AdminClient {
-            rng: SimRng::new(seed ^ 0xAD31),
+            rng: SeededRng::new(seed ^ 0xAD31),
             bug,
             is_tracing: crate::runner::is_replay(),
             plan: (0..GROUP_TOPIC_PAIRS.len()).flat_map(|pair| setup.map(|operation| (pair, operation))).collect(),
@@ -385,7 +386,7 @@ fn run(seed: u64, bug: Option<PopAdminBug>) -> Result<AdminClient, String> {
     const FAULT_PHASE_STEPS: usize = 600;
     let (flush, crash) = [("ASYNC_FLUSH", Crash::Process), ("SYNC_FLUSH", Crash::Power)][seed as usize % 2];
     let mut broker = Broker::new(seed, &format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 100"));
-    let (mut client, mut rng, mut pending) = (AdminClient::new(seed, bug), SimRng::new(seed), None);
+    let (mut client, mut rng, mut pending) = (AdminClient::new(seed, bug), SeededRng::new(seed), None);
     for step in 0..3 * FAULT_PHASE_STEPS {
         for (id, response) in broker.replies.drain(..) {
             if let Some((_, request)) = pending.filter(|(pending_id, _)| *pending_id == id) {

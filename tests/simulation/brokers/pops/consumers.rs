@@ -16,7 +16,7 @@ use mqcontainer::protocol::pop::{Handle, Receipts};
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::topic_name::REVIVE_GROUP;
 
-use crate::disk::SimRng;
+use crate::support::rng::SeededRng;
 
 /// The first topic is consumed without ordering, and the second in order.
 pub const TOPICS: [&str; 2] = ["popped", "ordered"];
@@ -82,7 +82,7 @@ struct Message {
 }
 
 pub struct Consumers {
-    rng: SimRng,
+    rng: SeededRng,
     bug: Option<PopBug>,
     /// Whether the effect of a successful request survives the faults of this simulation. No message may be lost either
     /// way.
@@ -110,7 +110,7 @@ pub fn command(code: i32, fields: &[(&str, &dyn std::fmt::Display)]) -> Command 
 
 impl Consumers {
     pub fn new(seed: u64, bug: Option<PopBug>) -> Consumers {
-        let (rng, consumed) = (SimRng::new(seed ^ 0x909), BTreeMap::new());
+        let (rng, consumed) = (SeededRng::new(seed ^ 0x909), BTreeMap::new());
         Consumers {
             rng,
             bug,

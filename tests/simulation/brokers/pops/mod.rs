@@ -13,8 +13,9 @@ use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::record::{BodyCrc, records};
 
 use crate::brokers::timers::broker::Broker;
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
+use crate::support::rng::SeededRng;
 use consumers::{Consumers, PopBug, RequestPurpose};
 
 /// Number of seeds within which each injected bug must be caught.
@@ -60,7 +61,7 @@ fn run(seed: u64, bug: Option<PopBug>) -> Result<Consumers, String> {
     ];
     let (flush, crash, responses_are_durable) = scenarios[seed as usize % scenarios.len()];
     let mut broker = Broker::new(seed, &format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 100"));
-    let (mut consumers, mut rng) = (Consumers::new(seed, bug), SimRng::new(seed));
+    let (mut consumers, mut rng) = (Consumers::new(seed, bug), SeededRng::new(seed));
     consumers.responses_are_durable = responses_are_durable;
     let sends =
         (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.push_command(command), purpose));

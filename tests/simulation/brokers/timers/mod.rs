@@ -16,8 +16,9 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
+use crate::support::rng::SeededRng;
 use broker::{Broker, START_MILLIS, TOPIC};
 
 const DAY_MILLIS: i64 = 86_400_000;
@@ -307,7 +308,7 @@ fn a_timer_cannot_target_a_topic_that_rejects_sends() {
 /// not before it is due.
 fn run(seed: u64) {
     let (mut rng, mut broker) =
-        (SimRng::new(seed), Broker::new(seed, &format!("{RECALL_CONFIG}\nflushDiskType = \"SYNC_FLUSH\"")));
+        (SeededRng::new(seed), Broker::new(seed, &format!("{RECALL_CONFIG}\nflushDiskType = \"SYNC_FLUSH\"")));
     let mut waiting = BTreeMap::new();
     for step in 0..150 {
         let millis = 1 + rng.below(6_000).cast_signed();

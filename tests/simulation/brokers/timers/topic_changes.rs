@@ -19,8 +19,9 @@ use mqcontainer::protocol::{message_id, sys_flag};
 use mqcontainer::store::{ReadMode, ScanLimit};
 
 use super::broker::Broker;
-use crate::disk::{Crash, SimRng};
+use crate::disk::Crash;
 use crate::runner;
+use crate::support::rng::SeededRng;
 
 const SEEDS: u64 = 10;
 const TOPIC: &str = "changing";
@@ -31,7 +32,7 @@ const CONFIG_LINES: &str =
 struct World {
     seed: u64,
     broker: Broker,
-    rng: SimRng,
+    rng: SeededRng,
     /// The topic's current queue count.
     queues: u64,
     /// The messages below this number were sent before the topic was last deleted.
@@ -148,7 +149,7 @@ fn run(seed: u64) -> usize {
     let mut world = World {
         seed,
         broker: Broker::new(seed, CONFIG_LINES),
-        rng: SimRng::new(seed),
+        rng: SeededRng::new(seed),
         queues: 0,
         first_undeleted_number: 0,
         sent: 0,

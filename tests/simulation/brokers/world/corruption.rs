@@ -12,7 +12,7 @@ const BIT_FLIP_PERCENT: u64 = 30;
 
 /// The corruption injected during a run.
 pub struct Corruption {
-    rng: SimRng,
+    rng: SeededRng,
     /// Whether this run flips bits.
     is_enabled: bool,
     /// The physical offset ranges of records that are corrupt in some member's log.
@@ -29,7 +29,7 @@ const QUEUE_ID_BYTES: Range<usize> = 12..16;
 const QUEUE_OFFSET_BYTES: Range<usize> = 20..28;
 
 impl Corruption {
-    pub fn new(mut rng: SimRng) -> Corruption {
+    pub fn new(mut rng: SeededRng) -> Corruption {
         let is_enabled = rng.percent(30);
         Corruption { rng, is_enabled, corrupt_ranges: Vec::new(), corrupt_records: Vec::new(), affected_queue: None }
     }

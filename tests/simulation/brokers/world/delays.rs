@@ -3,7 +3,6 @@
 //! is one run of it.
 
 use mqcontainer::broker::engine::action::AfterEscape;
-use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 
 use super::*;
@@ -13,7 +12,7 @@ use crate::brokers::member::DELAY_LEVEL_MILLIS;
 
 /// The delayed messages that producers have sent.
 pub(super) struct DelayedMessages {
-    rng: SimRng,
+    rng: SeededRng,
     sent: BTreeMap<Vec<u8>, DelayedMessage>,
     /// For each host (`node`), the history of its wall clock offset as pairs of start time and offset.
     clock_offsets: Vec<Vec<(i64, i64)>>,
@@ -29,7 +28,7 @@ struct DelayedMessage {
 }
 
 impl DelayedMessages {
-    pub(super) fn new(machines: usize, rng: SimRng) -> DelayedMessages {
+    pub(super) fn new(machines: usize, rng: SeededRng) -> DelayedMessages {
         DelayedMessages { rng, sent: BTreeMap::new(), clock_offsets: vec![vec![(START_MILLIS, 0)]; machines] }
     }
 

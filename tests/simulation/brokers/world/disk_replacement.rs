@@ -20,7 +20,7 @@ const REPLACEMENTS_MAX: usize = 6;
 
 /// The state of the simulated operator who replaces disks.
 pub(super) struct DiskReplacement {
-    rng: SimRng,
+    rng: SeededRng,
     pub(super) is_enabled: bool,
     /// Number of disks replaced so far.
     replaced: usize,
@@ -31,7 +31,7 @@ pub(super) struct DiskReplacement {
 }
 
 impl DiskReplacement {
-    pub(super) fn new(members: usize, mut rng: SimRng, bug: Option<Bug>) -> DiskReplacement {
+    pub(super) fn new(members: usize, mut rng: SeededRng, bug: Option<Bug>) -> DiskReplacement {
         let enabled_by_seed = rng.percent(40);
         let is_enabled = bug.map_or(enabled_by_seed, |bug| matches!(bug, Bug::ReadyAtOnce | Bug::SkipQueueEndsQuery));
         DiskReplacement {

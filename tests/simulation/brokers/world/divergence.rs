@@ -15,7 +15,7 @@ const CHECK_INTERVAL_MILLIS: i64 = 2_000;
 
 /// State for tracking discarded messages and changes of the leader's disk.
 pub(super) struct Divergence {
-    rng: SimRng,
+    rng: SeededRng,
     /// For each member, the acknowledged messages that it held when it began a truncation or resync. They must turn up
     /// in its log or in quarantine.
     discarded: Vec<Vec<AcknowledgedMessage>>,
@@ -30,7 +30,7 @@ pub(super) struct Divergence {
 }
 
 impl Divergence {
-    pub(super) fn new(members: usize, rng: SimRng) -> Divergence {
+    pub(super) fn new(members: usize, rng: SeededRng) -> Divergence {
         let discarded = vec![Vec::new(); members];
         Divergence {
             rng,

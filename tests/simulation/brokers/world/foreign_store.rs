@@ -79,7 +79,7 @@ fn foreign_store_files(root: &Path) -> FileSnapshot {
     let mut foreign_broker = Member { config, node: 0, running: None, incarnations: 0, next_turn_at: None };
     let now = Now { wall: Millis(START_MILLIS), steady: Moment(START_MILLIS) };
     foreign_broker.start(&disk, now, 0, None).unwrap();
-    let (mut load, mut rng) = (Load::default(), SimRng::new(0));
+    let (mut load, mut rng) = (Load::default(), SeededRng::new(0));
     let running = foreign_broker.running.as_mut().unwrap();
     for _ in 0..20 {
         running.request(load.next_message(START_MILLIS, &mut rng).command);

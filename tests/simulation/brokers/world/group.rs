@@ -20,7 +20,7 @@ const LISTING_INTERVAL_MILLIS: i64 = 1_000;
 
 /// The NameServer's member list, and the requests in flight between members.
 pub(super) struct Group {
-    rng: SimRng,
+    rng: SeededRng,
     /// Milliseconds without a heartbeat after which the NameServer drops a member.
     expiry_millis: i64,
     /// The time at which each member's registration expires.
@@ -43,7 +43,7 @@ pub(super) enum RequestKind {
 }
 
 impl Group {
-    pub(super) fn new(members: usize, mut rng: SimRng) -> Group {
+    pub(super) fn new(members: usize, mut rng: SeededRng) -> Group {
         let expiry_millis = 2_000 + i64::try_from(rng.below(8_000)).unwrap();
         Group { rng, expiry_millis, listed_until: vec![0; members], calls: BTreeMap::new(), next_call: 0 }
     }

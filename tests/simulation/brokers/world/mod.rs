@@ -42,7 +42,7 @@ use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ha::{Dialect, TransferHeader, Welcome};
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueOffset};
+use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use mqcontainer::protocol::record::RecordHeader;
 use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::follower;
@@ -59,8 +59,9 @@ use crate::brokers::load::{AcknowledgedMessage, Load};
 use crate::brokers::member::{Member, RunningBroker, config};
 use crate::brokers::network::{Direction, LinkId, LinkMessage, Network};
 use crate::brokers::turn_effects::{FileKind, FileWrite, TurnEffects};
-use crate::disk::{Crash, SimDisk, SimRng};
+use crate::disk::{Crash, SimDisk};
 use crate::light_queues;
+use crate::support::rng::SeededRng;
 
 /// The simulated time at which every run starts.
 const START_MILLIS: i64 = 1_700_000_000_000;
@@ -234,19 +235,19 @@ pub struct World {
     event_queue: BTreeMap<(i64, u64), SimEvent>,
     last_event_id: u64,
     events_handled: u64,
-    fault_rng: SimRng,
-    network_rng: SimRng,
-    io_rng: SimRng,
-    producer_rng: SimRng,
+    fault_rng: SeededRng,
+    network_rng: SeededRng,
+    io_rng: SeededRng,
+    producer_rng: SeededRng,
     /// The disk of each host, indexed by `Member::node`.
     disks: Vec<SimDisk>,
     /// The offset of each host's wall clock from simulated time, in milliseconds.
     clock_offsets: Vec<i64>,
-    clock_rng: SimRng,
+    clock_rng: SeededRng,
     /// Decides which inputs arrive while a member is busy.
-    turn_rng: SimRng,
+    turn_rng: SeededRng,
     /// Decides how far jobs and startups get before a crash interrupts them.
-    interruption_rng: SimRng,
+    interruption_rng: SeededRng,
     members: Vec<Member>,
     network: Network,
     /// The producers, and the messages that were acknowledged to them.
@@ -299,14 +300,14 @@ pub fn run(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Cov
 
 impl World {
     fn new(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> World {
-        let mut rng = SimRng::new(seed);
+        let mut rng = SeededRng::new(seed);
         let followers = 1 + rng.below(2);
         let in_sync_replicas = 1 + rng.below(followers + 1).max(u64::from(rng.percent(80)));
         let shares_host = rng.percent(25);
         let mut flush = || if rng.percent(60) { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let flush_types: Vec<&str> = (0..=followers).map(|_| flush()).collect();
         let node = |id: u64| if id == 1 && shares_host { 0 } else { usize::try_from(id).unwrap() };
-        let [fault_rng, network_rng, io_rng, producer_rng] = [(); 4].map(|()| SimRng::new(rng.next()));
+        let [fault_rng, network_rng, io_rng, producer_rng] = [(); 4].map(|()| SeededRng::new(rng.next()));
         let disks: Vec<SimDisk> = flush_types.iter().map(|_| SimDisk::new(rng.next())).collect();
         // Draw this value after the generators above are seeded. Drawing it earlier would change their seeds, and with
         // them the runs that do not use the pre-online phase.
@@ -345,14 +346,14 @@ impl World {
             disks,
             durable_ends: vec![0; members.len()],
             down_until: vec![0; members.len()],
-            group: group::Group::new(members.len(), SimRng::new(rng.next())),
-            clock_rng: SimRng::new(rng.next()),
-            divergence: divergence::Divergence::new(members.len(), SimRng::new(rng.next())),
-            corruption: corruption::Corruption::new(SimRng::new(rng.next())),
-            delayed_messages: delays::DelayedMessages::new(members.len(), SimRng::new(rng.next())),
+            group: group::Group::new(members.len(), SeededRng::new(rng.next())),
+            clock_rng: SeededRng::new(rng.next()),
+            divergence: divergence::Divergence::new(members.len(), SeededRng::new(rng.next())),
+            corruption: corruption::Corruption::new(SeededRng::new(rng.next())),
+            delayed_messages: delays::DelayedMessages::new(members.len(), SeededRng::new(rng.next())),
             foreign_store: foreign_store::ForeignStore::new(),
-            disk_replacement: disk_replacement::DiskReplacement::new(members.len(), SimRng::new(rng.next()), bug),
-            turn_rng: SimRng::new(rng.next()),
+            disk_replacement: disk_replacement::DiskReplacement::new(members.len(), SeededRng::new(rng.next()), bug),
+            turn_rng: SeededRng::new(rng.next()),
             members,
             network: Network::default(),
             load: Load::default(),
@@ -361,7 +362,7 @@ impl World {
             required_followers: usize::try_from(in_sync_replicas - 1).unwrap(),
             uses_pre_online,
             changes_disks: bug.is_none_or(|bug| bug == Bug::SkipQuarantine) && rng.percent(50),
-            interruption_rng: SimRng::new(rng.next()),
+            interruption_rng: SeededRng::new(rng.next()),
             is_healing: false,
             bug,
             coverage: Coverage::default(),

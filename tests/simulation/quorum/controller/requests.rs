@@ -81,7 +81,7 @@ fn corrupt_file_is_rejected_and_deleted_file_is_replicated_again() {
     let (config, file) = (world.nodes[0].config.clone(), world.nodes[0].file.clone().unwrap());
     for at in 0..file.len() {
         let mut flipped = file.clone();
-        flipped[at] ^= 1 << world.rng.below(8);
+        flipped[at] ^= 1 << world.rng.index(8);
         for corrupt in [&flipped, &file[..at]] {
             let opened = Machine::<()>::open(config.clone(), Some(corrupt), Moment(0), 1);
             assert!(matches!(opened, Err(OpenError::Corrupt { .. })), "{at}");
@@ -124,9 +124,9 @@ fn random_requests_get_responses_and_leave_a_valid_file() {
     for _ in 0..3_000 {
         let rng = &mut world.rng;
         // Most fields get the valid value 1, and the others an edge case from `VALUES`.
-        let field = |name| format!("{name}={} ", VALUES.get(rng.below(20)).unwrap_or(&"1"));
+        let field = |name| format!("{name}={} ", VALUES.get(rng.index(20)).unwrap_or(&"1"));
         let fields: String = FIELDS.split_whitespace().map(field).collect();
-        let (code, body) = (CODES[rng.below(CODES.len())], BODIES[rng.below(BODIES.len())]);
+        let (code, body) = (CODES[rng.index(CODES.len())], BODIES[rng.index(BODIES.len())]);
         let response = world.call_leader(code, &fields, body);
         assert_eq!(response.code == 0, response.remark.is_none(), "{code} {fields}");
     }

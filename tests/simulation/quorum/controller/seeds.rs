@@ -63,7 +63,7 @@ fn acknowledged_changes_are_never_lost() {
 /// Restores a node from its backup if the group can survive the loss, and every other node has saved a later start of
 /// that node. Returns whether it did.
 fn restore_if_detectable(world: &mut World, backups: &[Option<Vec<u8>>]) -> bool {
-    let node = world.rng.below(world.nodes.len());
+    let node = world.rng.index(world.nodes.len());
     let id = MemberId(u32::try_from(node).unwrap());
     let starts_in =
         |file: &Option<Vec<u8>>| Node::hard_state_in(file.as_deref()).marks.get(&id).map_or(0, |mark| mark.starts);
@@ -79,9 +79,9 @@ fn restore_if_detectable(world: &mut World, backups: &[Option<Vec<u8>>]) -> bool
 
 fn inject_fault(world: &mut World) {
     let node_count = world.nodes.len();
-    let (random_node, other) = (world.rng.below(node_count), world.rng.below(node_count));
+    let (random_node, other) = (world.rng.index(node_count), world.rng.index(node_count));
     let node = world.leader().filter(|_| world.rng.permille(600)).unwrap_or(random_node);
-    match world.rng.below(14) {
+    match world.rng.index(14) {
         0 | 1 => world.kill(node),
         2 => world.isolate(node),
         3 => world.blocked_links.push((node, other)),

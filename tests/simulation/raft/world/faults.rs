@@ -43,7 +43,7 @@ impl World {
         if healed_for > CONVERGENCE_TIMEOUT / 20 {
             return Ok(());
         }
-        let writer = self.producer_rng.below(self.machines.len());
+        let writer = self.producer_rng.index(self.machines.len());
         let may_write = |member: &usize| {
             let machine = &self.machines[*member];
             machine.process.as_ref().is_some_and(|process| match (self.bug, process.role) {
@@ -90,7 +90,7 @@ impl World {
             self.running_process(*member).is_some_and(|process| matches!(process.role, AssignedRole::Lead { .. }))
         });
         let Some(leader) = leaders.max() else { return Ok(()) };
-        let other = id(self.fault_rng.below(self.machines.len()));
+        let other = id(self.fault_rng.index(self.machines.len()));
         let local_time = self.machines[leader].local_time(self.now);
         let Some(process) = self.running_process(leader) else { return Ok(()) };
         if process.paused_until_micros > self.now {
@@ -143,13 +143,13 @@ impl World {
         };
         self.schedule(pause, SimEvent::Fault);
         let count = self.machines.len();
-        let (mut target, other) = (self.fault_rng.below(count), self.fault_rng.below(count));
+        let (mut target, other) = (self.fault_rng.index(count), self.fault_rng.index(count));
         if self.fault_rng.permille(400) {
             // Target the leader, where a fault has the most effect.
             let is_leader = |process: &Process| matches!(process.role, AssignedRole::Lead { .. });
             target = (0..count).find(|member| self.running_process(*member).is_some_and(is_leader)).unwrap_or(target);
         }
-        let kind = self.fault_rng.below(self.fault_kinds.len());
+        let kind = self.fault_rng.index(self.fault_kinds.len());
         match self.fault_kinds[kind] {
             0..=2 => self.crash(target, PROCESS_CRASH),
             3 | 4 => self.lose_power(target),
@@ -232,7 +232,7 @@ impl World {
             }
             false => {
                 machine
-                    .lose_acknowledged_data(SuspectedLogLoss::Tail, |log| log.lose_unsynced(|count| rng.below(count)));
+                    .lose_acknowledged_data(SuspectedLogLoss::Tail, |log| log.lose_unsynced(|count| rng.index(count)));
                 self.coverage.hit("acknowledged records lost with the power");
             }
         }
@@ -265,7 +265,7 @@ impl World {
         let (rng, log) = (&mut self.disk_rng, &mut self.machines[member].log);
         if power_loss {
             let before = log.records.len();
-            log.lose_unsynced(|count| rng.below(count));
+            log.lose_unsynced(|count| rng.index(count));
             let lost = before - log.records.len();
             self.coverage.hit("losses of power");
             self.coverage.hit_times("records lost with the power", u64::try_from(lost).unwrap());

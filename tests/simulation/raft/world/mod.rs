@@ -198,8 +198,8 @@ pub fn run(seed: u64, bug: Option<Bug>, verbose: bool) -> Result<Coverage, Strin
 impl World {
     fn new(seed: u64, bug: Option<Bug>, verbose: bool) -> World {
         let mut rng = SeededRng::new(seed);
-        let voters = 1 + [0, 1, 2, 2, 2, 3, 4, 4][rng.below(8)];
-        let spare = [0, 1, 2][rng.below(3)];
+        let voters = 1 + [0, 1, 2, 2, 2, 3, 4, 4][rng.index(8)];
+        let spare = [0, 1, 2][rng.index(3)];
         let membership = Membership::initial((0..voters).map(id));
         let machine = |member| {
             let membership = if member < voters { membership.clone() } else { Membership::default() };
@@ -217,11 +217,11 @@ impl World {
         };
         let machines: Vec<Machine> = (0..voters + spare).map(machine).collect();
         let sync_flush = rng.permille(700);
-        let save_failure_permille = [0, 0, 10, 100][rng.below(4)];
-        let slow_save_permille = [0, 50, 400][rng.below(3)];
-        let operator_pause = [40_000, 200_000, 1_000_000][rng.below(3)];
-        let write_pause = [4_000, 15_000, 60_000, 300_000][rng.below(4)];
-        let fault_pause = [40_000, 300_000, 1_000_000][rng.below(3)];
+        let save_failure_permille = [0, 0, 10, 100][rng.index(4)];
+        let slow_save_permille = [0, 50, 400][rng.index(3)];
+        let operator_pause = [40_000, 200_000, 1_000_000][rng.index(3)];
+        let write_pause = [4_000, 15_000, 60_000, 300_000][rng.index(4)];
+        let fault_pause = [40_000, 300_000, 1_000_000][rng.index(3)];
         let fault_kinds = match rng.permille(300) {
             true => (0..11).collect(),
             // Always keep kind 7, which ends the network partitions.
