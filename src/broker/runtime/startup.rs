@@ -22,7 +22,6 @@ use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::raft::{self, HardState, Raft, SuspectedLogLoss};
 use crate::remoting::Client;
 use crate::replication::epochs::{EpochSeed, Epochs};
-use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::security::LinkSecurity;
 use crate::replication::link::tcp::Listener;
 use crate::store::owner::StoreOwner;
@@ -169,7 +168,6 @@ pub async fn start(
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_CAPACITY);
     let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_CAPACITY);
     let reader_share = (io_share.clone(), io_weight);
-    let rejected_writes = 0;
     let resources = ActorResources {
         readers: Readers::new(store.view(), env.tasks.clone(), reader_share, task_result_sender.clone(), label.clone()),
         env: env.clone(),
@@ -187,14 +185,7 @@ pub async fn start(
             members: peers.members,
             escapes: peers.escapes,
         },
-        replication: ReplicationResources {
-            link_events: link_event_receiver,
-            log_state: watch::Sender::new(core.ha.log_state(&core.context, &store, rejected_writes)),
-            upstream: peers.upstream,
-            leader: watch::Sender::new(LeaderEndpoint::default()),
-            epoch_file: config.epoch_file(),
-            slaves_file: config.store.slaves_file(),
-        },
+        replication: ReplicationResources::new(&config, &core, &store, link_event_receiver, peers.upstream),
         raft: RaftResources {
             events: raft_event_receiver,
             outgoing: peers.outgoing_raft_messages,

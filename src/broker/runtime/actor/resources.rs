@@ -19,6 +19,7 @@ use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::runtime::handle::{Control, MailboxRequest};
 use crate::broker::runtime::readers::Readers;
 use crate::broker::runtime::startup::NameServers;
+use crate::config::Broker;
 use crate::env::mailbox::{Receiver, Sender};
 use crate::env::{Device, Env, PoolShare};
 use crate::protocol::raft::Parcel;
@@ -27,6 +28,7 @@ use crate::remoting::Client;
 use crate::replication::LinkEvent;
 use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::sender::LogState;
+use crate::store::Store;
 
 /// Everything through which an actor performs I/O.
 pub(crate) struct ActorResources {
@@ -79,6 +81,26 @@ pub(crate) struct ReplicationResources {
     pub(crate) epoch_file: PathBuf,
     /// The file that lists a master's slaves.
     pub(crate) slaves_file: PathBuf,
+}
+
+impl ReplicationResources {
+    pub(crate) fn new(
+        config: &Broker,
+        core: &Core,
+        store: &Store,
+        link_events: Receiver<LinkEvent>,
+        upstream: Arc<watch::Sender<MasterAddresses>>,
+    ) -> ReplicationResources {
+        let rejected_writes = 0;
+        ReplicationResources {
+            link_events,
+            log_state: watch::Sender::new(core.ha.log_state(&core.context, store, rejected_writes)),
+            upstream,
+            leader: watch::Sender::new(LeaderEndpoint::default()),
+            epoch_file: config.epoch_file(),
+            slaves_file: config.store.slaves_file(),
+        }
+    }
 }
 
 /// The channels and the state file of a DLedger member.
