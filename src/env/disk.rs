@@ -229,10 +229,6 @@ pub trait File: Send + Sync {
     /// Writes all of the buffer.
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()>;
 
-    /// Hints that this range, which holds no data yet, will be written soon, so that its pages can be allocated in the
-    /// page cache beforehand. May block.
-    fn prefault(&self, _range: std::ops::Range<u64>) {}
-
     /// Makes all written bytes durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;
 

@@ -314,22 +314,6 @@ impl File for SystemFile {
         }
     }
 
-    /// Reads a range that has not been written yet into the page cache, so that later writes find their pages
-    /// allocated. On ext4 and XFS this needs no device access. `POSIX_FADV_WILLNEED` is not used because it would
-    /// allocate small pages, which do not speed up writes.
-    fn prefault(&self, range: std::ops::Range<u64>) {
-        const CHUNK_BYTES: usize = 64 << 10;
-        // The file systems' magic numbers, as `statfs` reports them.
-        const EXT4: rustix::fs::FsWord = 0xEF53;
-        const XFS: rustix::fs::FsWord = 0x5846_5342;
-        if rustix::fs::fstatfs(&self.file).is_ok_and(|file_system| matches!(file_system.f_type, EXT4 | XFS)) {
-            let mut chunk = vec![0; CHUNK_BYTES];
-            // This is only an optimization, so a failure is harmless.
-            let _read_result =
-                range.step_by(CHUNK_BYTES).try_for_each(|at| self.file.read_at(&mut chunk, at).map(drop));
-        }
-    }
-
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()> {
         self.file.write_all_at(buffer, offset)
     }

@@ -6,7 +6,6 @@
 //! index.
 
 use std::collections::HashMap;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,7 +23,7 @@ use super::retention::disk_usage::{DiskCheckInput, DiskReport, check_disk};
 use super::retention::reserve;
 use super::shared::Shared;
 use super::timers::{TimerStep, TimerStepResult};
-use crate::env::{DeviceId, Disk, File, JobLength, LockGuard};
+use crate::env::{DeviceId, Disk, JobLength, LockGuard};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 use super::commit_log::append::Chunk;
@@ -70,8 +69,6 @@ pub(super) enum Work {
     },
     /// Create a commit log file before it is needed.
     CreateSegment { base: i64 },
-    /// Make the kernel allocate pages for a range that will be written soon.
-    Prefault { file: Arc<dyn File>, range: Range<u64> },
     /// Write in-memory queue entries and index keys to their files.
     WriteTails(WriteTails),
     /// Read records back from the log for dispatch, because they did not fit in the buffer of undispatched records.
@@ -141,7 +138,6 @@ pub(super) struct StopWork {
 pub(super) enum WorkResult {
     SyncLog(Result<(), Error>),
     CreateSegment(Result<i64, Error>),
-    Prefault,
     WriteTails(TailsWritten),
     ReadBack(Result<Option<Chunk>, Error>),
     CheckDisk(Result<DiskReport, Error>),
@@ -201,7 +197,6 @@ impl Job {
         match self.work {
             Work::SyncLog { .. } => "sync log",
             Work::CreateSegment { .. } => "create log file",
-            Work::Prefault { .. } => "prefault log",
             Work::WriteTails(_) => "write queues",
             Work::ReadBack { .. } => "read log",
             Work::CheckDisk(_) => "check disk usage",
@@ -238,10 +233,6 @@ impl Job {
                 )
             }
             Work::CreateSegment { base } => WorkResult::CreateSegment(shared.log.create_segment(base).map(|_| base)),
-            Work::Prefault { file, range } => {
-                file.prefault(range);
-                WorkResult::Prefault
-            }
             Work::WriteTails(tails) => WorkResult::WriteTails(tails.run(shared, disk)),
             Work::ReadBack { from, to, len } => WorkResult::ReadBack(read_back(shared, from, to, len)),
             Work::CheckDisk(input) => {

@@ -17,7 +17,6 @@ use bytes::Bytes;
 
 use super::commit_log::append::Writer;
 use super::commit_log::flush::FlushState;
-use super::commit_log::prefault::Prefault;
 use super::dispatch::dispatcher::Arrival;
 use super::dispatch::reput::{Reput, ReputError, ReputOutput};
 use super::error::{AppendError, Error};
@@ -93,8 +92,6 @@ pub struct Store {
     /// Whether appends are rejected because their epoch (the number of this broker's period as master) is not yet on
     /// disk.
     awaits_epoch: bool,
-    /// Makes the kernel allocate the memory pages of the log ahead of the appends.
-    prefault: Prefault,
     pub(super) stopping: bool,
     /// The lock that keeps other processes from opening the store. The final job takes and releases it.
     lock: Option<Box<dyn LockGuard>>,
@@ -141,7 +138,6 @@ impl Store {
             writer: Writer::new(Arc::clone(&shared), end),
             role: Role::Leading { from: end },
             truncation: None,
-            prefault: Prefault::default(),
             flush,
             reput: Reput::new(dispatched, newest_time),
             maintenance: Maintenance::new(&shared, checkpoint, dispatched, now, unsynced_files, unsynced_index_files),
@@ -383,7 +379,6 @@ impl Store {
             self.maintenance.last_preallocated_segment = Some(base);
             jobs.push(self.job(Work::CreateSegment { base }));
         }
-        jobs.extend(self.start_prefault(steady).map(|work| self.job(work)));
         // If the next records to dispatch are not in memory, read them back from the log files.
         if let Some((from, len)) = self.reput.start_read_back() {
             let to = self.flush.confirmed();
@@ -410,13 +405,6 @@ impl Store {
     fn file_to_preallocate(&self) -> Option<i64> {
         let is_empty_follower = !self.is_leading() && self.written() == self.shared.log.start();
         if is_empty_follower { None } else { self.writer.file_to_preallocate() }
-    }
-
-    fn start_prefault(&mut self, now: Moment) -> Option<Work> {
-        let (end, (base, file)) = (self.written(), self.writer.file().filter(|_| !self.stopping)?);
-        let range = self.prefault.start_next_range(now, end, PhysicalOffset(base + self.shared.log.segment_bytes()))?;
-        let file_offset = |position: PhysicalOffset| (position.0 - base).unsigned_abs();
-        Some(Work::Prefault { file: Arc::clone(file), range: file_offset(range.start)..file_offset(range.end) })
     }
 
     fn job(&self, work: Work) -> Job {
@@ -486,7 +474,6 @@ impl Store {
                     self.fail(error, &mut events);
                 }
             }
-            WorkResult::Prefault => self.prefault.finish(),
             WorkResult::CleanQueues(result) => {
                 self.maintenance.is_job_running = false;
                 self.forget_deleted_files();
@@ -581,7 +568,7 @@ impl Store {
         self.is_idle() && !is_truncating && (is_caught_up || self.poisoned.is_some())
     }
 
-    /// Returns whether no job is running, not counting a truncation or a prefault of log pages.
+    /// Returns whether no job is running, not counting a truncation.
     pub(super) fn is_idle(&self) -> bool {
         let is_maintenance_running = self.maintenance.is_job_running
             || self.maintenance.is_checking_disk

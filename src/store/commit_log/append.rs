@@ -156,11 +156,6 @@ impl Writer {
         }
     }
 
-    /// Returns the most recently written file, with its base offset.
-    pub(crate) fn file(&self) -> Option<(i64, &Arc<dyn File>)> {
-        self.file.as_ref().map(|(base, file)| (*base, file))
-    }
-
     /// Records that the file at `base` has been created.
     pub(crate) fn on_file_created(&mut self, base: i64) {
         self.newest_file_base = self.newest_file_base.max(Some(base));

@@ -3,7 +3,7 @@
 //! `append` assigns offsets to a batch and writes it; `prehashed` does the part of that work that can be done
 //! beforehand, outside the broker's actor. `flush` decides when to fsync, and `durable_offset` persists how far the log
 //! is known to be fsynced. `segments` reads the files, `record` validates a record and `iter` iterates over records.
-//! `prefault` allocates page cache ahead of the writer, and `tail_cache` keeps the latest write in memory for readers.
+//! `tail_cache` keeps the latest write in memory for readers.
 //!
 //! Invariants:
 //!
@@ -20,7 +20,6 @@ pub(super) mod append;
 pub(super) mod durable_offset;
 pub(super) mod flush;
 pub(super) mod iter;
-pub(super) mod prefault;
 pub(super) mod prehashed;
 pub(crate) mod record;
 pub(super) mod segments;
