@@ -316,7 +316,7 @@ fn find_in_file(
         if bytes.is_empty() {
             break;
         }
-        let is_zero = bytes.iter().all(|byte| *byte == 0);
+        let is_zero = bytes == vec![0; bytes.len()];
         consecutive_zero_bytes = if is_zero { consecutive_zero_bytes + bytes.len() } else { 0 };
         let mut at = 0;
         while !is_zero && let Some(candidate) = next_candidate(&bytes, start, at, file_end) {

@@ -101,7 +101,7 @@ fn remove_file(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result
 /// Keeps the items of records before `log_end` and rebuilds the slots. Returns the new header. If no item remains, the
 /// file is left unchanged and the caller must delete it.
 fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalOffset) -> std::io::Result<Header> {
-    let mut newest_item_per_slot = vec![0i32; index.slot_count() as usize];
+    let mut newest_item_per_slot = vec![0i32.to_be_bytes(); index.slot_count() as usize];
     let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
     let mut last_physical_offset = old.begin_physical_offset;
     'items: while header.next_item_number < index.item_number_limit() {
@@ -116,8 +116,8 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalO
                 break 'items;
             }
             let slot = slot_of(item.hash, index.slot_count()) as usize;
-            header.used_slots += i32::from(newest_item_per_slot[slot] == 0);
-            newest_item_per_slot[slot] = header.next_item_number;
+            header.used_slots += i32::from(newest_item_per_slot[slot] == [0; 4]);
+            newest_item_per_slot[slot] = header.next_item_number.to_be_bytes();
             header.next_item_number += 1;
             last_physical_offset = item.physical_offset;
             header.end_physical_offset = item.physical_offset;
@@ -126,9 +126,7 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalO
         }
     }
     if header.next_item_number > 1 {
-        let slots = newest_item_per_slot.iter().flat_map(|item_number| item_number.to_be_bytes());
-        let header_and_slots: Vec<u8> = [0; Header::BYTES].into_iter().chain(slots).collect();
-        write_slots(file, &header_and_slots)?;
+        write_slots(file, &[&[0; Header::BYTES], newest_item_per_slot.as_flattened()].concat())?;
         file.write_all_at(0, &header.to_bytes())?;
         // Zero the stale items, which would look valid once the log has grown past the offsets that they point to. No
         // fsync is needed here, because the index is fsynced before the store's checkpoint next advances.
