@@ -10,7 +10,6 @@ mod faults {
     pub mod crash;
     pub mod hostile;
     pub mod hosts;
-    pub mod java_commands;
     pub mod unusual_files;
 
     // Code that several of the suites above share.

@@ -11,6 +11,7 @@ mod integration {
     pub mod container;
     pub mod dledger;
     pub mod examples;
+    pub mod java_commands;
     pub mod load_generator;
     pub mod log_names;
     pub mod namesrv;
