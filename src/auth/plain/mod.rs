@@ -196,18 +196,20 @@ impl PlainAcl {
     }
 
     /// Returns an account's rights on stored messages, or `None` if they do not restrict a request with `actions`.
-    /// ACL 1.0 has no Get, so viewing a message needs any permission on its topic, or an administrator.
+    /// ACL 1.0 has no Get, so viewing a message needs any permission on its topic, or an administrator. It has no
+    /// Update either, so resuming the checks of a transaction needs Pub on its topic, or an administrator.
     #[must_use]
     pub fn record_rights(&self, access_key: &str, actions: RecordActions) -> Option<RecordRights> {
         let mut rights = RecordRights::default();
         let Some(account) = self.accounts.get(access_key) else { return Some(rights) };
         let is_view = actions.on_topic == Actions::from(Action::Get);
-        // ACL 1.0 does not restrict these actions to certain topics or groups.
-        let is_management =
-            actions.on_topic.iter().any(|action| matches!(action, Action::Create | Action::Update | Action::Delete));
-        if account.is_unrestricted() || is_view && account.is_admin || is_management {
+        let is_resume = actions.on_topic == Actions::from(Action::Update);
+        // Only administrators reach these actions, and ACL 1.0 does not restrict them to certain topics or groups.
+        let is_management = actions.on_topic.iter().any(|action| matches!(action, Action::Create | Action::Delete));
+        if account.is_unrestricted() || (is_view || is_resume) && account.is_admin || is_management {
             return None;
         }
+        let actions = if is_resume { RecordActions { on_topic: Action::Pub.into(), ..actions } } else { actions };
         for ((kind, needed), grants) in actions.by_kind().into_iter().zip([&account.topics, &account.groups]) {
             let is_allowed = |granted: Actions| granted.iter().any(|action| is_view || needed.contains(action));
             grants.by_name.iter().for_each(|(name, granted)| rights.add_name(kind, name, is_allowed(*granted)));

@@ -50,6 +50,16 @@ fn whitelisted_addresses_are_admitted_without_a_signature() {
 }
 
 #[test]
+fn resuming_a_transaction_check_needs_pub_on_the_stored_topic_or_an_administrator() {
+    let acl = parse(FILE).unwrap();
+    let request = request_with_all_fields(RESUME_CHECK_HALF_MESSAGE, "orders", "g");
+    let actions = RecordActions::for_request(&request).unwrap();
+    let rights = acl.record_rights("shipping", actions).expect("the account is restricted");
+    assert_eq!(["orders", "other"].map(|topic| rights.allows(ResourceKind::Topic, topic)), [true, false]);
+    assert_eq!(acl.record_rights("operator", actions), None);
+}
+
+#[test]
 fn every_way_to_send_or_consume_is_checked() {
     let acl = parse(FILE).unwrap();
     let allows = |code, topic, group| acl.check(&signed_request("shipping", code, topic, group), ip("::1")).is_ok();
