@@ -176,7 +176,7 @@ impl Core {
             Ok(()) => self.with_replica(actions, |replica, effects| replica.on_file_saved(file, effects)),
             // The replica requests this write again after its next start.
             Err(reason) if file == ReplicaFile::History => {
-                tracing::warn!(broker = %self.context.label, reason, "cannot save the origin of the commit log");
+                tracing::warn!(broker = %self.context.label, reason, "cannot save replicaHistory; the replica tries again after its next start");
             }
             Err(reason) => actions.push(Action::Fail { reason }),
         }

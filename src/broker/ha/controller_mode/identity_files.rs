@@ -12,7 +12,7 @@ use crate::protocol::headers::incarnation::IdList;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset};
 use crate::store::owner;
 
-/// How many starts a store remembers. After more starts in a row that reach no Controller, the store looks restored.
+/// How many starts a store remembers.
 const STARTS_MAX: usize = 8;
 
 /// A file in which a replica saves its state.
@@ -81,6 +81,9 @@ pub(super) struct History {
     /// The random ids of the last incarnations (runs of the broker) that opened the store, oldest first. A backup lacks
     /// those that started after it was taken. Unlike a counter, the list never catches up through further restarts.
     pub lives: IdList,
+    /// The last incarnation that received an assignment. The Controllers look for it in `lives`, so it stays there
+    /// however often the broker restarts without reaching them.
+    pub admitted_life: Option<i64>,
     /// The number by which the Controllers identify the group's commit log.
     pub log_origin: Option<i64>,
 }
@@ -88,7 +91,8 @@ pub(super) struct History {
 impl History {
     pub fn to_file_content(&self) -> String {
         let origin = self.log_origin.map(|origin| format!("logOrigin={origin}\n")).unwrap_or_default();
-        format!("starts={}\n{origin}", self.lives)
+        let admitted = self.admitted_life.map(|life| format!("admitted={life}\n")).unwrap_or_default();
+        format!("starts={}\n{admitted}{origin}", self.lives)
     }
 
     fn read(disk: &dyn Disk, path: &Path) -> History {
@@ -100,13 +104,18 @@ impl History {
         let value = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
         History {
             lives: value("starts=").and_then(IdList::read).unwrap_or_default(),
+            admitted_life: value("admitted=").and_then(|life| life.parse().ok()),
             log_origin: value("logOrigin=").and_then(|origin| origin.parse().ok()),
         }
     }
 
     fn add_start(&mut self, life: i64) {
-        let forgotten = self.lives.len().saturating_sub(STARTS_MAX - 1);
-        self.lives = self.lives.iter().copied().skip(forgotten).chain([life]).collect();
+        let mut lives = self.lives.to_vec();
+        while lives.len() >= STARTS_MAX {
+            let is_oldest_admitted = lives.first().copied() == self.admitted_life;
+            lives.remove(usize::from(is_oldest_admitted));
+        }
+        self.lives = lives.into_iter().chain([life]).collect();
     }
 }
 
@@ -201,6 +210,14 @@ mod tests {
         assert_eq!(history.to_file_content(), "starts=3;4;5;6;7;8;9;10\nlogOrigin=-5\n");
         assert_eq!(History::from_file_content(&history.to_file_content()), history);
         assert_eq!(History::from_file_content("starts=1;x\nlogOrigin=\n\0"), History::default());
+    }
+
+    #[test]
+    fn history_keeps_the_admitted_start() {
+        let mut history = History { admitted_life: Some(2), ..History::default() };
+        (1..=20).for_each(|life| history.add_start(life));
+        assert_eq!(history.to_file_content(), "starts=2;14;15;16;17;18;19;20\nadmitted=2\n");
+        assert_eq!(History::from_file_content(&history.to_file_content()), history);
     }
 
     #[test]

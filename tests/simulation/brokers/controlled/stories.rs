@@ -344,6 +344,20 @@ fn a_copy_that_advertises_the_address_of_its_running_original_gets_no_role() {
     }
 }
 
+/// A pod in a crash loop gets a new address at each start, and starts more often than its store remembers.
+#[test]
+fn a_sole_master_that_restarts_often_without_a_controller_is_not_taken_for_a_copy() {
+    let mut world = World::calm(Scenario { changes_address: true, ..Scenario::calm(&[1]) });
+    world.stop(world.controller_processes());
+    for _ in 0..20 {
+        world.stop([0]);
+        world.release(0);
+        world.advance(500);
+    }
+    world.controller_processes().for_each(|controller| world.release(controller));
+    world.assert_recovers();
+}
+
 /// Cuts a master without slaves off from the Controller and starts an older copy of it, which must not be elected.
 /// Returns the world, in which the master is broker 0, and the copy.
 fn start_copy_of_silent_sole_master() -> (World, usize) {

@@ -376,8 +376,10 @@ impl Replica {
     }
 
     fn apply_assignment(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
-        if assignment.log_origin.is_some() && assignment.log_origin != self.history.log_origin {
-            self.history.log_origin = assignment.log_origin;
+        let log_origin = assignment.log_origin.or(self.history.log_origin);
+        if log_origin != self.history.log_origin || self.history.admitted_life != Some(self.incarnation) {
+            self.history.log_origin = log_origin;
+            self.history.admitted_life = Some(self.incarnation);
             effects.push(Effect::Save(ReplicaFile::History, Some(self.history.to_file_content())));
         }
         self.reachability.ping(self.now, &assignment.peers, effects);
