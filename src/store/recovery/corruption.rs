@@ -149,6 +149,34 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Replacement {
     Replacement { bytes: filler_record(corrupt, position), ..Replacement::default() }
 }
 
+/// Returns the end of the record at `position` if a single flipped bit is all that makes it invalid. No record follows
+/// the last one to show where it ends, so without this search it would be truncated like a partly written one.
+pub(super) fn end_if_one_bit_is_flipped(
+    log: &CommitLog,
+    position: PhysicalOffset,
+    end: PhysicalOffset,
+) -> Result<Option<PhysicalOffset>, Error> {
+    let header = read(log, position, end, BLANK_SIZE)?;
+    let stored_len = header.first_chunk().map_or(0, |size| u32::from_be_bytes(*size) as usize);
+    if header.iter().all(|byte| *byte == 0) {
+        return Ok(None);
+    }
+    let lens = std::iter::once(stored_len).chain((0..u32::BITS).map(|bit| stored_len ^ (1 << bit)));
+    for len in lens.filter(|len| (RECORD_SIZE_MIN..=REPLACEMENT_BYTES_MAX).contains(len)) {
+        let bytes = read(log, position, end, len)?;
+        // A write that was cut short ends in zeros.
+        if bytes.len() < len || bytes.last() == Some(&0) {
+            continue;
+        }
+        let repaired = repair(&bytes, position);
+        let flipped_bits: u32 = bytes.iter().zip(&repaired.bytes).map(|(old, new)| (old ^ new).count_ones()).sum();
+        if repaired.is_lossless && flipped_bits == 1 {
+            return Ok(Some(position + i64::try_from(len).unwrap_or(0)));
+        }
+    }
+    Ok(None)
+}
+
 /// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. Returns
 /// `true` if it found and corrected a bit.
 fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {

@@ -8,7 +8,8 @@
 //! above it, power loss      see below              end of log
 //! ```
 //!
-//! "The length is known" means that the record's length fields or the checkpoint show where the invalid data ends.
+//! "The length is known" means that the record's length fields or the checkpoint show where the invalid data ends, or
+//! that correcting one bit makes the record valid.
 //!
 //! Unsynced writes reach the disk in any order, so after a power loss valid data can follow a partly written record.
 //! If the invalid record has a sector of only zeros, the log therefore ends there. Otherwise the record is repaired.
@@ -214,7 +215,11 @@ impl Recovery<'_> {
             return Ok(false);
         }
         let end_from_length_fields = self.end_from_length_fields(position)?;
-        let Some(next) = end_from_length_fields.or(next_valid).or_else(|| self.checkpoint_after(position)) else {
+        let known_end = match end_from_length_fields.or(next_valid) {
+            None => corruption::end_if_one_bit_is_flipped(&self.shared.log, position, end)?,
+            known_end => known_end,
+        };
+        let Some(next) = known_end.or_else(|| self.checkpoint_after(position)) else {
             let durable = self.disk_state.durable_end;
             if position < durable {
                 let path = self.shared.log.path_of(self.shared.log.file_start(position));

@@ -57,7 +57,8 @@ const RARE_BUGS: [RareBug; 8] = [
 /// - 2915: a member lost its queues and restarted a fully expired queue at offset 0.
 /// - 3518: the directory of a consume queue file was never fsynced, neither before nor after a restart.
 /// - 100050: the committed log contained a corrupt topic change.
-const REGRESSION_SEEDS: [u64; 10] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 3_518, 4_950, 100_050];
+/// - 700269: a bit flipped in the size of a member's last record, which recovery then truncated.
+const REGRESSION_SEEDS: [u64; 11] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 3_518, 4_950, 100_050, 700_269];
 
 #[test]
 fn dledger_injected_bugs_are_caught() {
