@@ -1,9 +1,9 @@
 //! Runs the first group with the fault "a member returns with older tables" (`brokers/older_tables/`). Unlike in the
 //! other runs of this world, its slaves copy the tables that they confirm.
 
-use mqcontainer::broker::ReplicaRole;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Machine};
+use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
 use mqcontainer::protocol::command::Command;
 
 use super::{FAULTS_FROM, FAULTS_UNTIL, RECOVERY_DEADLINE, Scenario, World};
@@ -22,6 +22,19 @@ impl World {
         if let Some(master) = self.master_of(broker) {
             self.call_member(broker, master, command, ResponseSlot::default());
         }
+    }
+
+    /// Updates `last_master`, and returns whether its successor did not have to confirm its messages and changes.
+    fn notice_unconfirmed_failover(&mut self, last_master: &mut Option<ReplicaStatus>) -> bool {
+        let masters = self.masters(0).into_iter().map(|master| self.running_broker(master).replica().status());
+        let Some(master) = masters.chain(last_master.clone()).rev().max_by_key(|status| status.epoch) else {
+            return false;
+        };
+        let successor = master.id;
+        last_master.replace(master).is_some_and(|last| {
+            let has_confirmed = self.scenario.all_ack && successor.is_some_and(|id| last.sync_state_set.contains(&id));
+            last.id != successor && !has_confirmed
+        })
     }
 }
 
@@ -91,8 +104,12 @@ fn run(seed: u64) -> Result<u64, String> {
     let mut workload = OlderTables::new(seed);
     // This world cannot fail the write that precedes the saving of a topic deletion.
     workload.deletes_topics = !world.scenario.has_disk_errors();
+    let mut last_master = None;
     loop {
         world.run_until(world.now + STEP_MILLIS);
+        if world.notice_unconfirmed_failover(&mut last_master) {
+            workload.on_files_lost(&world);
+        }
         let is_fault_phase = world.is_fault_phase();
         workload.step(&mut world, is_fault_phase)?;
         if is_fault_phase {

@@ -178,7 +178,8 @@ impl OlderTables {
         }
     }
 
-    fn on_files_lost(&mut self, group: &impl ReplicaGroup) {
+    /// Must be called when a member returns with older files, or a member that may lack changes becomes master.
+    pub fn on_files_lost(&mut self, group: &impl ReplicaGroup) {
         self.pending = None;
         let tables: Vec<Tables> = (0..group.member_count()).map(|member| read_tables(group, member)).collect();
         self.oracle.on_files_lost(&tables);
