@@ -194,8 +194,10 @@ impl AdminClient {
         // then has the same queues as the route that later producers get, so all map a message group to the same queue.
         let candidates = writable_queues(&self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default());
         let Some((creator, _)) = candidates.iter().find(|(broker, _)| broker.is_master()) else {
-            let reason =
-                format!("topic {topic} does not exist, and no master has autoCreateTopicEnable; create it first");
+            let reason = format!(
+                "no registered broker has topic {topic}, and no master has autoCreateTopicEnable; check with \
+                 `mqcontainer status` that the brokers are ready, and create the topic if it is new"
+            );
             return Err(Error::Invalid(reason));
         };
         let is_new_queue = |(broker, queue): &&Target| broker == creator && *queue < AUTO_CREATED_QUEUES;

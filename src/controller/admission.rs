@@ -166,8 +166,8 @@ impl Election<'_> {
                 broker = name,
                 id,
                 reason,
-                "a replica may lack acknowledged messages; it is not elected until it has caught up with a master or \
-                 the other replicas are back"
+                "a replica may lack acknowledged messages; if the group has other replicas, it is not elected until \
+                 it has caught up with a master or they are back"
             );
         }
         if needs_new_epoch {

@@ -87,8 +87,9 @@ pub(super) enum Error {
     IdTaken(i64),
     #[error(
         "replica {id} may still be running at {address}, or has newer messages there, so this process gets no role \
-         yet. If this store is a copy, stop the broker, delete its file brokerIdentity and give it an address of its \
-         own. If the other store is gone for good, run mqadmin cleanBrokerMetadata -b {id}"
+         yet. Once that replica responds, a copy at another address receives a new id. If this state lasts, start that \
+         replica, or give this copy an address of its own and delete its file brokerIdentity. If the other store is \
+         gone for good, give up its messages with mqadmin cleanBrokerMetadata -a CONTROLLER -c CLUSTER -bn NAME -b {id}"
     )]
     IdInUse { id: i64, address: String },
     #[error("replica {id} is running at {address}, so this process is a copy and needs an id of its own")]

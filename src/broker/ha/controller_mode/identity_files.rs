@@ -141,8 +141,8 @@ pub fn forget_starts_if_copied(disk: &dyn Disk, config: &Broker, mode: &Controll
     if history.lives.is_empty() || !owner::is_copy(disk, &config.store) {
         return Ok(());
     }
-    tracing::warn!(broker = %config.log_label(), "this store was copied or restored; the replica is not elected until it \
-         has caught up with a master or the other replicas are back");
+    tracing::warn!(broker = %config.log_label(), "this store was copied or restored; if the group has other replicas, \
+         this one is not elected until it has caught up with a master or they are back");
     let content = History { lives: IdList::default(), ..history }.to_file_content();
     disk.replace(&path, content.as_bytes(), None)
         .map_err(|error| StateFileError::Io { path, reason: error.to_string() })

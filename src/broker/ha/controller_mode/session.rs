@@ -148,6 +148,8 @@ pub(super) struct ControllerSession {
     last_judged_heartbeat_at: Moment,
     /// The reason why the last request failed.
     last_error: Option<String>,
+    /// Whether the log has said that an address in `controllerAddr` belongs to another kind of server.
+    has_warned_of_other_server: bool,
 }
 
 impl ControllerSession {
@@ -188,6 +190,7 @@ impl ControllerSession {
             last_incarnation_report: IncarnationReport::default(),
             last_judged_heartbeat_at: now,
             last_error: None,
+            has_warned_of_other_server: false,
         }
     }
 
@@ -438,11 +441,16 @@ impl ControllerSession {
         effects: &mut Vec<Effect>,
     ) -> Option<SessionUpdate> {
         self.next_request_at = Some(now.steady);
+        let is_other_server =
+            response.as_ref().is_ok_and(|response| response.code == response::REQUEST_CODE_NOT_SUPPORTED);
         match response.and_then(|response| self.handle_response(now, request, &response, effects)) {
             Ok(update) => update,
             Err(reason) => {
                 let last_error = format!("{}: {reason}", self.controllers[request.controller_index]);
-                if self.last_error.is_none() {
+                if is_other_server && !self.has_warned_of_other_server {
+                    self.has_warned_of_other_server = true;
+                    tracing::warn!(broker = %self.broker_identity, last_error, "this server is not a Controller, so it cannot give the replica a role; check controllerAddr");
+                } else if self.last_error.is_none() {
                     tracing::info!(broker = %self.broker_identity, last_error, "a request to a Controller failed; looking for the Controller leader");
                 }
                 self.leader.take_if(|leader| *leader == request.controller_index);
