@@ -23,7 +23,7 @@ pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
         value: RawValue::Text(unescape(&entry.value).trim().to_owned()),
         location: location(entry.first_line),
         properties_info: Some(PropertiesEntryInfo {
-            lost_backslash: loses_backslash(&entry.value),
+            lost_backslash: loses_backslash(&entry.value) || !properties_text::unescape(&entry.value).1,
             has_unescaped_non_ascii: !entry.value.is_ascii(),
         }),
     });

@@ -138,6 +138,10 @@ fn input_that_java_tolerates_is_accepted_with_a_warning() {
         &["warning: x.conf:5: storePathRootDir: the backslash is dropped from the value; write \\\\ or /"],
     );
     check(
+        broker_with("storePathRootDir=data\\users").as_bytes(),
+        &["warning: x.conf:5: storePathRootDir: the backslash is dropped from the value; write \\\\ or /"],
+    );
+    check(
         broker_with("deleteCommitLogFilesInterval=100\ndestroyMapedFileIntervalForcibly=1000").as_bytes(),
         &["warning: x.conf:6: destroyMapedFileIntervalForcibly: Not needed: a read in progress continues after \
              its file is deleted, and deletion does not wait for it."],
