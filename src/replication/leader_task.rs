@@ -29,7 +29,7 @@ use crate::env::{
 use crate::protocol::auto_switch::SlaveFrame;
 use crate::protocol::ha::{Dialect, Hello, LeaderInfo, Report, TransferHeader, Welcome};
 use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::protocol::raft::Term;
+use crate::protocol::raft::{MemberId, Term};
 use crate::store::{ReadError, ReadMode, View};
 
 /// Maximum number of links to one leader. A group has only a handful of members, so real followers never reach this
@@ -117,6 +117,17 @@ enum DisconnectReason {
 }
 
 impl LeaderTask {
+    /// Names a follower. A DLedger member is named as in `dLegerPeers`, because the id with which it replicates is its
+    /// number plus one, and so is part of another member's name.
+    fn name_in_log(&self, replica: FollowerIdentity, link_term: Option<Term>) -> String {
+        let is_dledger = link_term.is_some() && self.log_state.borrow().controller_mode.is_none();
+        match replica {
+            FollowerIdentity::Broker(id) if is_dledger => u32::try_from(id.0.saturating_sub(1))
+                .map_or_else(|_| replica.name(), |number| MemberId(number).to_string()),
+            _ => replica.name(),
+        }
+    }
+
     /// Serves followers until the tasks are cancelled, both those that connect to the HA port and those in this
     /// process.
     pub async fn run(self: Arc<Self>, listener: Listener, mut local_connects: Receiver<local::ConnectRequest>) {
@@ -387,12 +398,13 @@ impl LeaderTask {
             DisconnectReason::Closed(closed) => !matches!(closed, LinkCloseReason::TermMismatch { .. }),
             other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
         };
+        let replica = self.name_in_log(replica, term);
         match is_unexpected {
             true => {
-                tracing::warn!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave rejected")
+                tracing::warn!(broker = %self.broker_label, %replica, remote = remote.map(tracing::field::display), %reason, "slave rejected")
             }
             false => {
-                tracing::info!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave disconnected")
+                tracing::info!(broker = %self.broker_label, %replica, remote = remote.map(tracing::field::display), %reason, "slave disconnected")
             }
         }
         if was_announced {
@@ -520,7 +532,7 @@ impl ActiveSession<'_> {
         } else {
             self.is_announced_to_broker = true;
             let SessionPeer { replica, remote, term, .. } = self.peer;
-            tracing::info!(broker = %self.leader.broker_label, ?replica, remote = remote.map(tracing::field::display), from = %self.traffic.next_offset(), "slave started replicating");
+            tracing::info!(broker = %self.leader.broker_label, replica = %self.leader.name_in_log(replica, term), remote = remote.map(tracing::field::display), from = %self.traffic.next_offset(), "slave started replicating");
             let session = Session { replica, remote, opened_at: now, start_offset: end, acknowledged: end, term };
             LinkEvent::FollowerSessionOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };
