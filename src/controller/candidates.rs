@@ -75,8 +75,15 @@ impl Election<'_> {
             })
         };
         let longest = contenders().map(|(_, heartbeat)| heartbeat.log_end).max()?;
-        let may_have_more =
-            group.replicas.iter().filter(|replica| group.is_in_sync_unknown || replica.confirmed > Some(longest));
+        // The confirmed offset of a master that failed soon after its election may never have been recorded.
+        let has_later_epoch = |id: i64| {
+            self.liveness.heartbeats.get(&id).is_some_and(|last| {
+                last.log_end.epoch > longest.epoch && !last.report_satisfies(|report| report.learner)
+            })
+        };
+        let may_have_more = group.replicas.iter().filter(|replica| {
+            group.is_in_sync_unknown || replica.confirmed > Some(longest) || has_later_epoch(replica.id)
+        });
         let mut awaited = group.in_sync.iter().copied().chain(may_have_more.map(|replica| replica.id));
         let all_are_back = awaited.all(|id| self.liveness.live_heartbeat(id, self.context.now).is_some());
         let all_stopped_writing = contenders()

@@ -68,6 +68,12 @@ fn a_slave_exposes_no_message_that_its_master_may_still_lose() {
     run_seed(581, None).unwrap();
 }
 
+/// With this seed, the last master is restored while its predecessor, which reported no confirmed offset, is cut off.
+#[test]
+fn an_election_waits_for_a_former_master_whose_log_has_a_later_epoch() {
+    run_seed(272, None).unwrap();
+}
+
 #[test]
 fn slaves_find_a_master_whose_former_address_was_registered_last() {
     run_seed(3171, None).unwrap();
