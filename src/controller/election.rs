@@ -95,9 +95,10 @@ impl Election<'_> {
             return Some(elect_at);
         }
         let has_resigned = self.has_resigned(master);
-        // If only the epoch must change, the master stays, so that clients need no new route.
-        let same_master =
-            (needs_new_epoch && has_resigned && self.successors().any(|(id, _)| id == master.id)).then_some(master.id);
+        // If only the epoch must change, the master stays, so that clients need no new route. It stays even if a
+        // replica that has just started has not pinged it yet.
+        let is_master_fit = self.in_sync_candidates().any(|(id, heartbeat)| id == master.id && !heartbeat.is_unfit());
+        let same_master = (needs_new_epoch && has_resigned && is_master_fit).then_some(master.id);
         let successor = preferred
             .or(same_master)
             .or_else(|| self.best_in_sync_candidate(has_resigned))
