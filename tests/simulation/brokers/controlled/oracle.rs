@@ -278,7 +278,7 @@ impl World {
     }
 
     /// Marks the messages that the new master of `epoch` lacks as displaced, if a restore excuses that.
-    fn note_displaced_messages(&mut self, group: usize, epoch: Term, master_log: &View) {
+    pub fn note_displaced_messages(&mut self, group: usize, epoch: Term, master_log: &View) {
         let Oracle { acknowledged, allows_displacement: true, .. } = &mut self.oracle else { return };
         for message in acknowledged.iter_mut().filter(|message| message.group == group && message.epoch <= epoch.0) {
             message.is_displaced |= !message.is_stored_in(master_log);

@@ -7,6 +7,7 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::CleanBrokerDataRequest;
 use mqcontainer::protocol::ids::QueueId;
+use mqcontainer::protocol::raft::Term;
 use mqcontainer::raft::HardState;
 
 use super::{Scenario, World, controllers};
@@ -128,6 +129,9 @@ impl World {
         self.oracle.allows_displacement = true;
         self.release(stale);
         self.send(10);
+        // Restored Controllers skip a random number of epochs, so the missing messages may have a higher one.
+        let stale_log = self.running_broker(stale).machine.store.view();
+        self.note_displaced_messages(0, Term(i32::MAX), &stale_log);
         self.release(newer);
         self.assert_recovers();
         let dirs = self.quarantine_dirs_of_displaced(newer);
