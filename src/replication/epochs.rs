@@ -45,6 +45,14 @@ impl EpochSeed {
         EpochSeed { seconds_since_base: second, random }
     }
 
+    /// Adapts the seed to a log that was restored from a copy. The original may have continued from the same epochs in
+    /// the same second, for example if a snapshot has also set the clock back, so the time alone is not enough.
+    #[must_use]
+    pub fn after_restore(self) -> EpochSeed {
+        let seconds_since_base = self.seconds_since_base.saturating_add(self.random_up_to(RANDOM_STEP_MAX));
+        EpochSeed { seconds_since_base, ..self }
+    }
+
     /// Returns the seed's random number in `1..=max`.
     fn random_up_to(self, max: u64) -> i32 {
         i32::try_from(self.random % max).unwrap_or(0) + 1

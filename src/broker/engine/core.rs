@@ -20,7 +20,7 @@ use crate::quorum::ReplicatedLog;
 use crate::quorum::epoch_log::EpochLog;
 use crate::raft;
 use crate::remoting::ConnectionId;
-use crate::replication::epochs::{EpochSeed, Epochs};
+use crate::replication::epochs::Epochs;
 use crate::store::{AppendError, Appended, Arrival, View};
 
 use super::action::{Action, AfterAppend, AfterCall};
@@ -184,7 +184,7 @@ impl Core {
         let ha = HaState {
             divergence: new_divergence_detector(&config, &group_state, log_end_at_startup),
             group: group_state,
-            log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), EpochSeed::new(now, seed))),
+            log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), loaded.slaves.epoch_seed(now, seed))),
             controller_replica: None,
             links: ReplicationLinks::default(),
             catch_up: CatchUp::default(),

@@ -331,7 +331,7 @@ pub fn open(
     disk.create_dir(&config_dir).map_err(|error| unreadable_error(&config_dir, MetadataFile::Topics, &error))?;
     let (tables, lost_tables) = load::load(&**disk, &config.store)?;
     let (epochs, is_epoch_unsaved) =
-        load_epochs(config, &**disk, &store, starts_as_master.then(|| EpochSeed::new(now.wall, seed)))?;
+        load_epochs(config, &**disk, &store, starts_as_master.then(|| slaves.epoch_seed(now.wall, seed)))?;
     let loaded = LoadedMetadata { epochs, slaves, awaited_slaves, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable_error(&config_dir, file, &error))?;

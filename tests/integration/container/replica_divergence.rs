@@ -83,7 +83,7 @@ impl ColocatedPair {
 
     /// Waits until `/readyz` responds with `status` and a body that contains `expected_text`.
     async fn until_readyz(&self, status: u16, expected_text: &str) {
-        until("/readyz", || async {
+        until(&format!("/readyz says {expected_text:?}"), || async {
             self.running
                 .http_get("/readyz")
                 .await

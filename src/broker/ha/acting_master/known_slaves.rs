@@ -12,8 +12,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
+use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset};
 use crate::quorum::save_tracker::SaveTracker;
+use crate::replication::epochs::EpochSeed;
 
 /// The line of the `slaves` file that marks a pending resync.
 const RESYNC_MARKER: &str = "*";
@@ -56,6 +57,13 @@ impl SlavesFile {
         let restore =
             restore.map(|end| end.trim().parse().map_or(Restore::Pending, |end| Restore::At(PhysicalOffset(end))));
         SlavesFile { ids, needs_resync, resync_source: source.filter(|_| needs_resync), restore }
+    }
+
+    /// Returns the seed of the epoch numbers for a master that starts with this file.
+    #[must_use]
+    pub fn epoch_seed(&self, now: Millis, random: u64) -> EpochSeed {
+        let seed = EpochSeed::new(now, random);
+        if self.restore == Some(Restore::Pending) { seed.after_restore() } else { seed }
     }
 
     /// Returns the text of the file.
@@ -165,6 +173,20 @@ mod tests {
         check(restored(Restore::Pending), "restored\n1\n");
         check(restored(Restore::At(PhysicalOffset(70))), "restored 70\n1\n");
         assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
+    }
+
+    #[test]
+    fn a_restored_master_does_not_repeat_the_epoch_that_its_original_began_in_the_same_second() {
+        use crate::protocol::ha::Epoch;
+        use crate::replication::epochs::Epochs;
+
+        let epochs = Epochs::new([Epoch { number: 1, start: PhysicalOffset(0) }]);
+        let next_number = |file: &[u8], random| {
+            epochs.next_number(SlavesFile::from_file(file).epoch_seed(Millis(1_800_000_000_000), random))
+        };
+        for random in [0, 7, 999] {
+            assert_ne!(next_number(b"restored\n1\n", random), next_number(b"1\n", 7));
+        }
     }
 
     #[test]
