@@ -54,14 +54,14 @@ pub fn topic_of(queue: &str) -> &str {
 #[deprecated(note = "renamed to `DELETED_TOPIC`")]
 pub const GONE_TOPIC: &str = DELETED_TOPIC;
 
-/// Former name of [`Incarnation`].
+/// Former name of [`Incarnation`](crate::protocol::raft::Incarnation).
 pub use super::raft::Incarnation as Life;
 
 /// Former name of [`RecordHeader`].
 #[deprecated(note = "renamed to `RecordHeader`")]
 pub type RecordHead = RecordHeader;
 
-/// Former name of [`Requirement`].
+/// Former name of [`Requirement`](crate::protocol::requests::Requirement).
 pub use super::requests::Requirement as Needs;
 
 /// Former name of [`RequestPolicy`].
