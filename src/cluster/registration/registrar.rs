@@ -384,6 +384,10 @@ impl RegistrarActor {
     }
 
     fn complete_call(&mut self, call: &Call, result: CallResult, now: Timestamps) {
+        // A NameServer that was removed during the call must not get entries again.
+        if self.plan.status().iter().all(|server| server.address != call.server) {
+            return;
+        }
         let CallResult { outcome, connection, undefined_networks, size_limit_error } = result;
         self.update_size_limit_error(call, &outcome, size_limit_error);
         let identity = &call.payload.registration.identity;
@@ -423,8 +427,8 @@ impl RegistrarActor {
             }
             return;
         };
-        // The broker or the NameServer may have been removed during the call.
-        if !self.plan.brokers().contains(&key.0) || self.plan.status().iter().all(|server| server.address != key.1) {
+        // The broker may have been removed during the call.
+        if !self.plan.brokers().contains(&key.0) {
             return;
         }
         if !self.size_limit_errors_sender.borrow().contains_key(&key) {
