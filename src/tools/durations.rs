@@ -4,23 +4,38 @@ use std::time::Duration;
 
 use crate::config::units::{TimeUnit, parse_time};
 
-/// Parses a positive duration with a unit, such as "500ms" or "2h".
+/// Parses a positive duration with a unit, such as "500ms" or "1h30m".
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = with_unit(text).filter(|duration| !duration.is_zero());
-    duration.ok_or_else(|| "expected a positive number with a unit: ms, s, m, h or d".to_owned())
+    duration.ok_or_else(|| "expected a positive number with a unit: ms, s, m, h or d, as in 1h30m".to_owned())
 }
 
 /// Parses a duration of `bench`, which also accepts zero, and a number of seconds without a unit.
 pub(crate) fn parse_duration_or_seconds(text: &str) -> Result<Duration, String> {
-    let duration = with_unit(text).or_else(|| with_unit(&format!("{text}s")).filter(|_| !has_unit(text)));
+    let duration = with_unit(text).or_else(|| text.parse().ok().map(Duration::from_secs));
     duration.ok_or_else(|| "expected a time such as 30s, 2m or 500ms".to_owned())
 }
 
+/// Parses one or more numbers with units, such as "1h30m", and adds them up.
 fn with_unit(text: &str) -> Option<Duration> {
-    let millis = parse_time(text, TimeUnit::Millis).filter(|_| has_unit(text))?;
-    u64::try_from(millis).ok().map(Duration::from_millis)
+    let unit_start = text.find(char::is_alphabetic)?;
+    let unit_end = text[unit_start..].find(|c: char| !c.is_alphabetic()).map_or(text.len(), |end| unit_start + end);
+    let (first, rest) = text.split_at(unit_end);
+    let first = Duration::from_millis(parse_time(first, TimeUnit::Millis)?.try_into().ok()?);
+    if rest.is_empty() { Some(first) } else { first.checked_add(with_unit(rest)?) }
 }
 
-fn has_unit(text: &str) -> bool {
-    text.ends_with(char::is_alphabetic)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_number_of_a_duration_needs_a_unit() {
+        assert_eq!(parse_duration("1h30m"), Ok(Duration::from_secs(5_400)));
+        assert_eq!(parse_duration("1s500ms"), Ok(Duration::from_millis(1_500)));
+        assert_eq!(parse_duration_or_seconds("30"), Ok(Duration::from_secs(30)));
+        for text in ["", "h", "1h30", "1h-30m", "1.5h", "1x"] {
+            assert!(parse_duration(text).is_err() && parse_duration_or_seconds(text).is_err(), "{text}");
+        }
+    }
 }

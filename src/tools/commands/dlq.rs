@@ -10,8 +10,8 @@ use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 
 use super::output::Table;
+use super::position::{PositionOption, parse_position};
 use super::read::{MessageSelection, Style, print_topic};
-use super::values::{PositionOption, parse_position};
 use super::{Error, Output, format};
 use crate::admin::{self, AdminClient, ConsumeMode, Resender};
 use crate::protocol::topic_name;
@@ -127,7 +127,7 @@ async fn allow_missing_topic(
 
 async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Resend { group, count, id, dry_run, .. } = arguments;
-    let from = arguments.from.map(|from| from.resolve(admin.now()));
+    let from = arguments.from.map(|from| from.resolve(admin.now())).transpose()?;
     let mode = arguments.mode.map(|mode| match mode {
         Mode::Pull => ConsumeMode::Pull,
         Mode::Pop => ConsumeMode::Pop,

@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use clap::{Args, Subcommand, value_parser};
 
 use super::output::Table;
+use super::position::{PositionOption, parse_position};
 use super::topic::print_applied;
-use super::values::{PositionOption, ScopeOptions, parse_position};
+use super::values::ScopeOptions;
 use super::{Error, Output, format};
 use crate::admin::{AdminClient, Group, GroupSettings, OffsetChange, ResetPlan};
 use crate::protocol::topic_name;
@@ -104,7 +105,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 
 async fn reset(arguments: Reset, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Reset { group, to, topic, dry_run, yes } = arguments;
-    let plan = out.warn_and_take_value(admin.plan_reset(&group, topic.as_deref(), to.resolve(admin.now())).await?);
+    let plan = out.warn_and_take_value(admin.plan_reset(&group, topic.as_deref(), to.resolve(admin.now())?).await?);
     let mut changes: Vec<OffsetChange> = plan.changes().cloned().collect();
     if dry_run {
         out.note(format_args!("This would {}. Nothing was changed.", describe_reset(&group, &plan)));

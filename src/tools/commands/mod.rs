@@ -17,6 +17,7 @@ mod format;
 mod group;
 mod help_files;
 mod output;
+mod position;
 mod read;
 mod send;
 mod status;

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use serde::Serialize;
 
 use super::output::pipe_closed;
-use super::values::{PositionOption, parse_position};
+use super::position::{PositionOption, parse_position};
 use super::{Error, Output, format};
 use crate::admin::{AdminClient, Message, MessageFilter, Position, ReadEvent, ReadOptions, ReadProgress};
 use crate::tools::progress::Progress;
@@ -127,7 +127,7 @@ impl MessageSelection {
         if let Some(id) = &self.id {
             filter = filter.with_id(id);
         }
-        let from = self.from.resolve(admin.now());
+        let from = self.from.resolve(admin.now())?;
         Ok(ReadOptions { from, follow: self.follow || from == Position::Last, filter, group: self.as_group.clone() })
     }
 }

@@ -11,6 +11,20 @@ use crate::support::shell::Shell;
 use crate::support::{TestResult, broker_table, free_port, member_tables};
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_reset_reads_a_compact_time_as_a_time_and_refuses_the_far_future() -> TestResult<()> {
+    let (_running, shell, _) = one_master("").await?;
+    shell.ok("topic create t --queues 1");
+    shell.ok("group create g");
+    shell.ok("send t x --count 3");
+    shell.await_messages("t", 3);
+    shell.ok("group reset g --topic t --to latest --yes");
+    shell.ok("group reset g --to 20200101120000 --yes");
+    shell.run("group reset g --to 29990101120000 --yes").expect(FAILED, "in the future");
+    assert_eq!(shell.json("group show g")["lag"], 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lag_is_shown_per_queue_with_its_age_and_its_consumer() -> TestResult<()> {
     let (_running, shell, broker) = one_master("").await?;
     shell.ok("topic create t --queues 2");

@@ -70,7 +70,8 @@ async fn messages_are_selected_by_time_tag_sql_key_and_id() -> TestResult<()> {
     shell.run("read t --id 0123").expect(FAILED, "no message with the id 0123");
     assert_eq!(shell.ok(&format!("read t --from {stored_at} --count 1")), "two\n");
     assert_eq!(shell.ok("read t --from 1h --count 1"), "one\n");
-    assert_eq!(shell.ok("read t --from 2999-01-01"), "");
+    assert_eq!(shell.ok("read t --from now"), "");
+    shell.run("read t --from 2999-01-01").expect(FAILED, "in the future");
     Ok(())
 }
 
