@@ -20,6 +20,8 @@ use crate::protocol::ids::Millis;
 use crate::protocol::json;
 use crate::remoting::{CallError, Client, Limits, PushError, Transport};
 
+const NAMESRV_PORT: u16 = 9876;
+
 /// The time limit of a request, unless [`AdminClient::with_timeout`] sets another. `mqadmin` uses the same.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -58,7 +60,8 @@ impl Drop for CancelOnDrop {
 }
 
 impl AdminClient {
-    /// Creates a client for the NameServers in `namesrv`, a list of `host:port` separated by `;`.
+    /// Creates a client for the NameServers in `namesrv`, a list of `host:port` separated by `;` or `,`. The port is
+    /// 9876 if it is left out.
     ///
     /// # Panics
     /// If called outside a tokio runtime.
@@ -72,10 +75,9 @@ impl AdminClient {
     #[must_use]
     pub fn with_transport(namesrv: &str, transport: &Arc<Transport>) -> AdminClient {
         let (clock, tasks): (Arc<dyn Clock>, _) = (Arc::new(SystemClock::new()), Tasks::new());
-        let namesrvs = namesrv.split(';').map(str::trim).filter(|address| !address.is_empty());
         AdminClient {
             remoting: Client::new(&"admin".into(), transport, Arc::clone(&clock), &tasks, None),
-            namesrvs: namesrvs.map(str::to_owned).collect(),
+            namesrvs: parse_addresses(namesrv, NAMESRV_PORT).into(),
             timeout: DEFAULT_TIMEOUT,
             clock,
             _close_on_drop: Arc::new(CancelOnDrop(tasks)),
@@ -225,6 +227,15 @@ impl AdminClient {
     }
 }
 
+/// Splits a list of addresses that are separated by `;` or `,`, and adds `default_port` to those without a port.
+pub(super) fn parse_addresses(list: &str, default_port: u16) -> Vec<String> {
+    let with_port = |address: &str| match address.contains(':') && !address.ends_with(']') {
+        true => address.to_owned(),
+        false => format!("{address}:{default_port}"),
+    };
+    list.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(with_port).collect()
+}
+
 fn is_metadata_change(code: i32) -> bool {
     matches!(
         code,
@@ -297,4 +308,14 @@ pub(super) fn try_concurrently<T, F: Future<Output = Result<T, Error>>>(
     futures: Vec<F>,
 ) -> impl Future<Output = Result<Vec<T>, Error>> {
     stream::iter(futures).buffered(CONCURRENT_CALLS_MAX).try_collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_may_lack_a_port_and_be_separated_by_commas() {
+        assert_eq!(parse_addresses("a, b:1;[::1];[::1]:2,", 9), ["a:9", "b:1", "[::1]:9", "[::1]:2"]);
+    }
 }

@@ -28,7 +28,7 @@ pub const LOCAL_NAMESRV: &str = "127.0.0.1:9876";
 #[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Args, Clone, Debug, Default)]
 pub struct ConnectionOptions {
-    /// NameServer addresses, separated by ";" [env: NAMESRV_ADDR] [default: those of ./container.toml, else
+    /// NameServer addresses, separated by ";" or "," [env: NAMESRV_ADDR] [default: those of ./container.toml, else
     /// 127.0.0.1:9876]
     #[arg(short, long, global = true, value_name = "HOST:PORT", help_heading = HEADING)]
     namesrv: Option<String>,
