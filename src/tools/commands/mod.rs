@@ -16,6 +16,7 @@ mod escape;
 mod format;
 mod group;
 mod help_files;
+mod input;
 mod output;
 mod position;
 mod read;

@@ -1,7 +1,7 @@
 //! `mqcontainer send`: sends a body from the command line or a file, or each line of stdin.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 
+use super::input::StdinLines;
 use super::values::parse_pair;
 use super::{Error, Output, format};
 use crate::admin::{AdminClient, Compression, DECOMPRESSED_BYTES_MAX, NewMessage, Producer, SendReceipt};
@@ -30,7 +31,7 @@ const BODY_BYTES_MAX: usize = DECOMPRESSED_BYTES_MAX;
 pub struct Arguments {
     /// The topic; it is created if a broker has autoCreateTopicEnable
     topic: String,
-    /// The body. Without BODY and --file, each non-empty line of stdin is one message
+    /// The body. With "-", or without BODY and --file, each non-empty line of stdin is one message
     body: Option<OsString>,
     /// Send the content of this file as one message; "-" is stdin
     #[arg(long, value_name = "FILE", conflicts_with = "body")]
@@ -82,7 +83,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let Arguments { topic, body, file, tag, keys, properties, message_group, delay, count, compress } = arguments;
     let body = match file {
         Some(path) => Some(read_file(&path)?),
-        None => body.map(OsString::into_vec),
+        None => body.filter(|body| body != "-").map(OsString::into_vec),
     };
     let compression = compress.map(|format| match format {
         CompressionFormat::Zlib => Compression::Zlib,
@@ -138,20 +139,11 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
 
 impl Sender {
     async fn send_lines(&mut self, out: &mut Output) -> Result<(), Error> {
-        loop {
-            let mut line = Vec::new();
-            // The two extra bytes are for the line ending.
-            let read = io::stdin().lock().take(BODY_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line);
-            if read.map_err(|error| Error::Failed(format!("cannot read stdin: {error}")))? == 0 {
-                return Ok(());
-            }
-            if line.pop_if(|last| *last == b'\n').is_some() {
-                line.pop_if(|last| *last == b'\r');
-            }
-            if !line.is_empty() {
-                self.send(line, out).await?;
-            }
+        let mut lines = StdinLines::new(BODY_BYTES_MAX);
+        while let Some(line) = lines.read()? {
+            self.send(line, out).await?;
         }
+        Ok(())
     }
 
     async fn send(&mut self, body: Vec<u8>, out: &mut Output) -> Result<(), Error> {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 
+use super::input::{BYTE_ORDER_MARK, without_byte_order_mark};
 use super::output::Table;
 use super::topic::print_applied;
 use super::values::ScopeOptions;
@@ -183,12 +184,13 @@ fn read_password(path: &Path) -> Result<Secret, Error> {
     } else if io::stdin().is_terminal() {
         return Err(invalid("the terminal would display it; use a pipe or a file"));
     } else {
-        // Read 3 extra bytes: 2 for a line ending, and 1 to detect input that is too long.
+        // The additional byte reveals input that is too long.
+        let limit = BYTE_ORDER_MARK.len() + SECRET_BYTES_MAX + "\r\n".len() + 1;
         let mut content = Vec::new();
-        io::stdin().take(SECRET_BYTES_MAX as u64 + 3).read_to_end(&mut content).map(|_| content)
+        io::stdin().take(limit as u64).read_to_end(&mut content).map(|_| content)
     };
     let content = content.map_err(|error| invalid(&error.to_string()))?;
-    match str::from_utf8(&content).map(|text| text.trim_end_matches(['\r', '\n'])) {
+    match str::from_utf8(without_byte_order_mark(&content)).map(|text| text.trim_end_matches(['\r', '\n'])) {
         Ok(text) if text.trim().is_empty() => Err(invalid("it is empty")),
         Ok(text) if text.len() <= SECRET_BYTES_MAX && !text.contains(char::is_control) => Ok(Secret::new(text)),
         _ => Err(invalid(&format!("expected one line of text with at most {SECRET_BYTES_MAX} bytes"))),

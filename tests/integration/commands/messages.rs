@@ -13,6 +13,17 @@ use super::{FAILED, INCOMPLETE, numbers, one_master, two_masters};
 use crate::support::{TestClient, TestResult, send_command};
 
 #[tokio::test(flavor = "multi_thread")]
+async fn text_from_windows_is_sent_without_its_byte_order_mark() -> TestResult<()> {
+    let (_running, shell, _) = one_master("").await?;
+    shell.ok("topic create t --queues 1");
+    shell.run_with_input("send t -", "\u{feff}one\r\ntwo\r\n".as_bytes()).ok();
+    shell.run_with_input("send t", b"\xff\xfeo\0\n\0").expect(FAILED, "UTF-16");
+    shell.await_messages("t", 2);
+    assert_eq!(shell.ok("read t"), "one\ntwo\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_first_message_creates_its_topic_and_is_read_with_all_its_fields() -> TestResult<()> {
     let (_running, shell) = two_masters().await?;
     let sent = shell.run("send t hello --tag new --key k1 --key k2 --property size=5 --json");
