@@ -33,7 +33,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::{lmq, sys_flag, topic_name};
 
 /// Properties that describe an earlier delivery, and would delay or misdirect a resent message.
-const DELIVERY_PROPERTIES: [&str; 17] = [
+pub(super) const DELIVERY_PROPERTIES: [&str; 17] = [
     key::RETRY_TOPIC,
     key::DLQ_ORIGIN_TOPIC,
     key::RESENT_TO_GROUP,

@@ -88,6 +88,12 @@ impl Message {
         properties::get(&self.properties, name)
     }
 
+    /// Returns the number that the producer has set for its own purposes (`flag`).
+    #[must_use]
+    pub fn flag(&self) -> i32 {
+        self.flag
+    }
+
     /// Returns the tag.
     #[must_use]
     pub fn tag(&self) -> Option<&str> {

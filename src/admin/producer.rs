@@ -50,30 +50,39 @@ pub struct NewMessage {
     pub compression: Option<Compression>,
 }
 
-impl NewMessage {
-    fn encode_properties(&self, id: &str) -> Result<String, Error> {
-        if let Some(key) = self.keys.iter().find(|key| key.is_empty() || key.contains(key::KEY_SEPARATOR)) {
-            return Err(Error::Invalid(format!("the key \"{key}\" must not be empty or contain a space")));
-        }
-        let keys = (!self.keys.is_empty()).then(|| self.keys.join(" "));
-        let delay = self.delay.filter(|delay| !delay.is_zero()).map(|delay| delay.as_millis().to_string());
-        let system_properties = [
-            (key::UNIQ_KEY, Some(id)),
-            (key::WAIT_STORE_MSG_OK, Some("true")),
-            (key::TAGS, self.tag.as_deref()),
-            (key::KEYS, keys.as_deref()),
-            (key::SHARDING_KEY, self.message_group.as_deref()),
-            (key::TIMER_DELAY_MS, delay.as_deref()),
-        ];
-        let user_properties = self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let pairs: Vec<_> = user_properties
-            .chain(system_properties.into_iter().filter_map(|(name, value)| Some((name, value?))))
-            .collect();
+/// How the queue of a message is chosen.
+#[derive(Clone, Copy)]
+pub(super) enum Placement<'a> {
+    /// The next queue in turn.
+    Next,
+    /// The queue that a Proxy would choose for this message group.
+    MessageGroup(&'a str),
+    /// The queue with this index, modulo the number of queues.
+    Index(usize),
+}
+
+/// A message whose tag, keys and other attributes have been turned into properties.
+pub(super) struct Outgoing<'a> {
+    pub body: &'a Bytes,
+    pub properties: Vec<(&'a str, &'a str)>,
+    pub flag: i32,
+    pub compression: Option<Compression>,
+    pub placement: Placement<'a>,
+}
+
+impl Outgoing<'_> {
+    /// Encodes the properties. `new_id` is used unless the message has an id.
+    fn encode_properties(&self, new_id: &str) -> Result<String, Error> {
         let is_invalid = |text: &str| text.is_empty() || text.contains(['\u{1}', '\u{2}']);
-        match pairs.iter().find(|(name, value)| is_invalid(name) || is_invalid(value)) {
-            Some((name, _)) => Err(Error::Invalid(format!("property \"{name}\" is empty or contains the byte 1 or 2"))),
-            None => Ok(properties::from_pairs(pairs)),
+        if let Some((name, _)) = self.properties.iter().find(|(name, value)| is_invalid(name) || is_invalid(value)) {
+            return Err(Error::Invalid(format!("property \"{name}\" is empty or contains the byte 1 or 2")));
         }
+        let mut pairs = self.properties.clone();
+        if pairs.iter().all(|(name, _)| *name != key::UNIQ_KEY) {
+            pairs.push((key::UNIQ_KEY, new_id));
+        }
+        pairs.push((key::WAIT_STORE_MSG_OK, "true"));
+        Ok(properties::from_pairs(pairs))
     }
 }
 
@@ -270,6 +279,34 @@ impl Producer {
     /// The message is invalid, a broker rejects it, or all attempts fail.
     pub async fn send(&mut self, message: &NewMessage) -> Result<SendReceipt, Error> {
         self.may_have_stored = false;
+        if let Some(key) = message.keys.iter().find(|key| key.is_empty() || key.contains(key::KEY_SEPARATOR)) {
+            return Err(Error::Invalid(format!("the key \"{key}\" must not be empty or contain a space")));
+        }
+        let keys = (!message.keys.is_empty()).then(|| message.keys.join(" "));
+        let delay = message.delay.filter(|delay| !delay.is_zero()).map(|delay| delay.as_millis().to_string());
+        let system_properties = [
+            (key::TAGS, message.tag.as_deref()),
+            (key::KEYS, keys.as_deref()),
+            (key::SHARDING_KEY, message.message_group.as_deref()),
+            (key::TIMER_DELAY_MS, delay.as_deref()),
+        ];
+        let user_properties = message.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        // A new message always gets a new id.
+        let properties = user_properties
+            .filter(|(name, _)| *name != key::UNIQ_KEY)
+            .chain(system_properties.into_iter().filter_map(|(name, value)| Some((name, value?))));
+        self.send_outgoing(Outgoing {
+            body: &message.body,
+            properties: properties.collect(),
+            flag: 0,
+            compression: message.compression,
+            placement: message.message_group.as_deref().map_or(Placement::Next, Placement::MessageGroup),
+        })
+        .await
+    }
+
+    pub(super) async fn send_outgoing(&mut self, message: Outgoing<'_>) -> Result<SendReceipt, Error> {
+        self.may_have_stored = false;
         if message.body.is_empty() {
             return Err(Error::invalid("the body is empty, which RocketMQ does not allow"));
         }
@@ -282,7 +319,7 @@ impl Producer {
             self.sequence
         ))?;
         let body = match message.compression {
-            Some(format) => format.compress(&message.body).map_err(Error::invalid)?.into(),
+            Some(format) => format.compress(message.body).map_err(Error::invalid)?.into(),
             None => message.body.clone(),
         };
         let mut header = SendRequest {
@@ -292,6 +329,7 @@ impl Producer {
             default_topic_queue_nums: AUTO_CREATED_QUEUES,
             sys_flag: message.compression.map_or(0, Compression::sys_flag),
             born_timestamp: now,
+            flag: message.flag,
             properties: Some(&properties),
             reconsume_times: Some(0),
             ..SendRequest::default()
@@ -299,7 +337,7 @@ impl Producer {
         let (mut delays, mut failed_broker) = (RETRY_DELAYS_MILLIS.into_iter(), None);
         let give_up_at = self.admin.clock.monotonic() + Duration::from_millis(RETRY_DELAYS_MILLIS.iter().sum());
         loop {
-            let (broker, queue) = self.select_target(message.message_group.as_deref(), failed_broker.as_ref());
+            let (broker, queue) = self.select_target(message.placement, failed_broker.as_ref());
             header.queue_id = QueueId(queue);
             let result = match broker.is_master() {
                 true => self.admin.send_to(&broker, &header, body.clone()).await,
@@ -324,12 +362,16 @@ impl Producer {
         }
     }
 
-    /// Selects a message group's queue, or else the next queue of a master other than `failed_broker`. If there is no
-    /// such master, selects the next queue of any broker.
-    fn select_target(&mut self, message_group: Option<&str>, failed_broker: Option<&Broker>) -> Target {
+    /// Selects a queue. The next queue in turn is one of a master other than `failed_broker` or, if there is no such
+    /// master, of any broker.
+    fn select_target(&mut self, placement: Placement<'_>, failed_broker: Option<&Broker>) -> Target {
         let count = self.targets.len();
-        if let Some(group) = message_group {
-            return self.targets[consistent_hash(string_hash(group).into(), count)].clone();
+        match placement {
+            Placement::MessageGroup(group) => {
+                return self.targets[consistent_hash(string_hash(group).into(), count)].clone();
+            }
+            Placement::Index(index) => return self.targets[index % count].clone(),
+            Placement::Next => {}
         }
         let is_usable = |index: &usize| {
             let (broker, _) = &self.targets[index % count];

@@ -17,6 +17,7 @@ mod format;
 mod group;
 mod help_files;
 mod input;
+mod message_json;
 mod output;
 mod position;
 mod read;

@@ -6,12 +6,10 @@ use std::io::{self, IsTerminal};
 use std::pin::pin;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::{Args, value_parser};
 use futures_util::FutureExt;
-use serde::Serialize;
 
+use super::message_json::MessageJson;
 use super::output::pipe_closed;
 use super::position::{PositionOption, parse_position};
 use super::{Error, Output, format};
@@ -79,28 +77,6 @@ pub(super) enum Style {
     Verbose,
     /// The exact bytes of the bodies.
     Raw,
-}
-
-/// A message as `--json` prints it. It has `body` if the body is UTF-8, `body_base64` if not, and neither if the body
-/// is corrupt. `offset_id` is the id that encodes the broker's address and the commit log offset (`offsetMsgId`).
-#[derive(Serialize)]
-struct MessageJson<'a> {
-    id: &'a str,
-    offset_id: &'a str,
-    topic: &'a str,
-    broker: &'a str,
-    queue: i32,
-    offset: i64,
-    born_at: i64,
-    stored_at: i64,
-    retries: i32,
-    tag: Option<&'a str>,
-    keys: Vec<&'a str>,
-    properties: BTreeMap<&'a str, &'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body_base64: Option<String>,
 }
 
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
@@ -212,26 +188,10 @@ async fn show_progress(scan_progress: Option<&ReadProgress>, out: &mut Output) -
 
 fn print_message(message: &Message, style: Style, out: &mut Output) -> Result<(), Error> {
     let body = message.body().map_err(|error| out.warn_incomplete(error)).ok();
-    let Message { id, offset_id, topic, broker, queue, offset, born_at, stored_at, retries, .. } = message;
     if out.is_json() {
-        let text = body.as_deref().and_then(|body| str::from_utf8(body).ok());
-        return out.json(&MessageJson {
-            id,
-            offset_id,
-            topic,
-            broker,
-            queue: *queue,
-            offset: *offset,
-            born_at: *born_at,
-            stored_at: *stored_at,
-            retries: *retries,
-            tag: message.tag(),
-            keys: message.keys().collect(),
-            properties: message.properties().collect(),
-            body: text,
-            body_base64: body.as_ref().filter(|_| text.is_none()).map(|body| STANDARD.encode(body)),
-        });
+        return out.json(&MessageJson::new(message, body.as_deref()));
     }
+    let Message { id, broker, queue, offset, stored_at, retries, .. } = message;
     match (style, body) {
         (Style::Verbose, body) => {
             let time = format::time(*stored_at);

@@ -1,4 +1,4 @@
-//! `mqcontainer send`: sends a body from the command line or a file, or each line of stdin.
+//! `mqcontainer send`: sends a body from the command line or a file, each line of stdin, or copies of messages.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
@@ -10,9 +10,12 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 
 use super::input::StdinLines;
+use super::message_json::parse_copy;
 use super::values::parse_pair;
 use super::{Error, Output, format};
-use crate::admin::{AdminClient, Compression, DECOMPRESSED_BYTES_MAX, NewMessage, Producer, SendReceipt};
+use crate::admin::{
+    self, AdminClient, Compression, DECOMPRESSED_BYTES_MAX, MessageCopy, NewMessage, Producer, SendReceipt,
+};
 use crate::env::{Disk, SystemDisk};
 use crate::tools::durations::parse_duration;
 use crate::tools::progress::Progress;
@@ -21,11 +24,14 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   mqcontainer send orders 'hello' --tag created --key order-17
   mqcontainer send orders --file order.json --delay 10m
-  tail -f app.log | mqcontainer send logs --message-group app";
+  tail -f app.log | mqcontainer send logs --message-group app
+  mqcontainer read orders --json | mqcontainer send orders --from-json -n other-cluster";
 
 /// Maximum size of a body before compression. `mqcontainer read` would not decompress a larger one. Brokers apply their
 /// own, lower limit to the body as it is sent.
 const BODY_BYTES_MAX: usize = DECOMPRESSED_BYTES_MAX;
+/// Maximum length of a line of `--from-json`. JSON writes a control character as six bytes.
+const JSON_LINE_BYTES_MAX: usize = 7 * BODY_BYTES_MAX;
 
 #[derive(Args)]
 pub struct Arguments {
@@ -36,6 +42,9 @@ pub struct Arguments {
     /// Send the content of this file as one message; "-" is stdin
     #[arg(long, value_name = "FILE", conflicts_with = "body")]
     file: Option<PathBuf>,
+    /// Read each line of stdin as a message in the form that "read --json" prints
+    #[arg(long, conflicts_with_all = ["file", "tag", "keys", "properties", "message_group", "delay", "count"])]
+    from_json: bool,
     /// The tag
     #[arg(short, long)]
     tag: Option<String>,
@@ -80,11 +89,15 @@ struct Sender {
 }
 
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let Arguments { topic, body, file, tag, keys, properties, message_group, delay, count, compress } = arguments;
+    let Arguments { topic, body, file, from_json, tag, keys, properties, message_group, delay, count, compress } =
+        arguments;
     let body = match file {
         Some(path) => Some(read_file(&path)?),
         None => body.filter(|body| body != "-").map(OsString::into_vec),
     };
+    if from_json && body.is_some() {
+        return Err(Error::Failed("--from-json reads the messages from stdin, so it takes no body".to_owned()));
+    }
     let compression = compress.map(|format| match format {
         CompressionFormat::Zlib => Compression::Zlib,
         CompressionFormat::Lz4 => Compression::Lz4,
@@ -104,6 +117,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
     let result = match body {
         Some(body) => sender.send(body, out).await,
+        None if from_json => sender.send_copies(out).await,
         None => sender.send_lines(out).await,
     };
     out.set_progress(Progress::hidden());
@@ -152,19 +166,32 @@ impl Sender {
         }
         self.message.body = body.into();
         for _ in 0..self.sends_per_body {
-            let receipt = self.producer.send(&self.message).await;
-            if receipt.is_err() && self.producer.may_have_stored() {
-                out.note("No broker confirmed the last message, but one may have stored it.");
-            }
-            let receipt = receipt?;
-            self.sent_count += 1;
-            self.unconfirmed_count += u64::from(!receipt.is_confirmed());
-            out.progress().set(self.sent_count);
-            let receipt = self.last_receipt.insert(receipt);
-            if out.is_json() {
-                out.print_action_as_json(receipt)?;
-            }
+            let result = self.producer.send(&self.message).await;
+            self.record(result, out)?;
         }
         Ok(())
+    }
+
+    async fn send_copies(&mut self, out: &mut Output) -> Result<(), Error> {
+        let mut lines = StdinLines::new(JSON_LINE_BYTES_MAX);
+        while let Some(line) = lines.read()? {
+            let invalid = |reason| Error::Failed(format!("line {} is not a message: {reason}", lines.number()));
+            let copy = MessageCopy { compression: self.message.compression, ..parse_copy(&line).map_err(invalid)? };
+            let result = self.producer.send_copy(&copy).await;
+            self.record(result, out)?;
+        }
+        Ok(())
+    }
+
+    /// Counts and reports the result of a send.
+    fn record(&mut self, result: Result<SendReceipt, admin::Error>, out: &mut Output) -> Result<(), Error> {
+        if result.is_err() && self.producer.may_have_stored() {
+            out.note("No broker confirmed the last message, but one may have stored it.");
+        }
+        let receipt = self.last_receipt.insert(result?);
+        self.sent_count += 1;
+        self.unconfirmed_count += u64::from(!receipt.is_confirmed());
+        out.progress().set(self.sent_count);
+        if out.is_json() { out.print_action_as_json(receipt) } else { Ok(()) }
     }
 }

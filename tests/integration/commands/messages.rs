@@ -13,6 +13,42 @@ use super::{FAILED, INCOMPLETE, numbers, one_master, two_masters};
 use crate::support::{TestClient, TestResult, send_command};
 
 #[tokio::test(flavor = "multi_thread")]
+async fn messages_are_copied_to_another_cluster_with_their_content_and_order() -> TestResult<()> {
+    let (_source_running, source, _) = one_master("").await?;
+    let (_target_running, target, _) = one_master("").await?;
+    source.ok("topic create t --queues 2");
+    target.ok("topic create u --queues 5");
+    source.run_with_input("send t --message-group m --tag x --key a --key b -p n=1", numbers(10).as_bytes()).ok();
+    source.run_with_input("send t", numbers(10).as_bytes()).ok();
+    source.run_with_input("send t --file -", b"\xff\0\n").ok();
+    source.run_with_input("send t --file - --compress zstd", &vec![b'a'; 5 << 20]).ok();
+    source.ok("send t timer --delay 1s");
+    source.run_with_input("send t --from-json", br#"{"body":"by hand","flag":7}"#).ok();
+    source.await_messages("t", 24);
+
+    target.run_with_input("send u --from-json", source.ok("read t --json").as_bytes()).ok();
+    target.await_messages("u", 24);
+    let originals = source.json_lines("read t");
+    let copies = target.json_lines("read u");
+    let mut last_copies = std::collections::BTreeMap::new();
+    for original in &originals {
+        let copy = copies.iter().find(|copy| copy["id"] == original["id"]).unwrap();
+        for field in ["/body", "/body_base64", "/flag", "/tag", "/keys", "/properties/n", "/properties/__SHARDINGKEY"] {
+            assert!(copy.pointer(field) == original.pointer(field), "{field} of {}", original["id"]);
+        }
+        assert_eq!(copy.pointer("/properties/TIMER_DELAY_MS"), None);
+        let order_key = original.pointer("/properties/__SHARDINGKEY").unwrap_or(&original["queue"]).to_string();
+        if let Some(previous) = last_copies.insert(order_key, copy) {
+            assert!(previous["queue"] == copy["queue"] && previous["offset"].as_i64() < copy["offset"].as_i64());
+        }
+    }
+    assert!(copies.iter().any(|copy| copy["flag"] == 7));
+    let truncated = b"{\"body\":\"a\"}\n{\"body\":\"b";
+    target.run_with_input("send u --from-json", truncated).expect(FAILED, "stopped after 1 message: line 2");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn text_from_windows_is_sent_without_its_byte_order_mark() -> TestResult<()> {
     let (_running, shell, _) = one_master("").await?;
     shell.ok("topic create t --queues 1");

@@ -1,0 +1,83 @@
+//! Copies of stored messages that are sent to another topic or cluster.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::dead_letters::DELIVERY_PROPERTIES;
+use super::producer::{Outgoing, Placement};
+use super::{Compression, Error, Producer, SendReceipt};
+use crate::protocol::java_hash::string_hash;
+use crate::protocol::properties::key;
+
+/// Properties that the source broker has added about itself, and about a timer or transaction that has ended.
+const BROKER_PROPERTIES: [&str; 13] = [
+    key::CLUSTER,
+    key::MSG_REGION,
+    key::TRACE_SWITCH,
+    key::MIN_OFFSET,
+    key::MAX_OFFSET,
+    key::INNER_MULTI_QUEUE_OFFSET,
+    key::TIMER_ENQUEUE_MS,
+    key::TIMER_DEQUEUE_MS,
+    key::TIMER_ROLL_TIMES,
+    key::TIMER_DELAY_LEVEL,
+    key::TRANSACTION_CHECK_TIMES,
+    key::TRANSACTION_PREPARED_QUEUE_OFFSET,
+    key::PRODUCER_GROUP,
+];
+
+/// The default of `maxMessageSize`. A larger body was stored compressed, so its copy is compressed too.
+const UNCOMPRESSED_BYTES_MAX: usize = 4 << 20;
+
+/// A message as it was read from a topic.
+pub(crate) struct MessageCopy {
+    pub body: Bytes,
+    /// All properties, including the id, tag, keys and message group.
+    pub properties: BTreeMap<String, String>,
+    /// The number that the producer has set for its own purposes.
+    pub flag: i32,
+    /// The broker name and queue id of the original.
+    pub source: Option<(String, i32)>,
+    pub compression: Option<Compression>,
+}
+
+impl MessageCopy {
+    /// Returns where the copy goes. Messages that shared a message group or a queue share a queue again, which keeps
+    /// their order.
+    fn placement(&self) -> Placement<'_> {
+        match (self.properties.get(key::SHARDING_KEY), &self.source) {
+            (Some(group), _) => Placement::MessageGroup(group),
+            (None, Some((broker, queue))) => Placement::Index(
+                (string_hash(broker).unsigned_abs() as usize).wrapping_add(queue.unsigned_abs() as usize),
+            ),
+            (None, None) => Placement::Next,
+        }
+    }
+
+    fn kept_properties(&self) -> Vec<(&str, &str)> {
+        let is_lite = self.properties.contains_key(key::LITE_TOPIC);
+        let is_dropped = |name: &str| {
+            DELIVERY_PROPERTIES.contains(&name)
+                || BROKER_PROPERTIES.contains(&name)
+                // The queue of a lite topic is named after its parent topic, so the broker derives it again.
+                || is_lite && name == key::INNER_MULTI_DISPATCH
+        };
+        let all = self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        all.filter(|(name, _)| !is_dropped(name)).collect()
+    }
+}
+
+impl Producer {
+    /// Like [`Producer::send`], for a copy. It keeps its id, and is not delayed again.
+    pub(crate) async fn send_copy(&mut self, copy: &MessageCopy) -> Result<SendReceipt, Error> {
+        self.send_outgoing(Outgoing {
+            body: &copy.body,
+            properties: copy.kept_properties(),
+            flag: copy.flag,
+            compression: copy.compression.or((copy.body.len() > UNCOMPRESSED_BYTES_MAX).then_some(Compression::Zlib)),
+            placement: copy.placement(),
+        })
+        .await
+    }
+}
