@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use tokio::sync::watch;
 
 use super::Error;
 use super::arguments::CommonArguments;
@@ -30,6 +31,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// serves it within a second.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the route is fetched during the load, to notice a failover.
+const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum concurrent control requests, such as topic lookups and creations.
 const CONTROL_CALLS_MAX: usize = 256;
 
@@ -39,7 +42,7 @@ pub(super) struct TargetQueue {
     pub(super) topic: Arc<str>,
     /// Name of the broker.
     pub(super) broker: Arc<str>,
-    /// Address of the broker.
+    /// Address of the broker's master at the start of the load.
     pub(super) address: Arc<str>,
     pub(super) queue: QueueId,
 }
@@ -229,22 +232,54 @@ impl Cluster {
         self.admin.call(&Broker::from_address(address), command).await.map_err(|error| call_error(operation, error))
     }
 
+    /// Watches the address of the master that has `target`, until the workers stop. The address stays the same while
+    /// there is no master.
+    pub(super) fn watch_master(&self, target: &TargetQueue) -> watch::Receiver<Arc<str>> {
+        let (sender, receiver) = watch::channel(Arc::clone(&target.address));
+        let admin = self.admin.clone();
+        let target = target.clone();
+        let poll = async move {
+            loop {
+                tokio::time::sleep(MASTER_POLL_INTERVAL).await;
+                if let Some(address) = current_master(&admin, &target).await
+                    && address != *sender.borrow()
+                {
+                    sender.send_replace(address);
+                }
+            }
+        };
+        let tasks = self.worker_tasks.clone();
+        drop(self.worker_tasks.spawn(TaskKind::Load, &self.owner, async move {
+            tokio::select! {
+                () = tasks.cancelled() => {}
+                () = poll => {}
+            }
+        }));
+        receiver
+    }
+
+    /// Returns the current address of the master that has `target`, or its initial address if there is no master.
+    pub(super) async fn master_of(&self, target: &TargetQueue) -> Arc<str> {
+        current_master(&self.admin, target).await.unwrap_or_else(|| Arc::clone(&target.address))
+    }
+
     /// Opens a pipeline (a connection with many requests in flight) from the client with index `client` to the broker
     /// at `address`, and registers the client with a heartbeat.
     pub(super) async fn open_pipeline<T>(
         &self,
-        address: &Arc<str>,
+        address: &watch::Receiver<Arc<str>>,
         role: &ClientRole,
         client: usize,
         request_timeout: Duration,
     ) -> Result<Pipeline<T>, Error> {
         let endpoint = Endpoint {
-            address: Arc::clone(address),
+            address: address.clone(),
             credentials: self.credentials.clone(),
             tls: self.tls.clone(),
             heartbeat: heartbeat_request(role, client),
             unregister: unregister_request(role, client),
         };
+        let address = Arc::clone(&address.borrow());
         let mut pipeline = Pipeline::new(endpoint, request_timeout, &self.env.clock);
         let operation = "heartbeat";
         let response = pipeline.register(CALL_TIMEOUT).await;
@@ -319,6 +354,12 @@ fn unregister_request(role: &ClientRole, index: usize) -> Command {
 
 fn master_address(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.get(&BrokerId::MASTER.0).map(String::as_str)
+}
+
+async fn current_master(admin: &AdminClient, target: &TargetQueue) -> Option<Arc<str>> {
+    let route = admin.route(&target.topic).await.ok()??;
+    let broker = route.broker_datas.iter().find(|broker| *broker.broker_name == *target.broker)?;
+    master_address(broker).map(Arc::from)
 }
 
 fn distinct_addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {

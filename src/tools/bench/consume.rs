@@ -75,8 +75,9 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
     let completion = Arc::new(Completion::new(targets.len()));
     let mut workers = Vec::new();
     for (broker, targets) in brokers.iter().enumerate() {
+        let master = cluster.watch_master(&targets[0]);
         for connection in 0..connections {
-            let pipeline = cluster.open_pipeline(&targets[0].address, &role, connection, PULL_TIMEOUT).await?;
+            let pipeline = cluster.open_pipeline(&master, &role, connection, PULL_TIMEOUT).await?;
             let mut queues = Vec::new();
             for target in targets.iter().skip(connection).step_by(connections) {
                 queues.push(fetch_progress(&cluster, arguments, target).await?);

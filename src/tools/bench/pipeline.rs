@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use hashbrown::HashMap;
 use tokio::io::AsyncWrite;
+use tokio::sync::watch;
 use tokio::time::Sleep;
 use tokio_util::io::poll_read_buf;
 
@@ -42,7 +43,8 @@ const READ_CAPACITY_MAX: usize = 512 * 1024;
 
 /// A broker, and how one client connects and identifies itself to it.
 pub(super) struct Endpoint {
-    pub(super) address: Arc<str>,
+    /// The address of the broker's master, which changes in a failover.
+    pub(super) address: watch::Receiver<Arc<str>>,
     pub(super) credentials: Option<Credentials>,
     pub(super) tls: Option<TlsClient>,
     /// The request that registers the client, repeated at [`HEARTBEAT_INTERVAL`].
@@ -120,7 +122,7 @@ impl<T> Pipeline<T> {
         }
         let unregister = self.call(self.endpoint.unregister.clone(), UNREGISTER_TIMEOUT);
         if !matches!(tokio::time::timeout(UNREGISTER_TIMEOUT, unregister).await, Ok(Ok(_))) {
-            tracing::debug!(address = %self.endpoint.address, "cannot unregister the client");
+            tracing::debug!(address = %*self.endpoint.address.borrow(), "cannot unregister the client");
         }
     }
 
@@ -188,7 +190,7 @@ impl<T> Pipeline<T> {
                 Ok(Some(request)) => self.reject(&request),
                 Ok(None) => return self.failed.pop().map(|(data, error)| (data, Err(error))),
                 Err(error) => {
-                    tracing::warn!(address = %self.endpoint.address, %error, "reconnecting after an invalid frame");
+                    tracing::warn!(address = %*self.endpoint.address.borrow(), %error, "reconnecting after an invalid frame");
                     self.disconnect(&CallError::Closed(CloseReason::BadFrame));
                 }
             }
@@ -219,7 +221,8 @@ impl<T> Pipeline<T> {
         {
             return Err(error.clone());
         }
-        let Endpoint { address, tls, .. } = &self.endpoint;
+        let address = &Arc::clone(&self.endpoint.address.borrow_and_update());
+        let tls = &self.endpoint.tls;
         let open = async {
             let stream = Stream::connect(&**address).await?;
             match tls {
@@ -243,6 +246,10 @@ impl<T> Pipeline<T> {
     /// Writes the queued requests and waits until there may be outcomes, a full pipeline has capacity again, or
     /// `wait_max` has passed. This method is cancellation safe.
     pub(super) async fn flush_and_wait(&mut self, wait_max: Option<Duration>) {
+        if self.stream.is_some() && self.endpoint.address.has_changed().unwrap_or(false) {
+            // A former master keeps its connections as a slave, and would reject every send.
+            return self.disconnect(&CallError::Closed(CloseReason::Peer));
+        }
         if self.stream.is_none()
             && !self.output.is_empty()
             && let Err(error) = Box::pin(self.connect()).await
@@ -349,7 +356,7 @@ mod tests {
     /// request is a name.
     async fn connected_pipeline(request_timeout: Duration) -> (Pipeline<&'static str>, TcpStream, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string().into();
+        let (_, address) = watch::channel(listener.local_addr().unwrap().to_string().into());
         let (heartbeat, unregister) = Default::default();
         let endpoint = Endpoint { address, credentials: None, tls: None, heartbeat, unregister };
         let mut pipeline = Pipeline::new(endpoint, request_timeout, &(Arc::new(SystemClock::new()) as Arc<dyn Clock>));

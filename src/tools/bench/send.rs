@@ -91,10 +91,11 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     arguments.check_total_in_flight(brokers.len())?;
     let run_id = env.entropy.next_u64();
     let role = ClientRole::Producer { run_id, group: "bench-producer".into() };
+    let masters: Vec<_> = brokers.iter().map(|targets| cluster.watch_master(&targets[0])).collect();
     let mut pipelines = Vec::new();
     for connection in 0..common.connections as usize {
-        for (broker, targets) in brokers.iter().enumerate() {
-            let pipeline = cluster.open_pipeline(&targets[0].address, &role, connection, SEND_TIMEOUT).await?;
+        for (broker, master) in masters.iter().enumerate() {
+            let pipeline = cluster.open_pipeline(master, &role, connection, SEND_TIMEOUT).await?;
             pipelines.push(((broker, connection), pipeline));
         }
     }

@@ -72,17 +72,19 @@ async fn wait_until_settled(cluster: &Cluster, targets: &[TargetQueue], expected
 }
 
 async fn fetch_max_offset_sum(cluster: &Cluster, targets: &[TargetQueue]) -> Result<u64, Error> {
-    let max_offsets = cluster.map_concurrently(targets, async |target| fetch_max_offset(cluster, target).await).await?;
+    let master = cluster.master_of(&targets[0]).await;
+    let max_offsets =
+        cluster.map_concurrently(targets, async |target| fetch_max_offset(cluster, &master, target).await).await?;
     Ok(max_offsets.iter().sum())
 }
 
-async fn fetch_max_offset(cluster: &Cluster, target: &TargetQueue) -> Result<u64, Error> {
+async fn fetch_max_offset(cluster: &Cluster, master: &str, target: &TargetQueue) -> Result<u64, Error> {
     let operation = "max offset";
     let mut command = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
     MaxOffsetRequest { topic: &target.topic, queue_id: target.queue, ..MaxOffsetRequest::default() }
         .encode(&mut command.ext);
-    let response = cluster.request_broker(operation, &target.address, command).await?;
-    let malformed = |reason| Error::Malformed { what: operation, address: target.address.to_string(), reason };
+    let response = cluster.request_broker(operation, master, command).await?;
+    let malformed = |reason| Error::Malformed { what: operation, address: master.to_owned(), reason };
     let max_offset = OffsetResponse::decode(&response.ext).map_err(|error| malformed(error.to_string()))?;
     Ok(u64::try_from(max_offset.offset.0).unwrap_or(0))
 }
