@@ -15,7 +15,7 @@ use crate::protocol::{json, topic_name};
 /// The built-in group under which tools read messages.
 pub(super) const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 
-/// The settings to give a new group. Those that are `None` get RocketMQ's defaults.
+/// The settings to give a group. Those that are `None` keep their current or default values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSettings {
     /// The number of retries before a message becomes a dead letter.
@@ -85,12 +85,41 @@ impl AdminClient {
                 Some(config) if settings.applied_to(&config) == config => Ok(Applied::new(broker, Change::Unchanged)),
                 Some(config) => Err(Error::Invalid(format!(
                     "group {group} exists on {} with other settings (max retries: {}, ordered: {}); \
-                     change them with mqadmin updateSubGroup",
+                     update the group to change them",
                     broker.name, config.retry_max_times, config.consume_message_orderly
                 ))),
             }
         };
         let applied = split_off_errors(concurrently(masters.iter().map(create).collect()).await, &mut errors);
+        Ok(Partial { value: applied, errors })
+    }
+
+    /// Changes a group on the masters in `scope` that have it, and keeps the settings that `settings` leaves out.
+    ///
+    /// # Errors
+    /// The group does not exist, the scope is invalid, or no NameServer responds.
+    pub async fn update_group(
+        &self,
+        group: &str,
+        settings: &GroupSettings,
+        scope: &Scope,
+    ) -> Result<Partial<Vec<Applied>>, Error> {
+        let Partial { value: masters, mut errors } = self.masters(scope).await?;
+        let update = |broker| async move {
+            let Some(config) = self.group_config(broker, group).await? else { return Ok(None) };
+            let updated = settings.applied_to(&config);
+            if updated == config {
+                return Ok(Some(Applied::new(broker, Change::Unchanged)));
+            }
+            // A request lists only the changes of attributes.
+            self.put_group_config(broker, &SubscriptionGroupConfig { attributes: BTreeMap::new(), ..updated }).await?;
+            Ok(Some(Applied::new(broker, Change::Updated)))
+        };
+        let results = concurrently(masters.iter().map(update).collect()).await;
+        let applied: Vec<Applied> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
+        if applied.is_empty() && errors.is_empty() {
+            return Err(Error::not_found("group", group));
+        }
         Ok(Partial { value: applied, errors })
     }
 

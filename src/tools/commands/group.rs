@@ -1,8 +1,8 @@
-//! `mqcontainer group`: lists, shows, creates, resets and deletes consumer groups.
+//! `mqcontainer group`: lists, shows, creates, updates, resets and deletes consumer groups.
 
 use std::cmp::Reverse;
 
-use clap::{Args, Subcommand, value_parser};
+use clap::{ArgGroup, Args, Subcommand, value_parser};
 
 use super::output::Table;
 use super::position::{PositionOption, parse_position};
@@ -44,6 +44,20 @@ enum Action {
         /// Deliver the messages of a message group to gRPC consumers in order
         #[arg(long)]
         ordered: bool,
+        #[command(flatten)]
+        scope: ScopeOptions,
+    },
+    /// Change the given settings of a group and keep the others
+    #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+    Update {
+        /// The group
+        group: String,
+        /// The number of retries before a message becomes a dead letter
+        #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(0..), group = "change")]
+        max_retries: Option<i32>,
+        /// Whether gRPC consumers receive the messages of a message group in order
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", group = "change")]
+        ordered: Option<bool>,
         #[command(flatten)]
         scope: ScopeOptions,
     },
@@ -91,6 +105,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Create { group, max_retries, ordered, scope } => {
             let settings = GroupSettings { max_retries, is_ordered: ordered.then_some(true) };
             print_applied(&format!("group {group}"), admin.create_group(&group, &settings, &scope.into()).await?, out)
+        }
+        Action::Update { group, max_retries, ordered, scope } => {
+            let settings = GroupSettings { max_retries, is_ordered: ordered };
+            print_applied(&format!("group {group}"), admin.update_group(&group, &settings, &scope.into()).await?, out)
         }
         Action::Reset(arguments) => reset(arguments, admin, out).await,
         Action::Delete { group, yes } => {

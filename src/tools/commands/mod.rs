@@ -50,7 +50,7 @@ pub enum Command {
     Read(ClusterCommand<read::Arguments>),
     /// List, show, create, update and delete topics
     Topic(ClusterCommand<topic::Arguments>),
-    /// List, show, create, reset and delete consumer groups
+    /// List, show, create, update, reset and delete consumer groups
     Group(ClusterCommand<group::Arguments>),
     /// List, show and resend dead letters
     Dlq(ClusterCommand<dlq::Arguments>),

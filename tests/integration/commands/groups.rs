@@ -3,12 +3,26 @@
 //! `shell` runs the `mqcontainer` binary. `ok` and `json` require success and return stdout. `expect(code, text)`
 //! asserts the exit code and a part of stderr, and returns stdout. `column` returns one field of each JSON row.
 
+use mqcontainer::admin::{AdminClient, Broker};
 use serde_json::json;
 
 use super::{FAILED, column, numbers, one_master, start};
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
-use crate::support::{TestResult, broker_table, free_port, member_tables};
+use crate::support::{DEADLINE, TestResult, broker_table, free_port, member_tables};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_keeps_the_other_settings_of_a_group() -> TestResult<()> {
+    let (running, shell, broker) = one_master("").await?;
+    shell.run("group update g --max-retries 3").expect(FAILED, "group g does not exist");
+    shell.ok("mqadmin updateSubGroup -c DefaultCluster -g g -o true -q 2 --attributes +lite.bind.topic=t");
+    assert_eq!(shell.ok("group update g --max-retries 3"), "Updated group g on a.\n");
+    assert_eq!(shell.ok("group update g --ordered"), "No change to group g on a.\n");
+    let admin = AdminClient::new(&running.namesrv).with_timeout(DEADLINE);
+    let config = admin.group_configs(&Broker::from_address(&broker)).await?.remove("g").unwrap();
+    assert_eq!((config.retry_max_times, config.retry_queue_nums, config.attributes.len()), (3, 2, 1));
+    Ok(())
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reset_reads_a_compact_time_as_a_time_and_refuses_the_far_future() -> TestResult<()> {
