@@ -340,11 +340,7 @@ impl Table {
     }
 
     /// Sets a topic's queues on a broker name. Existing queues are replaced only if `overwrite` is true.
-    pub(super) fn put_queues(&mut self, topic: &str, broker: &Arc<str>, mut queues: Queues, overwrite: bool) {
-        // A broker name that an operator has made read-only (`mqadmin wipeWritePerm`) stays read-only.
-        if self.unwritable.contains(broker) {
-            queues.perm &= !perm::WRITE;
-        }
+    pub(super) fn put_queues(&mut self, topic: &str, broker: &Arc<str>, queues: Queues, overwrite: bool) {
         let entry = match self.topics.get_mut(topic) {
             Some(entry) => entry,
             None => self.topics.entry(topic.into()).or_default(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MASTER, Rules, Table, Topic};
+use super::{MASTER, Rules, Table};
 use crate::protocol::body::route::{BrokerData, QueueData, TopicRouteData};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
@@ -24,14 +24,16 @@ impl Table {
             ..TopicRouteData::default()
         };
         for (name, queues) in &entry.queues {
+            let permission = self.permission(name, queues);
             route.queue_datas.push(QueueData {
                 broker_name: name.to_string(),
                 read_queue_nums: queues.read_queue_count,
                 write_queue_nums: queues.write_queue_count,
-                perm: queues.perm,
+                perm: permission,
                 topic_sys_flag: queues.sys_flag,
             });
-            let Some(broker) = self.broker_data(name, allows_acting_master && is_read_only_on(entry, name)) else {
+            // On a writable topic, producers would send to the acting master, which accepts no sends.
+            let Some(broker) = self.broker_data(name, allows_acting_master && !perm::is_writable(permission)) else {
                 continue;
             };
             for member in self.groups[name].members.values().filter(|member| !member.filter_servers.is_empty()) {
@@ -63,12 +65,6 @@ impl Table {
             enable_acting_master: group.is_acting_master_enabled,
         })
     }
-}
-
-/// Returns whether the topic is read-only on the broker name `name`. Only then may the route list an acting master as
-/// the master. On a writable topic, producers would send to the acting master, which accepts no sends.
-fn is_read_only_on(topic: &Topic, name: &str) -> bool {
-    topic.queues.get(name).is_some_and(|queues| queues.perm & perm::WRITE == 0)
 }
 
 /// Removes the brokers of other zones from a route (`ZoneRouteRPCHook`). Groups without a master are kept, so that

@@ -170,7 +170,8 @@ impl Scenario {
             lines.push(format!("{name}{}", members.collect::<String>()));
         }
         for (topic, entry) in &self.table.topics {
-            let queues = entry.queues.iter().map(|(name, queues)| format!(" {name}={}", queues.perm));
+            let queues =
+                entry.queues.iter().map(|(name, queues)| format!(" {name}={}", self.table.permission(name, queues)));
             lines.push(format!("{topic}{}", queues.collect::<String>()));
         }
         lines

@@ -184,9 +184,15 @@ impl Table {
         self.unwritable.contains(broker)
     }
 
+    /// Returns the permission that clients see for the queues of a broker name.
+    pub(super) fn permission(&self, broker: &str, queues: &Queues) -> i32 {
+        if self.is_unwritable(broker) { queues.perm & !perm::WRITE } else { queues.perm }
+    }
+
     /// Changes the write permission of all topics of a broker name and returns the number of those topics. A wiped
     /// permission stays wiped until `mqadmin addWritePerm`, even if the broker registers other topics or restarts. (A
-    /// Java NameServer restores it as soon as the broker creates a topic or subscription group.)
+    /// Java NameServer restores it as soon as the broker creates a topic or subscription group.) Afterwards, each topic
+    /// has the permission that its broker registered, whereas Java makes read-only topics writable too.
     pub fn set_write_permission(&mut self, broker: &str, permission: WritePermission) -> usize {
         match permission {
             WritePermission::Wipe => {
@@ -199,16 +205,7 @@ impl Table {
         while self.unwritable.len() > self.limits.members {
             self.unwritable.pop_first();
         }
-        let mut count = 0;
-        for topic in self.topics.values_mut() {
-            if let Some(queues) = topic.queues.get_mut(broker) {
-                queues.perm = match permission {
-                    WritePermission::Wipe => queues.perm & !perm::WRITE,
-                    WritePermission::Add => perm::READ | perm::WRITE,
-                };
-                count += 1;
-            }
-        }
+        let count = self.topics.values().filter(|topic| topic.queues.contains_key(broker)).count();
         self.revision += u64::from(count > 0);
         count
     }
