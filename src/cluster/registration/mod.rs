@@ -122,12 +122,17 @@ pub struct NameServerStatus {
 }
 
 impl NameServerStatus {
-    /// Returns a description of the refusal if all `servers` respond, but have refused every request of this process,
-    /// as they do if its credentials are wrong. An outage, or a refusal after an earlier success, does not count.
+    /// Returns a description of the refusal if every responding NameServer has no broker of this process and has refused
+    /// its last request, as it does if the credentials are wrong. An outage of all NameServers does not count.
     pub(crate) fn refusal_by_all(servers: &[NameServerStatus]) -> Option<String> {
-        let has_only_refused =
-            |server: &NameServerStatus| server.reachable == Some(true) && server.last_success.is_none();
-        let (_, reason) = servers.first()?.last_error.as_ref()?;
-        servers.iter().all(has_only_refused).then(|| format!("every NameServer refuses the registration: {reason}"))
+        let responding = servers.iter().filter(|server| server.reachable == Some(true));
+        let reasons: Vec<&str> = responding.map(NameServerStatus::refusal).collect::<Option<_>>()?;
+        Some(format!("every NameServer refuses the registration: {}", reasons.first()?))
+    }
+
+    fn refusal(&self) -> Option<&str> {
+        let (failed_at, reason) = self.last_error.as_ref()?;
+        let is_last_response = self.last_success.is_none_or(|succeeded_at| succeeded_at < *failed_at);
+        (is_last_response && self.registered.is_empty()).then_some(reason)
     }
 }

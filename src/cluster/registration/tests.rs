@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps};
-use super::{ActingMasterOptions, Registration};
+use super::{ActingMasterOptions, NameServerStatus, Registration};
 use crate::broker::{MasterAddresses, Members};
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
@@ -577,22 +577,20 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
 }
 
 #[test]
-fn refusal_is_reported_only_if_all_name_servers_respond_and_none_has_ever_accepted() {
-    use super::NameServerStatus;
-    use crate::protocol::ids::Millis;
-
+fn a_process_counts_as_refused_if_every_responding_name_server_refuses_it_now() {
     let refusing = NameServerStatus {
-        address: "n:1".to_owned(),
+        address: "a:1".into(),
         reachable: Some(true),
-        last_success: None,
-        last_error: Some((Millis(2), "code 16".to_owned())),
+        last_success: Some(Millis(1)),
+        last_error: Some((Millis(2), "wrong password".into())),
         registered: Vec::new(),
     };
-    let unreachable = NameServerStatus { reachable: Some(false), ..refusing.clone() };
-    let accepted_earlier = NameServerStatus { last_success: Some(Millis(1)), ..refusing.clone() };
-    let is_reported = |other| NameServerStatus::refusal_by_all(&[refusing.clone(), other]).is_some();
-    assert_eq!([refusing.clone(), unreachable, accepted_earlier].map(is_reported), [true, false, false]);
-    assert_eq!(NameServerStatus::refusal_by_all(&[]), None);
+    let down = NameServerStatus { reachable: Some(false), ..refusing.clone() };
+    let recovered = NameServerStatus { last_success: Some(Millis(3)), ..refusing.clone() };
+    let is_refused = |servers: &[_]| NameServerStatus::refusal_by_all(servers).is_some();
+    assert!(is_refused(&[down.clone(), refusing.clone()]));
+    assert!(!is_refused(&[down]));
+    assert!(!is_refused(&[refusing, recovered]));
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl ContainerRoutes {
     /// Handles `/readyz`, with one line for each broker, the Controller and each NameServer. An unreachable NameServer
     /// does not affect readiness, because a broker can serve its clients without it. `broker_filter` selects brokers by
     /// name or by full identity. A broker whose registration exceeds a size limit is not ready. The check also fails if
-    /// every NameServer has refused all requests of this process.
+    /// every responding NameServer refuses the registration.
     fn readyz(&self, broker_filter: Option<&str>) -> HttpResponse {
         let mut brokers = self.supervisor.brokers();
         if let Some(broker_filter) = broker_filter {
