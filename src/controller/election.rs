@@ -294,6 +294,7 @@ impl Election<'_> {
             unverified_epoch: self.group.unverified_epoch,
             rival: self.liveness.newcomers.get(&id).and_then(Heartbeat::incarnation),
             peers: Some(&peers.collect::<Vec<_>>().join(";")),
+            replica_count: self.group.replicas.len().try_into().ok(),
         }
         .encode(&mut response.ext);
         response

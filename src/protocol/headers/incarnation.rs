@@ -110,6 +110,8 @@ header! {
         /// The replicas that the recipient must ping, such as `17@10.0.0.1:10911;-4@10.0.0.2:10911`. The number is the
         /// replica's incarnation.
         peers: Option<&'a str> => "peers",
+        /// The number of replicas that the Controller knows in this group, whether they are alive or not.
+        replica_count: Option<i32> => "replicaCount",
     }
 }
 

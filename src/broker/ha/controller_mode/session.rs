@@ -68,6 +68,8 @@ pub(super) struct Assignment {
     pub rival: Option<i64>,
     /// The replicas to ping.
     pub peers: String,
+    /// The number of replicas in the group, including dead ones.
+    pub replica_count: Option<usize>,
 }
 
 /// The consequence of a Controller's response for the replica's role.
@@ -406,6 +408,7 @@ impl ControllerSession {
             unverified_epoch: incarnation.unverified_epoch.map(Term),
             rival: incarnation.rival,
             peers: incarnation.peers.unwrap_or_default().to_owned(),
+            replica_count: incarnation.replica_count.and_then(|count| count.try_into().ok()),
         })))
     }
 

@@ -171,6 +171,11 @@ impl Replica {
         })
     }
 
+    /// Returns the number of replicas that the Controller knows, unless it is one that does not report it.
+    pub(in crate::broker) fn replica_count(&self) -> Option<usize> {
+        self.assignment.as_ref()?.replica_count
+    }
+
     /// Returns the status that is reported to the container.
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {

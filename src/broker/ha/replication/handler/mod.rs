@@ -238,7 +238,13 @@ impl HaState {
         // `totalReplicas` includes the master, and does not apply to a DLedger group.
         let configured = context.config.replication.total as usize;
         let configured = if self.log.raft_member.is_some() { 0 } else { configured.saturating_sub(1) };
-        self.followers(context).len().max(configured)
+        // Only the Controller knows the replicas that died before this master was elected, and those that an operator
+        // has removed.
+        let known = match self.controller_replica().and_then(|replica| replica.replica_count()) {
+            Some(count) if !context.is_slave() => count.saturating_sub(1),
+            _ => self.followers(context).len(),
+        };
+        known.max(configured)
     }
 
     /// Returns whether this broker is currently replicating from another one.
