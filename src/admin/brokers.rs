@@ -14,6 +14,7 @@ use crate::protocol::body::route::ClusterInfo;
 use crate::protocol::body::stats::{HaRuntimeInfo, KvTable};
 use crate::protocol::codes::{language, request, response, version};
 use crate::protocol::headers::client::ConsumerGroupRequest;
+use crate::protocol::headers::operations::runtime_key;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::properties_text;
 
@@ -91,6 +92,11 @@ impl RuntimeInfo {
     #[must_use]
     pub fn get<T: FromStr>(&self, key: &str) -> Option<T> {
         self.0.get(key)?.split_whitespace().next()?.parse().ok()
+    }
+
+    /// Returns whether the broker is an mqcontainer broker that reports more than Java does.
+    pub(super) fn has_own_keys(&self) -> bool {
+        self.0.contains_key(runtime_key::SEND_REFUSAL)
     }
 
     /// Returns the messages stored per second.

@@ -307,7 +307,7 @@ impl AdminClient {
         if offsets.iter().any(|(_, offsets)| offsets.consumer_offset < offsets.broker_offset) {
             let query =
                 command(request::QUERY_CONSUME_TIME_SPAN, |ext| ConsumeTimeSpanRequest { topic, group }.encode(ext));
-            ((ranges, _), spans) = tokio::try_join!(self.queue_ranges(broker, topic), self.call_json(broker, query))?;
+            (ranges, spans) = tokio::try_join!(self.queue_ranges(broker, topic), self.call_json(broker, query))?;
         }
         let ranges: BTreeMap<i32, QueueRange> = ranges.into_iter().map(|range| (range.queue, range)).collect();
         let spans: BTreeMap<_, _> =

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::client::{command, concurrently, try_concurrently};
+use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
-use super::{AdminClient, Broker, Error, Partial, Scope};
+use super::{AdminClient, Broker, Error, Partial, PendingWork, Scope};
 use crate::protocol::body::group::GroupList;
 use crate::protocol::body::oversized;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable, TopicList, TopicStatsTable};
 use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::DeleteTopicRequest;
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
 use crate::protocol::topic_name;
@@ -54,6 +55,8 @@ pub struct TopicOnBroker {
     pub attributes: BTreeMap<String, String>,
     /// Messages stored per second during the last minute.
     pub put_rate: f64,
+    /// The messages that are not in the queues yet, or are in flight.
+    pub pending: PendingWork,
     /// The queues, sorted by id.
     pub queues: Vec<QueueRange>,
 }
@@ -76,7 +79,12 @@ impl QueueRange {
     /// Returns the number of stored messages.
     #[must_use]
     pub fn messages(&self) -> i64 {
-        self.max_offset.saturating_sub(self.min_offset).max(0)
+        self.messages_from(self.min_offset)
+    }
+
+    /// Returns the number of stored messages from `offset` on.
+    pub(super) fn messages_from(&self, offset: i64) -> i64 {
+        self.max_offset.saturating_sub(offset.max(self.min_offset)).max(0)
     }
 }
 
@@ -176,6 +184,20 @@ fn attribute_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, Stri
     Ok(changes.join(","))
 }
 
+fn topic_stats_request(topic: &str) -> Command {
+    command(request::GET_TOPIC_STATS_INFO, |ext| TopicRequest { topic }.encode(ext))
+}
+
+fn queue_ranges(stats: &TopicStatsTable) -> Vec<QueueRange> {
+    let ranges = stats.offset_table.iter().map(|(queue, offsets)| QueueRange {
+        queue: queue.queue_id,
+        min_offset: offsets.min_offset.max(0),
+        max_offset: offsets.max_offset.max(0),
+        last_stored_at: Some(offsets.last_update_timestamp).filter(|time| *time > 0),
+    });
+    ranges.collect()
+}
+
 fn summarize_topic(name: String, brokers: Vec<TopicOnBroker>) -> Topic {
     let messages = brokers.iter().flat_map(|broker| &broker.queues).map(QueueRange::messages).sum();
     Topic { name, messages, brokers }
@@ -223,8 +245,15 @@ impl AdminClient {
     /// No NameServer responds, or the topic does not exist.
     pub async fn topic(&self, topic: &str) -> Result<Partial<Topic>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
-        let describe =
-            |broker| async move { self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await };
+        let describe = |broker| async move {
+            let mut on_broker = self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await?;
+            if on_broker.pending == PendingWork::default() {
+                // A Java broker reports only its timers by topic, and only to a user who may list all topics.
+                let timers = self.timers_by_topic(broker).await.ok();
+                on_broker.pending.timers = timers.map(|timers| timers.get(topic).copied().unwrap_or(0));
+            }
+            Ok(on_broker)
+        };
         let brokers = split_off_errors(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
         Ok(Partial { value: summarize_topic(topic.to_owned(), brokers), errors })
     }
@@ -277,15 +306,17 @@ impl AdminClient {
     }
 
     async fn describe_topic_on(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
-        let (queues, put_rate) = self.queue_ranges(broker, &config.topic_name).await?;
+        let response = self.call(broker, topic_stats_request(&config.topic_name)).await?;
+        let stats: TopicStatsTable = decode_body(broker, &response)?;
         Ok(TopicOnBroker {
             broker: broker.name.clone(),
             read_queues: config.read_queue_nums,
             write_queues: config.write_queue_nums,
             permission: config.perm,
             attributes: config.attributes,
-            put_rate,
-            queues,
+            put_rate: stats.topic_put_tps,
+            pending: PendingWork::from_fields(&response.ext),
+            queues: queue_ranges(&stats),
         })
     }
 
@@ -294,19 +325,12 @@ impl AdminClient {
     /// # Errors
     /// The request fails, or the broker does not have the topic.
     pub async fn topic_stats(&self, broker: &Broker, topic: &str) -> Result<TopicStatsTable, Error> {
-        self.call_json(broker, command(request::GET_TOPIC_STATS_INFO, |ext| TopicRequest { topic }.encode(ext))).await
+        self.call_json(broker, topic_stats_request(topic)).await
     }
 
-    /// Returns the queues of a topic on a broker, and the number of messages that they receive per second.
-    pub(super) async fn queue_ranges(&self, broker: &Broker, topic: &str) -> Result<(Vec<QueueRange>, f64), Error> {
-        let stats = self.topic_stats(broker, topic).await?;
-        let ranges = stats.offset_table.iter().map(|(queue, offsets)| QueueRange {
-            queue: queue.queue_id,
-            min_offset: offsets.min_offset.max(0),
-            max_offset: offsets.max_offset.max(0),
-            last_stored_at: Some(offsets.last_update_timestamp).filter(|time| *time > 0),
-        });
-        Ok((ranges.collect(), stats.topic_put_tps))
+    /// Returns the queues of a topic on a broker.
+    pub(super) async fn queue_ranges(&self, broker: &Broker, topic: &str) -> Result<Vec<QueueRange>, Error> {
+        Ok(queue_ranges(&self.topic_stats(broker, topic).await?))
     }
 
     /// Creates a topic on the masters in `scope` that do not have it, and waits until clients can find it. A broker

@@ -54,6 +54,14 @@ impl TransactionMetrics {
         }
     }
 
+    /// Returns the open transactions of a topic, or `None` if they may be among those of the topics without counters.
+    pub(crate) fn open_count(&self, topic: &str) -> Option<usize> {
+        match self.topics.get(topic) {
+            Some(counts) => counts.open.try_into().ok(),
+            None => self.other_topics.is_none_or(|counts| counts.open == 0).then_some(0),
+        }
+    }
+
     pub(crate) fn clear_open_counts(&mut self) {
         self.topics.values_mut().chain(&mut self.other_topics).for_each(|counts| counts.open = 0);
     }

@@ -1,14 +1,26 @@
 //! POP metrics of a broker.
 
 use super::PopState;
+use super::inflight::GroupQueue;
 use crate::broker::metrics::snapshot::PopMetrics;
-use crate::protocol::ids::Millis;
+use crate::broker::offsets::TopicGroup;
+use crate::protocol::ids::{Millis, QueueId};
 
 impl PopState {
     /// Returns the number of POP long polls that the broker holds (has suspended) until messages arrive.
     #[must_use]
     pub fn held_poll_count(&self) -> usize {
         self.service.as_ref().map_or(0, |service| service.polls.count_before_deadline())
+    }
+
+    /// Returns the number of unacknowledged messages of one topic or of all, or `None` if this broker does not know them.
+    #[must_use]
+    pub fn in_flight_count(&self, topic: Option<&str>) -> Option<usize> {
+        let service = self.service.as_ref().filter(|service| service.is_replay_complete)?;
+        let topic_group = TopicGroup { topic: topic.unwrap_or_default().into(), group: "".into() };
+        let cursors = service.leases.cursors().range(GroupQueue { topic_group, id: QueueId(i32::MIN) }..);
+        let cursors = cursors.take_while(|(queue, _)| topic.is_none_or(|topic| *queue.topic_group.topic == *topic));
+        Some(cursors.map(|(_, cursor)| cursor.in_flight_count()).sum())
     }
 
     /// Returns the POP metrics, or `None` if this broker's POP service is idle or not running.

@@ -74,6 +74,8 @@ impl Core {
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
             request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache_response(&self.context).into()),
             request::GET_BROKER_CONFIG => Ok(self.get_config().into()),
+            request::GET_BROKER_RUNTIME_INFO => Ok(runtime_info::runtime_info(self).into()),
+            request::GET_TOPIC_STATS_INFO => Ok(stats::topic_stats(self, command)?.into()),
             request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.context, CleanupTarget::Queues, actions)),
             request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.context, CleanupTarget::Log, actions)),
             request::CLEAN_UNUSED_TOPIC => {
@@ -114,7 +116,6 @@ impl Core {
                 Outcome::Compute(topics::topics_of_group(consumer_state, context, command)?)
             }
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
-            request::GET_TOPIC_STATS_INFO => stats::topic_stats(metadata, stats, context, command)?.into(),
             request::GET_CONSUME_STATS => {
                 stats::consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()
             }
@@ -129,7 +130,6 @@ impl Core {
             request::GET_ALL_PRODUCER_INFO => stats::producer_table(clients).into(),
             request::VIEW_BROKER_STATS_DATA => stats::broker_stats(stats, command)?.into(),
             request::QUERY_CONSUME_QUEUE => consume_queue::build_query(metadata, clients, context, command)?.into(),
-            request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, context).into(),
             request::GET_ALL_CONSUMER_OFFSET => {
                 Outcome::whole_table(command, broker_config::all_consumer_offsets(consumer_state, context, command))
             }

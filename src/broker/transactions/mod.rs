@@ -372,6 +372,15 @@ impl Transactions {
         self.table.metrics.all()
     }
 
+    /// Returns the number of open transactions of one topic or of all, or `None` if this broker does not know them.
+    #[must_use]
+    pub fn open_count(&self, topic: Option<&str>) -> Option<usize> {
+        if self.role == TransactionRole::None || self.replay.is_some() {
+            return None;
+        }
+        topic.map_or(Some(self.table.len()), |topic| self.table.metrics.open_count(topic))
+    }
+
     /// Resets the counters of a deleted topic.
     pub fn reset_counts(&mut self, topic: &str) {
         self.table.metrics.reset(topic);

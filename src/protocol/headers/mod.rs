@@ -24,6 +24,7 @@ pub mod lease;
 pub mod lite;
 pub mod namesrv;
 pub mod offset;
+pub mod operations;
 pub mod pop;
 pub mod pull;
 pub mod query;

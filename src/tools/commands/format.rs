@@ -4,6 +4,8 @@ use std::fmt::Display;
 
 use chrono::{Local, SecondsFormat, TimeZone};
 
+use crate::admin::PendingWork;
+
 /// Formats a value, or `-` if there is none.
 pub(super) fn value_or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
@@ -34,6 +36,24 @@ pub(super) fn duration(millis: i64) -> String {
 /// Formats a number of messages per second, with one decimal place if it is between 0 and 10.
 pub(super) fn rate(per_second: f64) -> String {
     if per_second > 0.0 && per_second < 10.0 { format!("{per_second:.1}") } else { format!("{:.0}", per_second.abs()) }
+}
+
+/// Lists the kinds of pending work that exist, such as "7 timers" and "1 open transaction". `delayed_prefix` precedes
+/// the number of delayed messages.
+pub(super) fn pending_work(pending: &PendingWork, delayed_prefix: &str) -> Vec<String> {
+    let part = |number: Option<i64>, noun| number.filter(|number| *number > 0).map(|number| count(number, noun));
+    let parts = [
+        part(pending.timers, "timer"),
+        part(pending.delayed, "delayed message").map(|text| format!("{delayed_prefix}{text}")),
+        part(pending.transactions, "open transaction"),
+        part(pending.in_flight, "message").map(|text| format!("{text} in flight")),
+    ];
+    parts.into_iter().flatten().collect()
+}
+
+/// Formats the sum of those numbers that are known, or `-` if none is.
+pub(super) fn known_sum(numbers: impl IntoIterator<Item = Option<i64>>) -> String {
+    value_or_dash(numbers.into_iter().flatten().reduce(i64::saturating_add))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::output::Table;
 use super::values::{ScopeOptions, parse_pair};
 use super::{Error, Output, format};
-use crate::admin::{AdminClient, Applied, Change, Partial, Scope, Topic, TopicOnBroker, TopicSettings};
+use crate::admin::{AdminClient, Applied, Change, Partial, PendingWork, Scope, Topic, TopicOnBroker, TopicSettings};
 use crate::protocol::sys_flag::perm;
 
 /// The attribute that holds the type of a topic's messages.
@@ -150,12 +150,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             update(&topic, &settings.into(), &scope.into(), yes, admin, out).await
         }
         Action::Delete { topic, yes } => {
-            let Partial { value: Topic { messages, .. }, errors } = admin.topic(&topic).await?;
+            let Partial { value: current, errors } = admin.topic(&topic).await?;
             let at_least = if errors.is_empty() { "" } else { "at least " };
-            out.confirm(
-                yes,
-                format_args!("delete topic {topic} with {at_least}{}", format::count(messages, "message")),
-            )?;
+            let content = [vec![format::count(current.messages, "message")], pending_work(&current)].concat();
+            out.confirm(yes, format_args!("delete topic {topic} with {at_least}{}", content.join(", ")))?;
             print_applied(&format!("topic {topic}"), admin.delete_topic(&topic).await?, out)
         }
     }
@@ -243,18 +241,38 @@ pub(super) fn print_applied(subject: &str, mut result: Partial<Vec<Applied>>, ou
     })
 }
 
+/// Describes the pending work of a topic, including the kinds that its brokers do not report.
+fn pending_work(topic: &Topic) -> Vec<String> {
+    let pending = PendingWork::sum(topic.brokers.iter().map(|broker| broker.pending));
+    // The brokers count the delayed messages of all topics together.
+    let mut parts = format::pending_work(&pending, "up to ");
+    let kinds = [
+        (pending.timers, "timers"),
+        (pending.delayed, "delayed messages"),
+        (pending.transactions, "open transactions"),
+        (pending.in_flight, "messages in flight"),
+    ];
+    let unknown: Vec<&str> = kinds.into_iter().filter(|(count, _)| count.is_none()).map(|(_, name)| name).collect();
+    if !unknown.is_empty() {
+        parts.push(format!("an unknown number of {}", unknown.join(" and ")));
+    }
+    parts
+}
+
 fn message_type(on_broker: &TopicOnBroker) -> String {
     on_broker.attributes.get(MESSAGE_TYPE).map_or("normal", String::as_str).to_lowercase()
 }
 
 pub(super) fn list_table(topics: &[Topic]) -> Table {
     // A `>` before a column title aligns the column to the right.
-    let mut table = Table::new(&["TOPIC", "TYPE", ">BROKERS", ">QUEUES", ">MESSAGES", ">IN/S"]);
+    let mut table = Table::new(&["TOPIC", "TYPE", ">BROKERS", ">QUEUES", ">MESSAGES", ">IN/S", ">PENDING"]);
     for Topic { name, messages, brokers, .. } in topics {
         let types = Vec::from_iter(brokers.iter().map(message_type).collect::<BTreeSet<_>>()).join(",");
         let queues: i64 = brokers.iter().map(|broker| i64::from(broker.read_queues)).sum();
         let rate = format::rate(brokers.iter().map(|broker| broker.put_rate).sum());
-        table.row(&[name, &types, &brokers.len(), &queues, messages, &rate]);
+        let pending = brokers.iter().map(|broker| broker.pending);
+        let pending = format::known_sum(pending.flat_map(|work| [work.timers, work.transactions, work.in_flight]));
+        table.row(&[name, &types, &brokers.len(), &queues, messages, &rate, &pending]);
     }
     table
 }
@@ -262,6 +280,10 @@ pub(super) fn list_table(topics: &[Topic]) -> Table {
 fn print_topic(TopicWithGroups { topic, groups }: &TopicWithGroups, out: &mut Output) -> Result<(), Error> {
     out.line(format!("Topic:     {}", topic.name))?;
     out.line(format!("Messages:  {}", topic.messages))?;
+    let pending = pending_work(topic);
+    if !pending.is_empty() {
+        out.line(format!("Pending:   {}", pending.join(", ")))?;
+    }
     out.line(format!("Groups:    {}", format::value_or_dash((!groups.is_empty()).then(|| groups.join(", ")))))?;
     let mut settings = Table::new(&["BROKER", "TYPE", ">QUEUES", ">WRITE QUEUES", "PERMISSION", "ATTRIBUTES"]);
     let mut queues = Table::new(&["BROKER", ">QUEUE", ">MIN OFFSET", ">MAX OFFSET", ">MESSAGES", "LAST MESSAGE"]);

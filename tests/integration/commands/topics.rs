@@ -5,8 +5,33 @@
 
 use serde_json::json;
 
-use super::{FAILED, INCOMPLETE, column, two_masters};
+use super::{FAILED, INCOMPLETE, column, one_master, two_masters};
 use crate::support::TestResult;
+use crate::support::consumer::Consumer;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pending_work_is_shown_with_its_topic_and_before_the_deletion() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("").await?;
+    for topic in ["s", "t", "u"] {
+        shell.ok(&format!("topic create {topic} --queues 1"));
+    }
+    shell.ok("send t timer --delay 1h --count 7");
+    shell.ok("send t delayed -p DELAY=18");
+    shell.ok("send t half -p TRAN_MSG=true -p PGROUP=p --count 3");
+    shell.ok("send t popped --count 2");
+    shell.await_messages("t", 2);
+    assert_eq!(Consumer::new(&broker, "g").pop("t", 2, 3_600_000).await.len(), 2);
+
+    let expected = json!({ "timers": 7, "delayed": 1, "transactions": 3, "in_flight": 2 });
+    shell.json_when("topic show t", |topic| topic["brokers"][0]["pending"] == expected);
+    let text = "7 timers, up to 1 delayed message, 3 open transactions, 2 messages in flight";
+    assert!(shell.ok("topic show t").contains(text));
+    shell.run("topic delete t").expect(FAILED, text);
+    for other in ["s", "u"] {
+        shell.run(&format!("topic delete {other}")).expect(FAILED, "with 0 messages, up to 1 delayed message;");
+    }
+    Ok(())
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_created_updated_and_deleted() -> TestResult<()> {

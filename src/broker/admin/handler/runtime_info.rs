@@ -10,11 +10,13 @@ use std::fmt::Display;
 
 use super::query_message::Query;
 use crate::broker::engine::context::BrokerContext;
+use crate::broker::engine::core::Core;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::{PUT_MILLIS_BOUNDS, PutLatency, Totals};
-use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::levels::queue_of;
 use crate::protocol::body::stats::KvTable;
+use crate::protocol::command::ExtFields;
+use crate::protocol::headers::operations::runtime_key;
 use crate::protocol::topic_name;
 
 use super::stats::StatsQuery;
@@ -33,18 +35,32 @@ impl RuntimeInfoTable {
 
 /// Collects the runtime statistics. One value, the store time of the oldest message, may have to be read from disk, so
 /// the result is a `Query` that adds this value and then builds the response.
-pub(crate) fn runtime_info(schedule: &ScheduledMessages, stats: &Stats, context: &BrokerContext) -> Query {
+pub(crate) fn runtime_info(core: &Core) -> Query {
+    let Core { schedule, stats, context, .. } = core;
     let mut table = RuntimeInfoTable::default();
     add_identity_keys(context, &mut table);
     add_counter_keys(stats, context, &mut table);
     add_store_keys(context, &mut table);
     add_thread_pool_keys(context, &mut table);
+    add_own_keys(core, &mut table);
     // For each delay level that has delivered messages, report its next offset to deliver and its queue's max offset.
     for (level, next) in schedule.delays.progress().filter(|(_, next)| next.0 > 0) {
         let end = context.view.queue_range(topic_name::SCHEDULE, queue_of(level)).max;
         table.insert(&format!("scheduleMessageOffset_{level}"), format_args!("{next},{end}"));
     }
     Query::Stats(StatsQuery::RuntimeInfo(KvTable { table: table.0 }))
+}
+
+/// Adds the keys that Java does not have, from which `mqcontainer status` judges the broker.
+fn add_own_keys(core: &Core, table: &mut RuntimeInfoTable) {
+    let mut pending_work = ExtFields::default();
+    core.pending_work(None).encode(&mut pending_work);
+    pending_work.iter().for_each(|(key, value)| table.insert(key, value));
+    table.insert(runtime_key::SEND_REFUSAL, core.send_refusal().unwrap_or_default());
+    table.insert(runtime_key::SLAVES_EXPECTED, core.ha.replicas_expected(&core.context));
+    if let Some(replica) = core.ha.controller_replica() {
+        table.insert(runtime_key::REACHES_CONTROLLER, replica.status().controller.is_some());
+    }
 }
 
 fn add_identity_keys(context: &BrokerContext, table: &mut RuntimeInfoTable) {

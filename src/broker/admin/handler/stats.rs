@@ -11,6 +11,7 @@ use crate::broker::clients::Clients;
 use crate::broker::clients::registry::{ClientsByConnection, Member};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
+use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
@@ -24,6 +25,7 @@ use crate::protocol::body::topic::{ConsumeTimeSpan, QueueTimeSpan, TopicOffset, 
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRequest};
+use crate::protocol::headers::operations::PendingWorkFields;
 use crate::protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
 use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -38,7 +40,7 @@ use crate::broker::engine::request::ok_json;
 #[derive(Clone, Debug, PartialEq)]
 pub enum StatsQuery {
     /// GET_TOPIC_STATS_INFO, which needs the store time of each queue's last message.
-    Topic(TopicStatsTable),
+    Topic(TopicStatsTable, PendingWorkFields),
     /// GET_CONSUME_STATS, which needs the store time of the last consumed message in each queue.
     Group(ConsumeStatsReader, GroupTopics),
     /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
@@ -61,7 +63,7 @@ impl StatsQuery {
     #[must_use]
     pub fn queue_count(&self) -> usize {
         match self {
-            StatsQuery::Topic(body) => body.offset_table.len(),
+            StatsQuery::Topic(body, _) => body.offset_table.len(),
             StatsQuery::Group(_, group) => group.queue_count(),
             StatsQuery::AllGroups(_, groups) => groups.iter().map(|group| group.queue_count().max(1)).sum(),
             StatsQuery::TimeSpan { queues, .. } => queues.len(),
@@ -75,13 +77,15 @@ impl StatsQuery {
     /// [`ReadError::WouldBlock`] if `read_mode` is `CacheOnly` and the data is not in the page cache.
     pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
-            StatsQuery::Topic(body) => {
+            StatsQuery::Topic(body, pending_work) => {
                 let mut body = body.clone();
                 for (queue, offset) in &mut body.offset_table {
                     let time = store_time_at(view, queue, offset.max_offset - 1, read_mode)?;
                     offset.last_update_timestamp = time.unwrap_or(0);
                 }
-                Ok(ok_json(&body))
+                let mut response = ok_json(&body);
+                pending_work.encode(&mut response.ext);
+                Ok(response)
             }
             StatsQuery::Group(reader, group) => Ok(ok_json(&reader.read_group(view, group, read_mode)?)),
             StatsQuery::AllGroups(reader, groups) => Ok(ok_json(&reader.read_all_groups(view, groups, read_mode)?)),
@@ -145,12 +149,8 @@ fn time_span(
 }
 
 /// Handles GET_TOPIC_STATS_INFO.
-pub(crate) fn topic_stats(
-    metadata: &Metadata,
-    stats: &Stats,
-    context: &BrokerContext,
-    command: &Command,
-) -> Result<Query, Error> {
+pub(crate) fn topic_stats(core: &Core, command: &Command) -> Result<Query, Error> {
+    let Core { metadata, stats, context, .. } = core;
     let topic = TopicRequest::decode(&command.ext)?.topic;
     let (_, config) = metadata.topic_or_lmq(context, topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
@@ -160,7 +160,7 @@ pub(crate) fn topic_stats(
             .collect(),
         topic_put_tps: tps_over_last_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
-    Ok(Query::Stats(StatsQuery::Topic(body)))
+    Ok(Query::Stats(StatsQuery::Topic(body, core.pending_work(Some(topic)))))
 }
 
 /// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.

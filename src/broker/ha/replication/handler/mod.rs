@@ -128,15 +128,28 @@ impl Core {
 
     /// Returns whether this broker currently accepts messages.
     pub(crate) fn accepts_messages(&self) -> bool {
+        self.send_refusal().is_none()
+    }
+
+    /// Returns why this broker rejects sends, or `None` if it accepts them.
+    pub(crate) fn send_refusal(&self) -> Option<&'static str> {
         let wait_store_ok = true;
         let leads = self.ha.log.raft_member.as_ref().map_or(!self.context.is_slave(), Member::has_leader_lease);
-        leads
-            && !self.ha.group.is_pre_online()
-            // A broker is fenced while Controller mode forbids it to write.
-            && !self.ha.is_fenced(&self.context)
-            && self.store_failure.is_none()
-            && self.context.view.has_disk_space()
-            && self.ha.required_durability(&self.context, wait_store_ok).is_ok()
+        if !leads {
+            Some("it is not the master, or has lost the majority of its DLedger group")
+        } else if self.ha.group.is_pre_online() {
+            Some("it is still catching up with its slaves")
+        } else if self.ha.is_fenced(&self.context) {
+            Some("it has no lease from the Controller, or is handing over its role")
+        } else if self.store_failure.is_some() {
+            Some("its store has failed")
+        } else if !self.context.view.has_disk_space() {
+            Some("its disk is full")
+        } else if self.ha.required_durability(&self.context, wait_store_ok).is_err() {
+            Some("too few replicas are in sync")
+        } else {
+            None
+        }
     }
 
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
