@@ -205,13 +205,18 @@ impl Container {
     }
 }
 
-async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
-    let tls = ContainerTls::load(&config, &*env.disk)?;
-    tls.watch(&config, env);
-    let transport = Transport::with_security(transport_limits(&config), tls.remoting_security(&config));
+fn create_transport(config: &Config, tls: &ContainerTls) -> Arc<Transport> {
+    let transport = Transport::with_security(transport_limits(config), tls.remoting_security(config));
     if config.restricts_proxy_headers() {
         transport.security.restrict_proxy_headers(&config.security.trusted_proxies);
     }
+    transport
+}
+
+async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
+    let tls = ContainerTls::load(&config, &*env.disk)?;
+    tls.watch(&config, env);
+    let transport = create_transport(&config, &tls);
     let (port_table, config) = (PortTable::new(&transport, &env.tasks), Arc::new(config));
 
     let metrics = http::scrape::process_metrics(&config, env);
@@ -223,6 +228,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     // TLS and authentication for the HA and Raft connections between replicas.
     let link_security = tls.link_security(&config, env, access.audit().clone());
     let memory_guard = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
+    let process_status = process::status::ProcessStatusSource::new(&transport, config.container.bind);
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },
         port_table: port_table.clone(),
@@ -235,6 +241,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         security: config.security.clone(),
         access: access.clone(),
         bind: config.container.bind,
+        process_status: Arc::clone(&process_status),
         lifecycle_tasks: env.tasks.child(),
     });
     let dledger_transport = shared.dledger_transport.clone();
@@ -252,6 +259,8 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         }
         None => None,
     };
+    let proxy_tls_files = proxy.iter().flat_map(|proxy| proxy.metrics().tls_files());
+    process_status.set_tls_files(tls.files().into_iter().chain(proxy_tls_files).collect());
 
     supervisor.start_all();
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.

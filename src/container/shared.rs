@@ -1,11 +1,13 @@
 //! Resources shared by all brokers of one container.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::auth::SharedAccessTable;
 use crate::broker::AccessContext;
 use crate::config::{Broker, Security};
+use crate::container::process::status::ProcessStatusSource;
 use crate::env::{Env, Tasks};
 use crate::ports::PortTable;
 use crate::ports::access::Access;
@@ -42,6 +44,8 @@ pub(crate) struct Shared {
     pub(crate) access: Access,
     /// The IP address to which all broker ports bind.
     pub(crate) bind: IpAddr,
+    /// Describes the process to admin tools.
+    pub(crate) process_status: Arc<ProcessStatusSource>,
     /// The lifecycle tasks of all brokers, so that the container can wait for them to end.
     pub(crate) lifecycle_tasks: Tasks,
 }

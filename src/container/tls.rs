@@ -67,7 +67,7 @@ impl ContainerTls {
         self.files().iter().for_each(|files| files.watch(config.tls.reload_interval, env));
     }
 
-    fn files(&self) -> Vec<Arc<TlsFiles>> {
+    pub(super) fn files(&self) -> Vec<Arc<TlsFiles>> {
         let client = self.client.as_ref().map(TlsClient::files);
         let mut files: Vec<_> =
             [self.remoting_server.files(), self.http_server.files()].into_iter().chain(client).cloned().collect();

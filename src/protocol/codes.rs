@@ -53,6 +53,8 @@ pub mod own {
     pub const CONTROLLER_PEER: i32 = 990_201;
     /// Query for the reason why a user may or may not do something on a broker (ports/access/explain.rs).
     pub const EXPLAIN_ACCESS: i32 = 990_401;
+    /// Query for the connections and certificates of the process that hosts a broker (headers/operations.rs).
+    pub const GET_PROCESS_STATUS: i32 = 990_402;
 }
 
 codes! {

@@ -288,6 +288,7 @@ table! {
         GET_BROKER_CONFIG                        | ClusterGet    | Control | Nothing;
         GET_BROKER_RUNTIME_INFO                  | ClusterGet    | Control | Nothing;
         VIEW_BROKER_STATS_DATA                   | ClusterGet    | Control | Nothing;
+        own::GET_PROCESS_STATUS                  | ClusterGet    | Control | Nothing;
         own::EXPLAIN_ACCESS                      | Any           | Control | Nothing;
         CLEAN_EXPIRED_CONSUMEQUEUE               | ClusterUpdate | Control | Nothing;
         DELETE_EXPIRED_COMMITLOG                 | ClusterUpdate | Control | Nothing;

@@ -20,6 +20,7 @@ mod notifications;
 mod orphans;
 mod reporter;
 pub(super) mod shutdown_deadline;
+pub(super) mod status;
 mod watchdog;
 
 use std::io;

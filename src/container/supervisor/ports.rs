@@ -34,6 +34,7 @@ use crate::store::Progress;
 
 use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
+use crate::container::process::status::ProcessStatusSource;
 use crate::container::shared::Shared;
 
 /// Handles requests on a broker's ports: responds with `SYSTEM_BUSY` until the broker has started, then forwards them.
@@ -44,6 +45,7 @@ pub(crate) struct StartupGate {
     /// Queries the NameServers for the members of the broker's group.
     registrar: Registrar,
     memory: Arc<MemoryGuard>,
+    process_status: Arc<ProcessStatusSource>,
 }
 
 impl StartupGate {
@@ -58,6 +60,7 @@ impl StartupGate {
             broker: OnceLock::new(),
             registrar: shared.registrar.clone(),
             memory: Arc::clone(&shared.env.memory),
+            process_status: Arc::clone(&shared.process_status),
         })
     }
 
@@ -73,6 +76,9 @@ impl Service for StartupGate {
         if request.command.code == request::NOTIFY_MIN_BROKER_ID_CHANGE {
             self.registrar.query_members(&self.identity);
             return request.reply.respond(Command { code: response::SUCCESS, ..Command::default() });
+        }
+        if request.command.code == own::GET_PROCESS_STATUS {
+            return request.reply.respond(self.process_status.response());
         }
         if request.command.code == own::EXPLAIN_ACCESS {
             // This mqcontainer-specific request queries a user's rights. It gets here only if access control is off,

@@ -78,6 +78,10 @@ impl Fixture {
             client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
             security: config.security.clone(),
             bind: config.container.bind,
+            process_status: crate::container::process::status::ProcessStatusSource::new(
+                &transport,
+                config.container.bind,
+            ),
             lifecycle_tasks: env.tasks.child(),
             env,
         });

@@ -54,6 +54,12 @@ impl ConnectionLimit {
         self.state().in_use
     }
 
+    /// Returns the current limit.
+    #[must_use]
+    pub fn limit(&self) -> u64 {
+        self.state().limit
+    }
+
     /// Takes a permit if one is free.
     #[must_use]
     pub fn try_acquire(self: &Arc<Self>) -> Option<Permit> {

@@ -1,0 +1,41 @@
+//! The state of the whole process that each broker reports to admin tools (GET_PROCESS_STATUS).
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::env::TlsFiles;
+use crate::protocol::command::Command;
+use crate::protocol::headers::operations::ProcessStatus;
+use crate::remoting::Transport;
+
+pub(crate) struct ProcessStatusSource {
+    transport: Arc<Transport>,
+    /// The address to which the brokers' ports bind.
+    bind: IpAddr,
+    tls_files: Mutex<Vec<Arc<TlsFiles>>>,
+}
+
+impl ProcessStatusSource {
+    pub(crate) fn new(transport: &Arc<Transport>, bind: IpAddr) -> Arc<ProcessStatusSource> {
+        Arc::new(ProcessStatusSource { transport: Arc::clone(transport), bind, tls_files: Mutex::default() })
+    }
+
+    /// Sets the certificates to report. They are known only once the Proxy has started.
+    pub(crate) fn set_tls_files(&self, files: Vec<Arc<TlsFiles>>) {
+        *self.tls_files.lock().unwrap_or_else(PoisonError::into_inner) = files;
+    }
+
+    pub(crate) fn response(&self) -> Command {
+        let tls_files = self.tls_files.lock().unwrap_or_else(PoisonError::into_inner);
+        let expiry_times = tls_files.iter().flat_map(|files| files.expiry_times());
+        let status = ProcessStatus {
+            connections: self.transport.open_connections().try_into().unwrap_or(i64::MAX),
+            connection_limit: self.transport.connection_limit().limit().try_into().unwrap_or(i64::MAX),
+            certificate_expires_at: expiry_times.map(|(_, time)| time).min(),
+            is_loopback_only: self.bind.is_loopback(),
+        };
+        let mut response = Command::default();
+        status.encode(&mut response.ext);
+        response
+    }
+}
