@@ -283,6 +283,15 @@ impl AdminClient {
         Ok(self.call(broker, update).await?.remark.filter(|remark| !remark.is_empty()))
     }
 
+    /// Makes a broker delete its expired commit log files now, instead of at the hour of `deleteWhen`. The broker
+    /// responds before it has deleted them.
+    ///
+    /// # Errors
+    /// The request fails.
+    pub async fn delete_expired_commit_log(&self, broker: &Broker) -> Result<(), Error> {
+        self.call(broker, command(request::DELETE_EXPIRED_COMMITLOG, |_| ())).await.map(drop)
+    }
+
     /// Returns the producers that are connected to a broker.
     ///
     /// # Errors

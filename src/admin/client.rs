@@ -155,7 +155,9 @@ impl AdminClient {
     pub(super) async fn call_server(&self, kind: &str, address: &str, command: Command) -> Result<Command, Error> {
         let server = format!("{kind} {address}");
         let code = command.code;
-        match self.call_address(address, command, self.timeout).await {
+        // An election waits for the handover of the old master.
+        let extra_time = if code == request::CONTROLLER_ELECT_MASTER { REPLICATION_WAIT } else { Duration::ZERO };
+        match self.call_address(address, command, self.timeout.saturating_add(extra_time)).await {
             Ok(response) => ensure_success(&server, code, response),
             Err(source) => Err(Error::Unreachable { server, source }),
         }

@@ -126,6 +126,12 @@ impl Output {
         self.raw(b"\n")
     }
 
+    /// Prints one line of fields that are separated by tabs. Control characters within a field are escaped.
+    pub fn tab_separated(&mut self, fields: &[&dyn Display]) -> Result<(), Error> {
+        let fields: Vec<String> = fields.iter().map(|field| escape(&field.to_string()).into_owned()).collect();
+        self.raw(format!("{}\n", fields.join("\t")).as_bytes())
+    }
+
     pub fn table(&mut self, table: &Table) -> Result<(), Error> {
         table.lines().try_for_each(|line| self.line(line))
     }
@@ -150,6 +156,13 @@ impl Output {
         let _flush_result = self.stdout.flush();
         let line = format!("{}\n", escape(&text.to_string()));
         self.progress.suspend(|| drop(io::stderr().write_all(line.as_bytes())));
+    }
+
+    /// Prints the remark of a successful response on stderr, if it has one.
+    pub fn note_remark(&mut self, remark: Option<String>) {
+        if let Some(remark) = remark.filter(|remark| !remark.is_empty()) {
+            self.note(format_args!("note: {remark}"));
+        }
     }
 
     /// Reports something that the command could not do, which makes its outcome incomplete.

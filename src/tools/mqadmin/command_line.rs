@@ -40,7 +40,10 @@ fn find_option<'a>(command: &'a clap::Command, word: &'a str) -> Option<(&'a Arg
     let word = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
     let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
     let has_name = |option: &&Arg| {
-        option.get_long() == Some(name) || option.get_short().is_some_and(|short| name.chars().eq([short]))
+        option.get_long() == Some(name)
+            || option.get_short().is_some_and(|short| name.chars().eq([short]))
+            // Java's short options may have two letters, such as `-bn`.
+            || option.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
     };
     Some((command.get_arguments().find(has_name)?, value))
 }

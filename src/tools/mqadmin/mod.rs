@@ -14,6 +14,9 @@ mod brokers;
 mod cluster_list;
 mod command_line;
 mod consumer_progress;
+mod container;
+mod controller;
+mod delete_expired_commit_log;
 mod delete_topic;
 mod environment;
 mod java_format;
@@ -25,6 +28,7 @@ mod unsupported_commands;
 mod update_sub_group;
 mod update_topic;
 mod values;
+mod write_permission;
 
 use std::time::Duration;
 
@@ -96,6 +100,22 @@ enum Command {
     GetBrokerConfig(broker_config::GetArguments),
     /// Change one configuration key of running brokers
     UpdateBrokerConfig(broker_config::UpdateArguments),
+    /// Delete the expired commit log files of masters and slaves now
+    DeleteExpiredCommitLog(delete_expired_commit_log::Arguments),
+    /// Remove the write permission of a broker name from the routes
+    WipeWritePerm(write_permission::Arguments),
+    /// Restore the write permission of a broker name in the routes
+    AddWritePerm(write_permission::Arguments),
+    /// Show the master and the SyncStateSet that the Controller knows
+    GetSyncStateSet(controller::SyncStateSetArguments),
+    /// Make a replica the master, in Controller mode
+    ElectMaster(controller::ElectArguments),
+    /// Remove replicas or a whole broker name from the Controller
+    CleanBrokerMetadata(controller::CleanArguments),
+    /// Start a broker in a running container
+    AddBroker(container::AddArguments),
+    /// Stop a broker of a running container, and keep its store
+    RemoveBroker(container::RemoveArguments),
 }
 
 impl Invocation {
@@ -122,6 +142,16 @@ impl Invocation {
                 Command::SendMessage(arguments) => send_message::run(arguments, admin, out).await,
                 Command::GetBrokerConfig(arguments) => broker_config::get(arguments, admin, out).await,
                 Command::UpdateBrokerConfig(arguments) => broker_config::update(arguments, admin, out).await,
+                Command::DeleteExpiredCommitLog(arguments) => {
+                    delete_expired_commit_log::run(arguments, admin, out).await
+                }
+                Command::WipeWritePerm(arguments) => write_permission::wipe(arguments, admin, out).await,
+                Command::AddWritePerm(arguments) => write_permission::add(arguments, admin, out).await,
+                Command::GetSyncStateSet(arguments) => controller::sync_state_set(arguments, admin, out).await,
+                Command::ElectMaster(arguments) => controller::elect(arguments, admin, out).await,
+                Command::CleanBrokerMetadata(arguments) => controller::clean(arguments, admin, out).await,
+                Command::AddBroker(arguments) => container::add(arguments, admin, out).await,
+                Command::RemoveBroker(arguments) => container::remove(arguments, admin, out).await,
             }
         })
     }

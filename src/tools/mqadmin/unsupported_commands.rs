@@ -39,13 +39,12 @@ const MISSING_FEATURES: [(&str, &str); 3] = [
 ];
 
 /// Java's remaining commands.
-const JAVA_ONLY: &str = "addBroker addWritePerm allocateMQ cleanBrokerMetadata cleanExpiredCQ cleanUnusedTopic \
-    cloneGroupOffset copyAcl copyUser deleteExpiredCommitLog deleteKvConfig electMaster exportMetadata getBrokerEpoch \
-    getBrokerLiteInfo getColdDataFlowCtrInfo getControllerConfig getControllerMetaData getLiteClientInfo \
-    getLiteGroupInfo getLiteTopicInfo getNamesrvConfig getParentTopicInfo getSyncStateSet queryCq queryMsgTraceById \
-    removeBroker removeColdDataFlowCtrGroupConfig resetMasterFlushOffset setCommitLogReadAheadMode setConsumeMode \
+const JAVA_ONLY: &str = "allocateMQ cleanExpiredCQ cleanUnusedTopic cloneGroupOffset copyAcl copyUser deleteKvConfig \
+    exportMetadata getBrokerEpoch getBrokerLiteInfo getColdDataFlowCtrInfo getControllerConfig getControllerMetaData \
+    getLiteClientInfo getLiteGroupInfo getLiteTopicInfo getNamesrvConfig getParentTopicInfo queryCq queryMsgTraceById \
+    removeColdDataFlowCtrGroupConfig resetMasterFlushOffset setCommitLogReadAheadMode setConsumeMode \
     triggerLiteDispatch updateColdDataFlowCtrGroupConfig updateControllerConfig updateKvConfig updateNamesrvConfig \
-    updateOrderConf wipeWritePerm";
+    updateOrderConf";
 
 const JAVA_TOOL: &str = "the mqadmin of an Apache RocketMQ 5 distribution";
 

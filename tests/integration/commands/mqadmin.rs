@@ -87,7 +87,7 @@ async fn every_failure_has_a_non_zero_exit_code() -> TestResult<()> {
         (&format!("updateBrokerConfig -b {broker} -k fileReservedTime -v soon"), "fileReservedTime"),
         (&format!("topicList -n 127.0.0.1:{}", free_port()), "no NameServer is reachable"),
         ("deletesubgroup -g g", "use \"mqcontainer group delete GROUP\""),
-        ("electMaster", "use the mqadmin of an Apache RocketMQ 5 distribution"),
+        ("getBrokerEpoch", "use the mqadmin of an Apache RocketMQ 5 distribution"),
         ("updateStaticTopic", "does not support static topics"),
         ("typo", "The sub command typo not exist."),
     ] {
