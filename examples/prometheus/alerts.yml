@@ -43,3 +43,27 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.node_id }} is rejecting messages: {{ $labels.reason }}"
+
+      - alert: ControllerUnreachable
+        expr: mqcontainer_controller_reachable == 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.node_id }} reaches no Controller that leads, so no failover is possible"
+
+      - alert: BrokerReadOnly
+        expr: rocketmq_broker_permission == 4
+        for: 1h
+        annotations:
+          summary: "The brokerPermission of {{ $labels.node_id }} is read-only, so producers avoid it"
+
+      - alert: ConnectionsRefused
+        expr: increase(mqcontainer_connections_refused_total[5m]) > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} refuses new clients; raise limits.connections and the limit of open files"
+
+      - alert: CertificateExpiring
+        expr: mqcontainer_tls_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 1m
+        annotations:
+          summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} expires within 30 days"

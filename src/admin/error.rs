@@ -1,6 +1,6 @@
 //! Errors of admin operations, and results to which only some brokers contributed.
 
-use crate::protocol::codes::{request_name, response_name};
+use crate::protocol::codes::{request_name, response, response_name};
 use crate::protocol::topic_name;
 use crate::remoting::CallError;
 
@@ -81,6 +81,11 @@ impl Error {
             Error::Rejected { code, .. } => Some(*code),
             _ => None,
         }
+    }
+
+    /// Returns whether a server refused the request because of the caller's credentials or rights.
+    pub(crate) fn is_denial(&self) -> bool {
+        self.response_code() == Some(response::NO_PERMISSION)
     }
 
     pub(super) fn not_found(kind: &'static str, name: &str) -> Error {

@@ -222,7 +222,8 @@ families! {
         "Replicas that are less than haMaxGapNotInSync behind this master.";
     REPLICAS_EXPECTED = "mqcontainer_replicas_expected" Gauge Broker []
         "Replicas that a master or leader should have. For a master: totalReplicas minus one or, if higher, the \
-         number of slaves seen since it started. In a DLedger group: the other members.";
+         number of slaves seen since it started. In a DLedger group: the other members. In Controller mode: the other \
+         replicas that the Controller knows.";
     REPLICA_LAG_BYTES = "mqcontainer_replica_lag_bytes" Gauge Broker ["replica"]
         "Commit log bytes that a replica has not acknowledged, even if it is disconnected. replica is the broker_id \
          of the replica's own series, or the host of a Java slave.";

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::output::Table;
 use super::{Error, Output, format};
-use crate::admin::{self, AdminClient, Health};
+use crate::admin::{self, AdminClient, BrokerHealth, Health, PendingWork};
 use crate::tools::durations::parse_duration;
 
 /// The interval between the checks of `--wait`.
@@ -31,6 +31,13 @@ struct Status {
     health: Health,
 }
 
+impl Status {
+    /// Returns why the cluster does not count as healthy yet.
+    fn first_obstacle(&self) -> Option<String> {
+        self.health.problems.iter().chain(&self.health.not_checked).next().filter(|_| !self.is_healthy).cloned()
+    }
+}
+
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     // Without `--wait` the check runs once, and `--wait` without a duration has no time limit.
     let time_limit = tokio::time::sleep(arguments.wait.map_or(Duration::ZERO, |limit| limit.unwrap_or(Duration::MAX)));
@@ -38,9 +45,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let mut last_reported_problem = None;
     let status = loop {
         let status = fetch_status(admin, arguments.brokers).await;
-        let first_problem = status
-            .as_ref()
-            .map_or_else(|error| Some(error.to_string()), |status| status.health.problems.first().cloned());
+        let first_problem = status.as_ref().map_or_else(|error| Some(error.to_string()), Status::first_obstacle);
         let Some(reason) = first_problem.as_ref().filter(|_| arguments.wait.is_some()) else { break status? };
         if first_problem != last_reported_problem {
             out.note(format_args!("waiting: {reason}"));
@@ -52,8 +57,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     };
-    if !status.is_healthy {
+    if !status.health.problems.is_empty() {
         out.set_failure_exit_code();
+    } else if !status.is_healthy {
+        out.warn_incomplete("a broker has refused this user; connect as a user with Get on the cluster");
     }
     out.show(&status, |out| print_health(&status.health, out))
 }
@@ -65,24 +72,29 @@ async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status,
             .problems
             .push(format!("only {} of the {brokers_min} expected brokers are registered", health.brokers.len()));
     }
-    Ok(Status { is_healthy: health.problems.is_empty(), health })
+    let is_healthy = health.problems.is_empty() && health.brokers.iter().all(|broker| !broker.is_denied);
+    Ok(Status { is_healthy, health })
 }
 
 fn print_health(health: &Health, out: &mut Output) -> Result<(), Error> {
-    if health.problems.is_empty() {
-        let (brokers, namesrvs) = (health.brokers.len(), health.namesrvs.len());
-        out.line(format!("Healthy: {}, {}.", format::count(brokers, "broker"), format::count(namesrvs, "NameServer")))?;
-    } else {
-        out.line("Unhealthy:")?;
-        health.problems.iter().try_for_each(|problem| out.line(format!("- {problem}")))?;
+    if health.problems.is_empty() && health.not_checked.is_empty() {
+        let brokers = format::count(health.brokers.len(), "broker");
+        out.line(format!("Healthy: {brokers}, {}.", format::count(health.namesrvs.len(), "NameServer")))?;
     }
-    out.section(&broker_table(health))
+    let lists =
+        [("Unhealthy:", &health.problems), ("Not checked:", &health.not_checked), ("Warnings:", &health.warnings)];
+    for (title, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
+        out.line(title)?;
+        list.iter().try_for_each(|entry| out.line(format!("- {entry}")))?;
+    }
+    out.section(&broker_table(&health.brokers))
 }
 
 /// Returns a table with one row per broker. A leading `>` in a title aligns the column to the right.
-pub(super) fn broker_table(health: &Health) -> Table {
-    let mut table = Table::new(&["CLUSTER", "BROKER", ">ID", "ROLE", "ADDRESS", ">IN/S", ">OUT/S", ">DISK", ">BEHIND"]);
-    for state in &health.brokers {
+pub(super) fn broker_table(brokers: &[BrokerHealth]) -> Table {
+    let mut table =
+        Table::new(&["CLUSTER", "BROKER", ">ID", "ROLE", "ADDRESS", ">IN/S", ">OUT/S", ">DISK", ">BEHIND", ">PENDING"]);
+    for state in brokers {
         let broker = &state.broker;
         let role = match broker.is_master() {
             // A broker that denies this user access has responded, so it is not unreachable.
@@ -94,6 +106,10 @@ pub(super) fn broker_table(health: &Health) -> Table {
             [state.put_rate, state.get_rate].map(|rate| format::value_or_dash(rate.map(format::rate)));
         let disk = format::value_or_dash(state.disk_used_ratio.map(|ratio| format!("{:.0}%", 100.0 * ratio)));
         let behind = format::value_or_dash(state.replication_lag_bytes.map(|bytes| BinaryBytes(bytes.unsigned_abs())));
+        let PendingWork { timers, delayed, transactions, in_flight } = state.pending;
+        // A slave would repeat the timers of its master.
+        let pending =
+            format::known_sum([timers, delayed, transactions, in_flight].into_iter().filter(|_| broker.is_master()));
         table.row(&[
             &broker.cluster,
             &broker.name,
@@ -104,6 +120,7 @@ pub(super) fn broker_table(health: &Health) -> Table {
             &out_rate,
             &disk,
             &behind,
+            &pending,
         ]);
     }
     table

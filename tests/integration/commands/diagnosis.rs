@@ -17,7 +17,9 @@ use super::failures::register_dead_broker;
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, one_master};
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
-use crate::support::{DEADLINE, NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{
+    DEADLINE, NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, free_port,
+};
 
 /// The option that skips the checks whose result depends on the machine that runs the test.
 const SKIP_MACHINE_CHECKS: &str = "--skip file-limit,disk,inodes";
@@ -47,12 +49,27 @@ async fn subscribe(broker: &str, client_id: &str, tags: &str) -> TestResult<Clie
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn servers_without_credentials_are_problems_if_they_listen_on_all_addresses() -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    let [admin, namesrv] = [free_port(), free_port()];
+    let text = configuration(dir.path(), admin, namesrv, &broker_table("a", free_port()));
+    let text = text.replace("bindAddress = \"127.0.0.1\"", "bindAddress = \"0.0.0.0\"");
+    let running = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;
+    let shell = Shell::new(&running.namesrv);
+    shell.ok("status --wait 60s --brokers 1");
+    let report = shell.run(&format!("doctor {SKIP_MACHINE_CHECKS} --json")).expect(UNHEALTHY, "");
+    let report: Value = serde_json::from_str(&report)?;
+    assert_eq!(column(&report["findings"], "check"), json!(["authentication", "authentication"]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_each_problem_and_its_next_step() -> TestResult<()> {
     let (running, shell, broker) = one_master("fileReservedTime = 0\n").await?;
     shell.ok("topic create t --queues 1");
     let _equal_subscribers = (subscribe(&broker, "one", "a||b").await?, subscribe(&broker, "two", "b || a").await?);
-    assert_eq!(shell.ok(&format!("doctor {SKIP_MACHINE_CHECKS},authentication")), "Found 0 problems on 1 broker.\n");
-    let local: Value = serde_json::from_str(&shell.run("doctor --json").expect(UNHEALTHY, ""))?;
+    assert_eq!(shell.ok(&format!("doctor {SKIP_MACHINE_CHECKS}")), "Found 0 problems on 1 broker.\n");
+    let local: Value = serde_json::from_str(&shell.run("doctor --json").stdout)?;
     assert_eq!(local["not_checked"], json!([]), "the broker's process is on this machine");
 
     let _different_subscriber = subscribe(&broker, "three\u{1b}[2J", "c").await?;
@@ -65,7 +82,7 @@ async fn doctor_names_each_problem_and_its_next_step() -> TestResult<()> {
         serde_json::from_str(&shell.run(&format!("doctor {SKIP_MACHINE_CHECKS} --json")).expect(UNHEALTHY, ""))?;
     assert_eq!(
         column(&report["findings"], "check"),
-        json!(["health", "address", "subscriptions", "retention", "authentication", "authentication"]),
+        json!(["health", "address", "subscriptions", "retention"]),
         "{report:#}"
     );
     let text = shell.run(&format!("doctor {SKIP_MACHINE_CHECKS}")).expect(UNHEALTHY, "");
@@ -87,6 +104,8 @@ async fn a_closed_cluster_passes_and_its_bundle_has_no_secret_or_body() -> TestR
     let shell = Shell::new(&running.namesrv);
     let run_as_root = |line: &str| shell.run(&format!("{line} --access-key root --secret-key hunter2-root"));
     run_as_root("status --wait 60s --brokers 1").ok();
+    let refused = shell.run("status").expect(INCOMPLETE, "has refused this user");
+    assert!(refused.starts_with("Not checked:") && !refused.contains("ealthy"), "{refused}");
     run_as_root("send orders hunter2-body").ok();
     run_as_root(&format!("doctor {SKIP_MACHINE_CHECKS}")).ok();
 

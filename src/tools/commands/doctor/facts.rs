@@ -11,7 +11,7 @@ use crate::admin::{self, AdminClient, Broker, BrokerHealth, Group, Health, Runti
 use crate::env::{Disk, FdUsage, Inodes, SystemDisk};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
-use crate::protocol::topic_name;
+use crate::protocol::{properties_text, topic_name};
 use crate::tools::commands::{Error, Output};
 use crate::tools::progress::Progress;
 
@@ -25,7 +25,7 @@ pub(in crate::tools::commands) struct Facts {
     pub health: Health,
     pub brokers: Vec<BrokerFacts>,
     pub groups: Vec<Group>,
-    /// Addresses of the NameServers that accept admin requests without credentials.
+    /// Addresses of the NameServers that accept admin requests from other machines without credentials.
     pub(super) unprotected_namesrvs: Vec<String>,
     /// For each group with several consumers, the subscriptions by client id; `None` for a client that does not
     /// respond.
@@ -43,7 +43,7 @@ pub(in crate::tools::commands) struct BrokerFacts {
     /// This machine's time in milliseconds before and after the query for the statistics, for comparison with the
     /// broker's clock.
     pub(super) queried_between: (i64, i64),
-    /// Whether the broker accepts requests without credentials.
+    /// Whether the broker accepts requests from other machines without credentials.
     pub(super) accepts_unsigned: bool,
     /// The open files of the broker's process and the inodes of its store's file system, if the broker runs on this
     /// machine.
@@ -71,7 +71,8 @@ pub(in crate::tools::commands) async fn collect(
     for namesrv in health.namesrvs.iter().filter(|namesrv| namesrv.brokers.is_some()) {
         let query = Command { code: request::GET_NAMESRV_CONFIG, ..Command::default() };
         if let Some(anonymous) = &anonymous
-            && anonymous.call_namesrv(&namesrv.address, query).await.is_ok()
+            && let Ok(config) = anonymous.call_namesrv(&namesrv.address, query).await
+            && !binds_to_loopback(&config)
         {
             unprotected_namesrvs.push(namesrv.address.clone());
         }
@@ -96,7 +97,8 @@ async fn broker_facts(admin: &AdminClient, anonymous: Option<&AdminClient>, heal
     let (broker, query_started_at) = (&health.broker, admin.now().0);
     let runtime = admin.runtime_info(broker).await;
     let queried_between = (query_started_at, admin.now().0);
-    let (config, accepts_unsigned) = match (&runtime, anonymous) {
+    // Credentials protect against other machines, which cannot reach a loopback address.
+    let (config, accepts_unsigned) = match (&runtime, anonymous.filter(|_| !health.is_loopback_only)) {
         (Err(error), _) => (Err(error.clone()), false),
         (Ok(_), Some(anonymous)) => (admin.broker_config(broker).await, anonymous.runtime_info(broker).await.is_ok()),
         (Ok(_), None) => (admin.broker_config(broker).await, false),
@@ -109,6 +111,12 @@ async fn broker_facts(admin: &AdminClient, anonymous: Option<&AdminClient>, heal
     });
     let runtime = runtime.unwrap_or_default();
     BrokerFacts { broker: broker.clone(), runtime, config, error, queried_between, accepts_unsigned, machine_resources }
+}
+
+/// Returns whether the configuration in a NameServer's response has a loopback address as `bindAddress`.
+fn binds_to_loopback(config: &Command) -> bool {
+    let pairs = properties_text::parse(&String::from_utf8_lossy(&config.body.to_bytes())).unwrap_or_default();
+    pairs.iter().any(|(key, value)| key == "bindAddress" && value.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
 }
 
 /// Returns whether the host of `address` is an address of this machine, which is the case if a socket can bind to it.

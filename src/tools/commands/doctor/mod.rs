@@ -23,6 +23,7 @@ pub struct Arguments {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Check {
     Health,
+    Warnings,
     FileLimit,
     Disk,
     Inodes,

@@ -36,12 +36,21 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
     for problem in &facts.health.problems {
         report.add_finding(Check::Health, problem.clone(), "Read the log of that server, and start it if it is down.");
     }
+    for warning in &facts.health.warnings {
+        report.add_finding(Check::Warnings, warning.clone(), "If this is intended, skip this check.");
+    }
+    for reason in &facts.health.not_checked {
+        let next_step = "Run doctor where the servers are reachable, as a user with Get on the cluster.";
+        report.add_not_checked(Check::Health, reason.clone(), next_step);
+    }
     let is_local_cluster = facts.health.namesrvs.iter().all(|namesrv| is_local_only(&namesrv.address));
     for broker in &facts.brokers {
         check_address(broker, is_local_cluster, &mut report);
         if let Some(error) = &broker.error {
-            let next_step = "Make the broker reachable, and connect as a user with Get on the cluster.";
-            report.add_not_checked(Check::Health, format!("most checks need a response: {error}"), next_step);
+            let next_step = "Start the broker, or make it reachable.";
+            if !error.is_denial() {
+                report.add_not_checked(Check::Health, format!("most checks need a response: {error}"), next_step);
+            }
             continue;
         }
         check_files_and_inodes(broker, &mut report);

@@ -114,13 +114,15 @@ pub(super) async fn producers(admin: &AdminClient) -> Result<Partial<Vec<ClientC
 }
 
 impl Snapshot {
-    fn problems(&self) -> &[String] {
-        if let Snapshot::Brokers(health) = self { &health.problems } else { &[] }
+    fn problems(&self) -> Vec<String> {
+        let Snapshot::Brokers(health) = self else { return Vec::new() };
+        let not_checked = health.not_checked.iter().map(|reason| format!("not checked: {reason}"));
+        health.problems.iter().chain(&health.warnings).cloned().chain(not_checked).collect()
     }
 
     fn table(&self) -> Table {
         match self {
-            Snapshot::Brokers(health) => status::broker_table(health),
+            Snapshot::Brokers(health) => status::broker_table(&health.brokers),
             Snapshot::Topics(topics) => topic::list_table(topics),
             Snapshot::Groups(groups) => group::list_table(groups),
             Snapshot::Clients(clients) => {

@@ -122,7 +122,7 @@ impl Screen {
                 let mut lines = table.lines();
                 (self.header, self.updated_at) = (lines.next().unwrap_or_default(), Some(now));
                 self.rows = lines.collect();
-                value.problems().iter().cloned().chain(errors.iter().map(ToString::to_string)).collect()
+                value.problems().into_iter().chain(errors.iter().map(ToString::to_string)).collect()
             }
             Err(error) => vec![format!("cannot update: {error}")],
         };

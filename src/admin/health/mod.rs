@@ -1,0 +1,222 @@
+//! The health of a cluster. This file asks the servers, and `rules` compares their reports with what should exist.
+
+mod rules;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::brokers::replica_groups;
+use super::client::{command, concurrently, decode_body};
+use super::controllers::configured_controllers;
+use super::{AdminClient, Broker, Error, PendingWork, ReplicaGroup, RuntimeInfo};
+use crate::protocol::body::controller::ReplicasInfo;
+use crate::protocol::body::stats::HaRuntimeInfo;
+use crate::protocol::codes::{own, request};
+use crate::protocol::headers::operations::ProcessStatus;
+
+/// The state of a cluster.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Health {
+    /// One sentence for each problem. The cluster is healthy if there is none.
+    pub problems: Vec<String>,
+    /// One sentence for each condition that deserves attention, but leaves the cluster healthy.
+    pub warnings: Vec<String>,
+    /// One sentence for each check that could not be made, for example because the user lacks a right.
+    pub not_checked: Vec<String>,
+    /// The NameServers that the client was given.
+    pub namesrvs: Vec<NameServerHealth>,
+    /// The registered masters and slaves, sorted by name and id.
+    pub brokers: Vec<BrokerHealth>,
+}
+
+/// The state of a NameServer.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct NameServerHealth {
+    /// The address.
+    pub address: String,
+    /// The number of registered masters and slaves, or `None` if the NameServer did not respond.
+    pub brokers: Option<usize>,
+}
+
+/// The state of a master or slave. A value is `None` if the broker did not report it.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct BrokerHealth {
+    /// The broker.
+    #[serde(flatten)]
+    pub broker: Broker,
+    /// Whether the broker reported its statistics.
+    pub is_reachable: bool,
+    /// Whether the broker responded, but denied the caller access to its statistics.
+    #[serde(skip)]
+    pub is_denied: bool,
+    /// The RocketMQ version, such as `V5_5_0`.
+    pub version: Option<String>,
+    /// Messages stored per second.
+    pub put_rate: Option<f64>,
+    /// Messages delivered per second.
+    pub get_rate: Option<f64>,
+    /// The used share of the commit log's disk, from 0 to 1.
+    pub disk_used_ratio: Option<f64>,
+    /// For a slave, the number of bytes by which its commit log is behind its master's.
+    pub replication_lag_bytes: Option<i64>,
+    /// The pending work that the broker reports.
+    pub pending: PendingWork,
+    /// Whether the broker is known to listen only on a loopback address.
+    #[serde(skip)]
+    pub(crate) is_loopback_only: bool,
+}
+
+/// What one broker reported.
+struct Report {
+    broker: Broker,
+    /// The broker's runtime statistics, or the error of the query that failed.
+    runtime: Result<RuntimeInfo, Error>,
+    /// The replication status of a master.
+    replication: Option<HaRuntimeInfo>,
+    /// The configuration. It is empty if the user may not see it.
+    config: BTreeMap<String, String>,
+    /// The state of an mqcontainer broker's process.
+    process: Option<ProcessStatus>,
+}
+
+/// What the Controllers of one or more broker names reported.
+struct ControllersReport {
+    /// The number of Controllers that the brokers know.
+    count: usize,
+    /// The errors of those that did not respond.
+    unreachable: Vec<Error>,
+    /// The replicas of each broker name according to the leader, or the reason why they are unknown.
+    replicas: Result<BTreeMap<String, ReplicasInfo>, Error>,
+}
+
+impl AdminClient {
+    /// Checks every NameServer, every registered broker and their Controllers. A broker that has stopped is no longer
+    /// registered, so it is noticed only if another replica of its name is still running.
+    ///
+    /// # Errors
+    /// No NameServer responds.
+    pub async fn health(&self) -> Result<Health, Error> {
+        let namesrv_views =
+            concurrently(self.namesrvs().iter().map(|address| self.fetch_registered_groups(address)).collect()).await;
+        let count_brokers = |groups: &Vec<ReplicaGroup>| groups.iter().flat_map(ReplicaGroup::members).count();
+        // The NameServer that lists the most brokers is the reference for the others.
+        let Some(groups) = namesrv_views.iter().flatten().max_by_key(|groups| count_brokers(groups)) else {
+            return Err(super::client::namesrv_error(namesrv_views.into_iter().filter_map(Result::err).collect()));
+        };
+        let mut health = Health::default();
+        for (address, view) in self.namesrvs().iter().zip(&namesrv_views) {
+            health
+                .namesrvs
+                .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
+            match view {
+                Err(error) => health.problems.push(error.to_string()),
+                Ok(view) if view != groups => {
+                    health
+                        .problems
+                        .push(format!("NameServer {address} lists other brokers than the other NameServers"));
+                }
+                Ok(_) => {}
+            }
+        }
+        if groups.is_empty() {
+            health.problems.push("no broker is registered".to_owned());
+        }
+        let members = groups.iter().flat_map(ReplicaGroup::members);
+        let reports = concurrently(members.map(|broker| self.fetch_report(broker)).collect()).await;
+        // The loss of a NameServer is reported above.
+        let read_only = self.read_only_brokers().await.unwrap_or_default();
+        let mut replicas = BTreeMap::new();
+        for (addresses, users) in reports_by_controllers(&reports) {
+            let controllers = self.fetch_controllers_report(&addresses, &users).await;
+            health.check_controllers(&controllers, &users);
+            replicas.extend(controllers.replicas.unwrap_or_default());
+        }
+        for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
+            let name = &reports[0].broker.name;
+            health.check_group(reports, replicas.get(name), read_only.contains(name));
+            health.brokers.extend(reports.iter().map(|report| broker_health(report, &reports[0])));
+        }
+        health.check_processes(&reports, self.now());
+        Ok(health)
+    }
+
+    /// Returns the replica groups that are registered with one NameServer.
+    async fn fetch_registered_groups(&self, namesrv: &str) -> Result<Vec<ReplicaGroup>, Error> {
+        let response = self.call_namesrv(namesrv, command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?;
+        decode_body(&namesrv, &response).map(replica_groups)
+    }
+
+    /// Queries one broker. If it does not respond to one of the queries, the report's `runtime` holds that error.
+    async fn fetch_report(&self, broker: &Broker) -> Report {
+        let runtime = self.runtime_info(broker).await;
+        let mut report =
+            Report { broker: broker.clone(), runtime, replication: None, config: BTreeMap::new(), process: None };
+        let Ok(runtime) = &report.runtime else { return report };
+        let replication = async { if broker.is_master() { Some(self.ha_status(broker).await) } else { None } };
+        let query = command(own::GET_PROCESS_STATUS, |_| ());
+        let process = async { if runtime.has_own_keys() { self.call(broker, query).await.ok() } else { None } };
+        let (replication, config, process) = tokio::join!(replication, self.broker_config(broker), process);
+        let replication = replication.transpose();
+        // An error response is not a problem, because a Java DLedger broker has no replication status, and a user may
+        // lack the right to see the configuration.
+        for error in [replication.as_ref().err(), config.as_ref().err()].into_iter().flatten() {
+            if error.response_code().is_none() {
+                report.runtime = Err(error.clone());
+            }
+        }
+        report.replication = replication.unwrap_or_default();
+        report.config = config.unwrap_or_default();
+        report.process = process.and_then(|response| ProcessStatus::decode(&response.ext).ok());
+        report
+    }
+
+    /// Queries the Controllers at `addresses` about the broker names of `users`.
+    async fn fetch_controllers_report(&self, addresses: &[String], users: &[&Report]) -> ControllersReport {
+        let views = concurrently(addresses.iter().map(|address| self.leader_known_to(address)).collect()).await;
+        let errors = views.iter().filter_map(|view| view.as_ref().err());
+        let unreachable = errors.filter(|error| error.response_code().is_none()).cloned().collect();
+        let names: BTreeSet<&str> = users.iter().map(|report| report.broker.name.as_str()).collect();
+        let replicas = match self.choose_leader(addresses, views) {
+            Ok(leader) => leader.replicas(&Vec::from_iter(names)).await,
+            Err(error) => Err(error),
+        };
+        ControllersReport { count: addresses.len(), unreachable, replicas }
+    }
+}
+
+/// Groups the reports of Controller-mode brokers by the sorted addresses of their Controllers.
+fn reports_by_controllers(reports: &[Report]) -> BTreeMap<Vec<String>, Vec<&Report>> {
+    let mut by_controllers: BTreeMap<_, Vec<&Report>> = BTreeMap::new();
+    for report in reports {
+        let mut addresses = configured_controllers(&report.config);
+        addresses.sort();
+        if !addresses.is_empty() {
+            by_controllers.entry(addresses).or_default().push(report);
+        }
+    }
+    by_controllers
+}
+
+/// Summarizes one broker. `primary` is the report of its group's master or, if there is none, of its first slave.
+fn broker_health(report: &Report, primary: &Report) -> BrokerHealth {
+    let runtime = report.runtime.as_ref().ok();
+    let log_end = |report: &Report| report.runtime.as_ref().ok()?.commit_log_max_offset();
+    let is_slave_with_master = primary.broker.is_master() && !report.broker.is_master();
+    let log_ends = log_end(primary).zip(log_end(report)).filter(|_| is_slave_with_master);
+    BrokerHealth {
+        broker: report.broker.clone(),
+        is_reachable: runtime.is_some(),
+        is_denied: report.runtime.as_ref().is_err_and(Error::is_denial),
+        version: runtime.and_then(|runtime| runtime.get("brokerVersionDesc")),
+        put_rate: runtime.and_then(RuntimeInfo::put_rate),
+        get_rate: runtime.and_then(RuntimeInfo::get_rate),
+        disk_used_ratio: runtime.and_then(RuntimeInfo::disk_used_ratio),
+        replication_lag_bytes: log_ends.map(|(master, slave)| master.saturating_sub(slave).max(0)),
+        pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
+        is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),
+    }
+}
