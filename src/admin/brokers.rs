@@ -66,6 +66,18 @@ pub struct ReplicaGroup {
 }
 
 impl ReplicaGroup {
+    /// Returns the master.
+    ///
+    /// # Errors
+    /// Only slaves are registered.
+    pub fn master(&self) -> Result<&Broker, Error> {
+        if self.primary.is_master() {
+            Ok(&self.primary)
+        } else {
+            Err(Error::NoMaster { broker: self.primary.name.clone() })
+        }
+    }
+
     /// Iterates over all members by ascending id.
     pub fn members(&self) -> impl Iterator<Item = &Broker> {
         std::iter::once(&self.primary).chain(&self.others)
@@ -244,6 +256,15 @@ impl AdminClient {
         }
         groups.retain(|group| scope.brokers.is_empty() || scope.brokers.contains(&group.primary.name));
         Ok(groups)
+    }
+
+    /// Returns the registered brokers of one name.
+    ///
+    /// # Errors
+    /// No NameServer responds, or no broker of that name is registered.
+    pub async fn replica_group(&self, name: &str) -> Result<ReplicaGroup, Error> {
+        let group = self.replica_groups().await?.into_iter().find(|group| group.primary.name == name);
+        group.ok_or_else(|| Error::not_found("broker", name))
     }
 
     /// Returns a broker's statistics.

@@ -65,7 +65,7 @@ impl AdminClient {
             }
         }
         match configured_controllers(&config?).join(";").as_str() {
-            "" => Err(Error::Invalid(format!("{} is not in Controller mode", group.primary.name))),
+            "" => Err(Error::NoController { broker: group.primary.name.clone() }),
             addresses => self.controller(addresses).await,
         }
     }

@@ -200,7 +200,7 @@ impl AdminClient {
     }
 
     /// Returns the counts for each non-empty queue of a dead letter topic on one broker.
-    async fn dead_letters_on(&self, broker: &Broker, topic: String) -> Result<Vec<DeadLetterQueue>, Error> {
+    pub(super) async fn dead_letters_on(&self, broker: &Broker, topic: String) -> Result<Vec<DeadLetterQueue>, Error> {
         let ranges = none_if_rejected_with(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, &topic).await)?
             .unwrap_or_default();
         let mut queues = Vec::new();

@@ -60,6 +60,12 @@ pub enum Error {
         /// The broker name.
         broker: String,
     },
+    /// An operation needs a Controller, but the broker uses none.
+    #[error("{broker} is not in Controller mode")]
+    NoController {
+        /// The broker name.
+        broker: String,
+    },
     /// A topic, group, broker or message does not exist.
     #[error("{kind} {name} {}", not_found_reason(.kind, .name))]
     NotFound {

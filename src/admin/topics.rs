@@ -20,6 +20,9 @@ use crate::protocol::headers::namesrv::DeleteTopicRequest;
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
 use crate::protocol::topic_name;
 
+/// The attribute that holds the type of a topic's messages.
+pub(crate) const MESSAGE_TYPE: &str = "message.type";
+
 /// The number of queues per broker of a new topic. `mqadmin` uses the same.
 const DEFAULT_QUEUES: i32 = 8;
 
@@ -164,7 +167,7 @@ pub enum Change {
 }
 
 /// Returns whether the broker created this topic for its own use, or for a group's retries or dead letters.
-fn is_internal(topic: &str, broker: &Broker) -> bool {
+pub(super) fn is_internal(topic: &str, broker: &Broker) -> bool {
     topic_name::is_system(topic)
         || topic_name::is_retry(topic)
         || topic_name::is_dlq(topic)
@@ -223,7 +226,7 @@ impl AdminClient {
         })
     }
 
-    async fn topics_on_broker(
+    pub(super) async fn topics_on_broker(
         &self,
         broker: &Broker,
         include_internal: bool,

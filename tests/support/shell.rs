@@ -117,9 +117,7 @@ impl Shell {
 
     /// Starts a command that keeps running.
     pub fn start(&self, line: &str) -> Background {
-        let mut child = self.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (stdout, stderr) = (lines_of(child.stdout.take().unwrap()), lines_of(child.stderr.take().unwrap()));
-        Background { child, stdout, stderr }
+        Background::start(&mut self.command(line))
     }
 }
 
@@ -139,6 +137,12 @@ pub struct Background {
 }
 
 impl Background {
+    pub fn start(command: &mut Command) -> Background {
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (stdout, stderr) = (lines_of(child.stdout.take().unwrap()), lines_of(child.stderr.take().unwrap()));
+        Background { child, stdout, stderr }
+    }
+
     /// Waits for the next line on stdout.
     #[track_caller]
     pub fn next_line(&self) -> String {

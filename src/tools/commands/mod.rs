@@ -10,6 +10,7 @@
 //! They print only through `Output`, which escapes control characters and records whether the result is incomplete.
 
 mod acl;
+mod broker;
 mod dlq;
 mod doctor;
 mod escape;
@@ -54,6 +55,8 @@ pub enum Command {
     Group(ClusterCommand<group::Arguments>),
     /// List, show and resend dead letters
     Dlq(ClusterCommand<dlq::Arguments>),
+    /// List, show, add, remove and drain brokers, and manage their replicas
+    Broker(ClusterCommand<broker::Arguments>),
     /// List, show, create, update and delete users
     User(ClusterCommand<user::Arguments>),
     /// Edit and explain what users may do
@@ -136,6 +139,7 @@ pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Er
         Command::Topic(command) => command.run(context, topic::run),
         Command::Group(command) => command.run(context, group::run),
         Command::Dlq(command) => command.run(context, dlq::run),
+        Command::Broker(command) => command.run(context, broker::run),
         Command::User(command) => command.run(context, user::run),
         Command::Acl(command) => command.run(context, acl::run),
         Command::Status(command) => command.run(context, status::run),

@@ -11,11 +11,10 @@ use serde::Serialize;
 use super::output::Table;
 use super::values::{ScopeOptions, parse_pair};
 use super::{Error, Output, format};
-use crate::admin::{AdminClient, Applied, Change, Partial, PendingWork, Scope, Topic, TopicOnBroker, TopicSettings};
+use crate::admin::{
+    AdminClient, Applied, Change, MESSAGE_TYPE, Partial, PendingWork, Scope, Topic, TopicOnBroker, TopicSettings,
+};
 use crate::protocol::sys_flag::perm;
-
-/// The attribute that holds the type of a topic's messages.
-const MESSAGE_TYPE: &str = "message.type";
 
 #[derive(Args)]
 pub struct Arguments {

@@ -1,0 +1,73 @@
+//! `mqcontainer broker add` and `mqcontainer broker remove`.
+
+use clap::Args;
+use serde_json::json;
+
+use super::{Confirmation, drain};
+use crate::admin::AdminClient;
+use crate::tools::commands::{Error, Output};
+
+#[derive(Args)]
+pub(super) struct Add {
+    /// The broker's .conf file on the container's host
+    file: String,
+    /// The admin port of the container, such as 127.0.0.1:10811
+    #[arg(long, value_name = "HOST:PORT")]
+    container: String,
+}
+
+#[derive(Args)]
+pub(super) struct Remove {
+    /// The broker name
+    name: String,
+    /// The admin port of the container, such as 127.0.0.1:10811
+    #[arg(long, value_name = "HOST:PORT")]
+    container: String,
+    /// The configured brokerId, or the number in a DLedger member's name
+    #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
+    id: i64,
+    /// The broker's cluster [default: the one in which it is registered]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(super) async fn add(Add { file, container }: Add, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let remark = admin.add_broker(&container, &file).await?;
+    out.note_remark(remark);
+    out.show(&json!({ "container": container, "file": file }), |out| {
+        out.line(format!("Started the broker of {file} in {container}."))
+    })
+}
+
+pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let Remove { name, container, id, cluster, confirmation } = arguments;
+    let group = admin.replica_group(&name).await;
+    let cluster = match (cluster, &group) {
+        (Some(cluster), _) => cluster,
+        (None, Ok(group)) => group.primary.cluster.clone(),
+        (None, Err(error)) => {
+            return Err(Error::Failed(format!(
+                "{error}; to remove a broker that is not registered, name its --cluster"
+            )));
+        }
+    };
+    let mut action = format!("stop replica {id} of {name} in {container}");
+    if let Ok(group) = &group
+        && group.others.is_empty()
+    {
+        action += &match admin.remaining_on(&group.primary).await {
+            Ok(remaining) => format!(", the last of its name, with {}", drain::summary(&remaining)),
+            Err(error) => format!(", the last of its name, without knowing what remains on it ({error})"),
+        };
+    }
+    if !confirmation.allows(&action, out)? {
+        return Ok(());
+    }
+    let remark = admin.remove_broker(&container, &cluster, &name, id).await?;
+    out.note_remark(remark);
+    out.show(&json!({ "container": container, "cluster": cluster, "name": name, "id": id }), |out| {
+        out.line(format!("Stopped replica {id} of {name}. Its store is kept."))
+    })
+}

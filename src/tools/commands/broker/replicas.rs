@@ -1,0 +1,186 @@
+//! `mqcontainer broker elect` and `mqcontainer broker forget`, which ask the Controller.
+
+use clap::{Args, value_parser};
+use serde::Serialize;
+
+use super::Confirmation;
+use crate::admin::{self, AdminClient, Controller};
+use crate::protocol::body::controller::ReplicaIdentity;
+use crate::tools::commands::output::Table;
+use crate::tools::commands::{Error, Output};
+
+/// The cluster of a broker that has no `brokerClusterName`.
+const DEFAULT_CLUSTER: &str = "DefaultCluster";
+
+// A broker name and the way to its Controller.
+#[derive(Args)]
+struct Target {
+    /// The broker name
+    name: String,
+    /// Any of the Controllers [default: those that a registered replica uses]
+    #[arg(long, value_name = "HOST:PORT")]
+    controller: Option<String>,
+    /// The broker's cluster, which only a Java Controller needs [default: the one in which it is registered]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+pub(super) struct Elect {
+    #[command(flatten)]
+    target: Target,
+    /// The replica's id, as "broker show" lists it under REPLICA
+    #[arg(long)]
+    id: i64,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(Args)]
+pub(super) struct Forget {
+    #[command(flatten)]
+    target: Target,
+    /// The replica's id, as "broker show" lists it under REPLICA; can be repeated
+    #[arg(long = "id", value_name = "ID", required_unless_present = "all", value_parser = value_parser!(i64).range(0..))]
+    ids: Vec<i64>,
+    /// Forget the whole broker name
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// A replica as the Controller knows it.
+#[derive(Clone, Serialize)]
+pub(super) struct Replica {
+    id: i64,
+    address: String,
+    is_master: bool,
+    is_in_sync: bool,
+    is_alive: bool,
+}
+
+/// Returns the replicas of a broker name, sorted by id.
+pub(super) async fn known_to(controller: &Controller, name: &str) -> Result<Vec<Replica>, admin::Error> {
+    let Some(info) = controller.replicas(&[name]).await?.remove(name) else {
+        return Err(admin::Error::Invalid(format!("the Controller does not know a broker named {name}")));
+    };
+    let replica = |known: &ReplicaIdentity| Replica {
+        id: known.broker_id,
+        address: known.broker_address.clone(),
+        is_master: info.master_broker_id == Some(known.broker_id),
+        is_in_sync: info.in_sync_replicas.contains(known),
+        is_alive: known.alive,
+    };
+    let mut replicas: Vec<Replica> =
+        info.in_sync_replicas.iter().chain(&info.not_in_sync_replicas).map(replica).collect();
+    replicas.sort_by_key(|replica| replica.id);
+    Ok(replicas)
+}
+
+/// Explains that the Controllers cannot be found through a replica.
+pub(super) fn unregistered(error: &admin::Error) -> Error {
+    Error::Failed(format!("{error}; if it has no master in Controller mode, name a --controller"))
+}
+
+pub(super) fn table(replicas: &[Replica]) -> Table {
+    let yes_or_no = |value| if value { "yes" } else { "no" };
+    let mut table = Table::new(&[">REPLICA", "ROLE", "ADDRESS", "IN SYNC", "ALIVE"]);
+    for replica in replicas {
+        let role = if replica.is_master { "master" } else { "slave" };
+        table.row(&[
+            &replica.id,
+            &role,
+            &replica.address,
+            &yes_or_no(replica.is_in_sync),
+            &yes_or_no(replica.is_alive),
+        ]);
+    }
+    table
+}
+
+/// A broker name with its Controller and its replicas.
+struct ControlledGroup {
+    name: String,
+    cluster: String,
+    controller: Controller,
+    replicas: Vec<Replica>,
+}
+
+impl ControlledGroup {
+    async fn find(Target { name, controller, cluster }: Target, admin: &AdminClient) -> Result<ControlledGroup, Error> {
+        let registered = admin.replica_group(&name).await;
+        let controller = match (controller, &registered) {
+            (Some(address), _) => admin.controller(&address).await?,
+            (None, Ok(group)) => admin.controller_of(group).await?,
+            (None, Err(error)) => return Err(unregistered(error)),
+        };
+        let cluster = cluster.or(registered.ok().map(|group| group.primary.cluster));
+        let replicas = known_to(&controller, &name).await?;
+        Ok(ControlledGroup {
+            name,
+            cluster: cluster.unwrap_or_else(|| DEFAULT_CLUSTER.to_owned()),
+            controller,
+            replicas,
+        })
+    }
+
+    fn replica(&self, id: i64) -> Result<&Replica, Error> {
+        self.replicas.iter().find(|replica| replica.id == id).ok_or_else(|| {
+            let known: Vec<_> = self.replicas.iter().map(|it| format!("{} ({})", it.id, it.address)).collect();
+            Error::Failed(format!("{} has no replica {id}; its replicas are {}", self.name, known.join(", ")))
+        })
+    }
+}
+
+pub(super) async fn elect(
+    Elect { target, id, confirmation }: Elect,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let group = ControlledGroup::find(target, admin).await?;
+    let name = &group.name;
+    let replica = group.replica(id)?;
+    if !replica.is_master {
+        let consequence = match group.replicas.iter().any(|replica| replica.is_master) {
+            true => "which interrupts its sends",
+            false => "which gives up any messages that only the other replicas have",
+        };
+        let action = format!("make replica {id} ({}) the master of {name}, {consequence}", replica.address);
+        if !confirmation.allows(&action, out)? {
+            return Ok(());
+        }
+        group.controller.elect(&group.cluster, name, id).await?;
+    }
+    let master = Replica { is_master: true, ..replica.clone() };
+    out.show(&master, |out| out.line(format!("Replica {id} ({}) is the master of {name}.", master.address)))
+}
+
+pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let Forget { target, ids, all, confirmation } = arguments;
+    let group = ControlledGroup::find(target, admin).await?;
+    let name = &group.name;
+    let selected: Vec<&Replica> = match all {
+        true => group.replicas.iter().collect(),
+        false => ids.iter().map(|id| group.replica(*id)).collect::<Result<_, _>>()?,
+    };
+    if let Some(alive) = selected.iter().find(|replica| replica.is_alive) {
+        return Err(Error::Failed(format!(
+            "replica {} of {name} is still running at {}; stop it first",
+            alive.id, alive.address
+        )));
+    }
+    let list: Vec<String> =
+        selected.iter().map(|replica| format!("replica {} ({})", replica.id, replica.address)).collect();
+    let list = list.join(" and ");
+    let mut action = format!("forget {list} of {name}");
+    if selected.iter().any(|replica| replica.is_in_sync) {
+        action += ", and give up the acknowledged messages that no other replica has";
+    }
+    if !confirmation.allows(&action, out)? {
+        return Ok(());
+    }
+    let includes_living = false;
+    group.controller.forget(&group.cluster, name, &ids, includes_living).await?;
+    out.show(&selected, |out| out.line(format!("The Controller has forgotten {list} of {name}.")))
+}
