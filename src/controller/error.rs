@@ -89,7 +89,7 @@ pub(super) enum Error {
         "replica {id} may still be running at {address}, or has newer messages there, so this process gets no role \
          yet. Once that replica responds, a copy at another address receives a new id. If this state lasts, start that \
          replica, or give this copy an address of its own and delete its file brokerIdentity. If the other store is \
-         gone for good, give up its messages with mqadmin cleanBrokerMetadata -a CONTROLLER -c CLUSTER -bn NAME -b {id}"
+         gone for good, give up its messages with mqcontainer broker forget NAME --id {id} --controller ADDRESS"
     )]
     IdInUse { id: i64, address: String },
     #[error("replica {id} is running at {address}, so this process is a copy and needs an id of its own")]
@@ -97,11 +97,11 @@ pub(super) enum Error {
     #[error(
         "the commit log of this replica is unrelated to the one that {0} has now, so the replica keeps it and gets no \
          role. To keep the group's log, touch give-way in this replica's storePathRootDir and restart it. To keep \
-         this one, stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
+         this one, stop all brokers of this name, run mqcontainer broker forget --all, and start this one first"
     )]
     UnrelatedLog(String),
     /// The values are the limit and what it counts.
-    #[error("the Controller has reached its limit of {0} {1}: remove unused replicas with mqadmin cleanBrokerMetadata")]
+    #[error("the Controller has reached its limit of {0} {1}: remove unused replicas with mqcontainer broker forget")]
     LimitReached(usize, &'static str),
     #[error("replica {0} is not the master")]
     NotMaster(i64),
@@ -119,7 +119,7 @@ pub(super) enum Error {
     SyncStateSetNotAltered(&'static str),
     #[error("the master is gone, and no replica of the SyncStateSet can take over")]
     NoMaster,
-    #[error("no master was elected: a master must be alive and in the SyncStateSet, see mqadmin getSyncStateSet")]
+    #[error("no master was elected: a master must be alive and in the SyncStateSet, see mqcontainer broker show")]
     NotElected,
     #[error(
         "the master keeps its role, because replica {from} cannot reach replica {to} at its address; check the name \

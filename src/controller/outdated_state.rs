@@ -77,7 +77,7 @@ impl Election<'_> {
             stored_epoch = self.group.master_epoch,
             log_epoch,
             "a replica's commit log has a newer epoch than the Controllers know, which were probably restored from a \
-             backup; start all replicas so that the longest log is elected, or choose one with mqadmin electMaster"
+             backup; start all replicas so that the longest log is elected, or choose one with mqcontainer broker elect"
         );
         self.group.master_epoch = log_epoch;
         self.group.clear_master();
@@ -96,7 +96,7 @@ pub(super) fn distrust_sync_state_sets(groups: &mut Groups) -> bool {
     if has_changed {
         tracing::warn!(
             "the Controllers' state may come from a backup; a broker name whose master is not running waits for all of \
-             its replicas, unless you choose one with mqadmin electMaster"
+             its replicas, unless you choose one with mqcontainer broker elect"
         );
     }
     has_changed

@@ -271,7 +271,7 @@ impl Core {
         let is_unwritable = self.table.is_unwritable(&registration.name);
         let registered = self.table.register(registration, connection, now, &self.settings.rules)?;
         if registered.is_new {
-            let hint = if is_unwritable { "; it stays read-only until you run mqadmin addWritePerm" } else { "" };
+            let hint = if is_unwritable { "; it stays read-only until you run mqcontainer broker resume" } else { "" };
             effects.log_lines.push(format!("broker registered: {broker}{hint}"));
         }
         if registered.outdated {

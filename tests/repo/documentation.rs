@@ -296,8 +296,33 @@ fn mqcontainer_error(arguments: &[&str]) -> Option<String> {
     let is_plain = |word: &&str| !word.starts_with(['-', '\'', '>', '|']);
     let subcommands: Vec<&str> = arguments.iter().copied().take_while(is_plain).collect();
     let Some(help) = help(&subcommands) else { return Some("no such command".to_owned()) };
-    let mut flags = arguments.iter().filter(|word| word.starts_with("--"));
+    let mut flags = arguments.iter().take_while(|word| **word != "|").filter(|word| word.starts_with("--"));
     flags.find(|flag| !help.contains(**flag)).map(|flag| format!("unknown flag {flag}"))
+}
+
+/// Returns the `mqadmin` commands in `text` that are not built in, unless their paragraph, or the one that introduces
+/// their code block, says "Java's".
+fn unmarked_java_commands(text: &str) -> Vec<&str> {
+    let built_in = help(&["mqadmin"]).unwrap();
+    let is_built_in = |name: &str| built_in.lines().any(|line| line.split_whitespace().next() == Some(name));
+    let mut unmarked = Vec::new();
+    let mut is_marked = false;
+    for paragraph in text.split("\n\n") {
+        is_marked = paragraph.contains("Java's") || is_marked && paragraph.trim_start().starts_with("```");
+        let commands = ["`mqadmin ", "$ mqadmin "].into_iter().flat_map(|start| paragraph.split(start).skip(1));
+        let names = commands.filter_map(|command| command.split(|c: char| !c.is_alphabetic()).next());
+        unmarked.extend(names.filter(|name| !is_marked && !is_built_in(name)));
+    }
+    unmarked
+}
+
+#[test]
+fn mqadmin_commands_are_built_in_or_marked_as_needing_java() {
+    for document in documents().iter().filter(|document| document.path.starts_with("docs")) {
+        assert_eq!(unmarked_java_commands(&document.text), [""; 0], "{}", document.path.display());
+    }
+    let text = "`mqadmin topicList`\n\nUse Java's tool:\n\n```console\n$ mqadmin queryCq\n```\n\n`mqadmin statsAll`";
+    assert_eq!(unmarked_java_commands(text), ["statsAll"]);
 }
 
 #[test]

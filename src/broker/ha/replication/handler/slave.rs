@@ -206,9 +206,7 @@ impl HaState {
         let Range { start: to, end } = missing;
         let marker_path = context.config.store.resync_marker();
         let remedy = match self.controller_replica() {
-            Some(_) => {
-                "stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
-            }
+            Some(_) => "stop all brokers of this name, run mqcontainer broker forget --all, and start this one first",
             None => "stop the master, touch give-way in its storePathRootDir, and start it",
         };
         format!(
