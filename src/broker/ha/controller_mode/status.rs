@@ -89,7 +89,9 @@ impl fmt::Display for ReplicaStatus {
             None => f.write_str(", no Controller responds")?,
         }
         match (self.in_doubt, &self.master) {
-            (true, None) => f.write_str("; it may have lost messages, so start the other replicas too"),
+            (true, None) => f.write_str(
+                "; it may have lost messages, so start the other replicas too, which \"mqcontainer broker show\" lists",
+            ),
             (true, Some(_)) => f.write_str("; it may have lost messages and is fetching them from the master"),
             (false, None) if !set.is_empty() && !set.contains(&id.0) => {
                 f.write_str("; the group has no master, so start a replica of the SyncStateSet")
