@@ -146,6 +146,11 @@ pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
         }
         return;
     }
+    if !values.list("controllerAddr").is_empty() && !values.is_set("enableControllerMode") {
+        const WARNING: &str = "ignored without enableControllerMode = true: this broker takes its role from brokerRole, \
+                               and can become a second master";
+        warnings.push(&values.location("controllerAddr"), "controllerAddr", WARNING);
+    }
     if values.bool("enableDLegerCommitLog") {
         warn_dledger(values, warnings);
     } else if values.is_set("dLegerPeers") && !values.is_set("enableDLegerCommitLog") {

@@ -176,6 +176,16 @@ fn peers_cause_a_warning_unless_dledger_is_switched_on_or_off_explicitly() {
 }
 
 #[test]
+fn controllers_cause_a_warning_unless_controller_mode_is_switched_on_or_off_explicitly() {
+    let warnings = |line: &str| {
+        let text = format!("[[broker]]\nbrokerName = \"g\"\ncontrollerAddr = \"h:1\"\n{line}");
+        diagnostic_lines(load(&text, &fake_host(&[], &[]))).join("\n")
+    };
+    assert!(warnings("").contains("container.toml:3: controllerAddr: ignored without enableControllerMode = true"));
+    assert_eq!(warnings("enableControllerMode = false"), "");
+}
+
+#[test]
 fn role_keys_are_ignored_and_conflicting_settings_rejected() {
     check(
         "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nbrokerRole = \"SLAVE\"\nbrokerId = 3\nhaListenPort = \
