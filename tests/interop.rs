@@ -50,6 +50,7 @@ mod interop {
     pub mod java_namesrv;
     pub mod light_queues;
     pub mod lite_topics;
+    pub mod live_migration;
     pub mod order;
     pub mod pending_state;
     pub mod pop;
