@@ -41,6 +41,7 @@ mod interop {
     pub mod commands;
     pub mod consume;
     pub mod controller;
+    pub mod definitions;
     pub mod deploy;
     pub mod dledger;
     pub mod dledger_import;

@@ -34,7 +34,7 @@ const REPLICATION_WAIT: Duration = Duration::from_secs(3);
 const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(300);
 
 /// Maximum number of concurrent requests in one step of an operation.
-const CONCURRENT_CALLS_MAX: usize = 32;
+pub(super) const CONCURRENT_CALLS_MAX: usize = 32;
 
 /// Maximum number of requests that wait on one connection. It is high because reading a topic takes one pending long
 /// poll for each of its queues.
@@ -101,6 +101,11 @@ impl AdminClient {
     #[must_use]
     pub fn with_credentials(self, credentials: Option<Credentials>) -> AdminClient {
         AdminClient { remoting: self.remoting.with_credentials(credentials), ..self }
+    }
+
+    /// Returns the name of the user who signs the requests.
+    pub(crate) fn access_key(&self) -> Option<&str> {
+        self.remoting.access_key()
     }
 
     /// Returns the addresses of the NameServers.
@@ -245,6 +250,8 @@ fn is_metadata_change(code: i32) -> bool {
             | request::DELETE_TOPIC_IN_BROKER
             | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
             | request::DELETE_SUBSCRIPTIONGROUP
+            | request::SET_MESSAGE_REQUEST_MODE
+            | request::UPDATE_AND_GET_GROUP_FORBIDDEN
             | request::UPDATE_CONSUMER_OFFSET
             | request::INVOKE_BROKER_TO_RESET_OFFSET
             | request::AUTH_CREATE_USER

@@ -30,6 +30,7 @@ mod containers;
 mod controllers;
 mod copy;
 mod dead_letters;
+pub(crate) mod definitions;
 mod drain;
 mod error;
 mod groups;

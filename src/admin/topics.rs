@@ -24,7 +24,7 @@ use crate::protocol::topic_name;
 pub(crate) const MESSAGE_TYPE: &str = "message.type";
 
 /// The number of queues per broker of a new topic. `mqadmin` uses the same.
-const DEFAULT_QUEUES: i32 = 8;
+pub(super) const DEFAULT_QUEUES: i32 = 8;
 
 /// How long the client waits for a change to appear in the topic's route, and how often it checks.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -175,7 +175,10 @@ pub(super) fn is_internal(topic: &str, broker: &Broker) -> bool {
 }
 
 /// Encodes the difference between two sets of attributes as `+name=value,-name`.
-fn attribute_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Result<String, Error> {
+pub(super) fn attribute_changes(
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+) -> Result<String, Error> {
     let mut changes: Vec<_> =
         old.keys().filter(|name| !new.contains_key(*name)).map(|name| format!("-{name}")).collect();
     for (name, value) in new.iter().filter(|(name, value)| old.get(*name) != Some(value)) {
@@ -424,7 +427,12 @@ impl AdminClient {
     }
 
     /// Waits until the topic's route shows `settings` for every broker in `applied`.
-    async fn wait_for_settings(&self, topic: &str, settings: &TopicSettings, applied: &[Applied]) -> Result<(), Error> {
+    pub(super) async fn wait_for_settings(
+        &self,
+        topic: &str,
+        settings: &TopicSettings,
+        applied: &[Applied],
+    ) -> Result<(), Error> {
         let is_visible = |route: &TopicRouteData| {
             applied.iter().all(|applied| {
                 route.queue_datas.iter().any(|queues| {
@@ -484,7 +492,7 @@ impl AdminClient {
         Ok(self.remove_topic_from(brokers, topic, None).await)
     }
 
-    async fn remove_topic_from(
+    pub(super) async fn remove_topic_from(
         &self,
         Partial { value: brokers, mut errors }: Partial<Vec<Broker>>,
         topic: &str,
@@ -514,7 +522,7 @@ impl AdminClient {
     /// Credentials that the brokers accept may not be enough: a NameServer that requires authentication accepts only
     /// the container's own credentials. The check is a harmless query that needs the same credentials as the deletion
     /// of a route.
-    async fn ensure_route_can_be_deleted(&self) -> Result<(), Error> {
+    pub(super) async fn ensure_route_can_be_deleted(&self) -> Result<(), Error> {
         let query = command(request::GET_NAMESRV_CONFIG, |_| {});
         let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, query.clone()));
         for result in concurrently(calls.collect()).await {

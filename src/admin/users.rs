@@ -79,11 +79,11 @@ pub struct Explanation {
 }
 
 /// The users of one broker, each with its password if the broker reveals it.
-struct UsersOnBroker {
+pub(super) struct UsersOnBroker {
     broker: Broker,
     /// Whether the broker supports the replication of users.
     supports_sync: bool,
-    users: BTreeMap<String, (User, Option<Secret>)>,
+    pub(super) users: BTreeMap<String, (User, Option<Secret>)>,
 }
 
 /// A broker on which a change must take effect, and the user as that broker currently has it.
@@ -153,11 +153,11 @@ fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
 }
 
 /// Names a master by its broker name, and a slave by its name and id.
-fn broker_label(broker: &Broker) -> String {
+pub(super) fn broker_label(broker: &Broker) -> String {
     if broker.is_master() { broker.name.clone() } else { format!("{}/{}", broker.name, broker.id) }
 }
 
-fn user_command(code: i32, username: &str, settings: &UserSettings) -> Command {
+pub(super) fn user_command(code: i32, username: &str, settings: &UserSettings) -> Command {
     let info = UserInfo {
         password: settings.password.as_ref().map(|password| password.expose().to_owned()),
         user_status: settings.is_enabled.map(|is_enabled| if is_enabled { "enable" } else { "disable" }.to_owned()),
@@ -183,6 +183,12 @@ fn decode_list<T: DeserializeOwned>(broker: &Broker, response: &Command) -> Resu
         return Ok(Vec::new());
     }
     decode_body(broker, response).map_err(|_| malformed_response_error(broker, "expected a list of users or policies"))
+}
+
+/// Returns whether the error comes from a Java broker that is configured without a store for users or policies. Java
+/// has no response code of its own for that.
+pub(super) fn lacks_provider(error: &Error) -> bool {
+    matches!(error, Error::Rejected { remark, .. } if remark.contains("MetadataProvider is not configured"))
 }
 
 /// Returns a target for each broker, with its version of the user `name`. `brokers` must be grouped by broker name,
@@ -241,11 +247,17 @@ impl AdminClient {
         Ok(Partial { value, errors })
     }
 
-    async fn fetch_broker_users(&self, broker: &Broker, name: Option<&str>) -> Result<UsersOnBroker, Error> {
+    pub(super) async fn fetch_broker_users(&self, broker: &Broker, name: Option<&str>) -> Result<UsersOnBroker, Error> {
         let list_users = command(request::AUTH_LIST_USER, |ext| ListUsersRequest { filter: name }.encode(ext));
         let filters = ListAclsRequest { subject_filter: name, resource_filter: None };
         let list_acls = command(request::AUTH_LIST_ACL, |ext| filters.encode(ext));
-        let (user_list, acls) = tokio::try_join!(self.call(broker, list_users), self.call(broker, list_acls))?;
+        let (user_list, acls) = match tokio::join!(self.call(broker, list_users), self.call(broker, list_acls)) {
+            // A Java broker that only authenticates has users but no policies.
+            (Ok(user_list), Err(error)) if lacks_provider(&error) => (user_list, Command::default()),
+            // Java names a missing provider only when it is asked for policies.
+            (Err(vague), Err(error)) if vague.response_code().is_some() && lacks_provider(&error) => return Err(error),
+            (user_list, acls) => (user_list?, acls?),
+        };
         let acls: BTreeMap<String, Vec<PolicyInfo>> =
             decode_list::<AclInfo>(broker, &acls)?.into_iter().map(|acl| (acl.subject, acl.policies)).collect();
         let mut users = BTreeMap::new();

@@ -71,6 +71,7 @@ pub mod send;
 mod testing;
 pub mod transactions;
 
+pub(crate) use access::encode_users_file;
 pub use access::{AccessContext, merge_user_sets};
 pub use deprecated::*;
 pub use ha::acting_master::escape::EscapeRequest;

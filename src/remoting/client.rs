@@ -133,6 +133,11 @@ impl Client {
         Client { shared: Arc::clone(&self.shared), credentials: credentials.map(Arc::new), is_proxy: self.is_proxy }
     }
 
+    /// Returns the name of the user as whom this client signs.
+    pub(crate) fn access_key(&self) -> Option<&str> {
+        self.credentials.as_ref().map(|credentials| credentials.access_key.as_str())
+    }
+
     /// Signs `command` if this client has credentials. Use it for a request that is sent directly on a [`Connection`].
     #[must_use]
     pub fn sign(&self, mut command: Command) -> Command {

@@ -85,6 +85,7 @@ pub mod timers;
 pub use commit_log::prehashed::PrehashedMessages;
 pub(crate) use commit_log::record;
 pub use commit_log::segments::ReadMode;
+pub(crate) use consume_queue::end_offsets::encode_queue_ends;
 pub use consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};
 pub use consume_queue::lmq::LMQ_QUEUE_ID;
 pub use consume_queue::queue::{ConsumeQueueEntry, QueueRange};

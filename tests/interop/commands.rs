@@ -36,6 +36,9 @@ fn the_commands_work_against_a_java_cluster() {
     shell.run("group show shell-group").expect(2, "group shell-group does not exist");
     assert_eq!(names(&shell.json("topic list")), ["pop", "shell-in", "shell-out"]);
     assert_eq!(names(&shell.json("group list")), ["poppers"]);
+    // This broker has no store for users.
+    let definitions = shell.json("definitions export");
+    assert_eq!((names(&definitions["group"]), &definitions["user"]), (vec!["poppers"], &Value::Null));
 }
 
 #[test]

@@ -11,7 +11,9 @@ use serde::Deserialize;
 
 use super::java_master::JavaUserDigests;
 use super::user_set::{UserSet, to_json};
+use crate::auth::AccessTable;
 use crate::env::Disk;
+use crate::protocol::ids::Millis;
 
 const FILE_NAMES: [&str; 2] = ["users.json", "users.json.bak"];
 const FORMAT_VERSION: u32 = 1;
@@ -90,6 +92,14 @@ fn encode(content: &Content) -> Vec<u8> {
     bytes
 }
 
+/// Returns the file of a broker on which an administrator created these users at `now`.
+pub(crate) fn encode_users_file(table: &AccessTable, now: Millis) -> Vec<u8> {
+    let mut content = Content::default();
+    let stamp = content.user_set.next_stamp(now);
+    table.users().for_each(|user| content.user_set.put(stamp, user));
+    encode(&content)
+}
+
 /// Parses the file. The parser's message is left out of the error because it may quote a password.
 fn decode(bytes: &[u8]) -> Result<Content, String> {
     #[derive(Deserialize)]
@@ -144,7 +154,6 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<(Content, bool)
 mod tests {
     use super::super::testing::user;
     use super::*;
-    use crate::protocol::ids::Millis;
 
     /// Replicas compare the hashes of their user sets, and the checksum covers the encoded content, so the bytes
     /// matter.

@@ -36,6 +36,7 @@ mod testing;
 mod user_set;
 
 pub use file::LoadError;
+pub(crate) use file::encode_users_file;
 pub(crate) use replicas::ReplicaGroupView;
 pub use user_set::merge_user_sets;
 

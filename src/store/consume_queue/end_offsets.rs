@@ -113,8 +113,7 @@ impl QueueEndsFile {
         let mut text = String::from(if self.is_partial.load(Ordering::Acquire) { PARTIAL_HEADER } else { "" });
         for queue in queues.all() {
             if let Some(end) = queue.reported_end().max(queue.max_offset_if_all_expired()) {
-                // Writing to a string does not fail.
-                let _write_result = writeln!(text, "{end} {} {}", queue.id, queue.topic);
+                push_line(&mut text, end, queue.id, &queue.topic);
             }
         }
         disk.replace(&self.path, text.as_bytes(), None).map_err(|error| {
@@ -128,6 +127,20 @@ impl QueueEndsFile {
 /// log, to which the saved ends do not apply.
 pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     if disk.exists(path) { disk.remove(path).map_err(Error::io("delete", path)) } else { Ok(()) }
+}
+
+/// Returns the content of a file with these max offsets, by topic and queue id.
+pub(crate) fn encode_queue_ends(ends: &BTreeMap<String, BTreeMap<i32, i64>>) -> String {
+    let mut text = String::new();
+    for (topic, queues) in ends {
+        queues.iter().for_each(|(queue, end)| push_line(&mut text, *end, QueueId(*queue), topic));
+    }
+    text
+}
+
+fn push_line(text: &mut String, end: i64, queue: QueueId, topic: &str) {
+    // Writing to a string does not fail.
+    let _write_result = writeln!(text, "{end} {queue} {topic}");
 }
 
 /// Parses one line into max offset, queue id and topic. Returns `None` for any other line, such as `PARTIAL_HEADER`.

@@ -11,6 +11,7 @@
 
 mod acl;
 mod broker;
+mod definitions;
 mod dlq;
 mod doctor;
 mod escape;
@@ -61,6 +62,8 @@ pub enum Command {
     User(ClusterCommand<user::Arguments>),
     /// Edit and explain what users may do
     Acl(ClusterCommand<acl::Arguments>),
+    /// Export, compare and apply topics, groups, request modes, users and policies
+    Definitions(ClusterCommand<definitions::Arguments>),
     /// Show the health of the cluster; exit code 0 only if it is healthy
     Status(ClusterCommand<status::Arguments>),
     /// Show a live view of brokers, topics, groups and clients
@@ -142,6 +145,7 @@ pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Er
         Command::Broker(command) => command.run(context, broker::run),
         Command::User(command) => command.run(context, user::run),
         Command::Acl(command) => command.run(context, acl::run),
+        Command::Definitions(command) => command.run(context, definitions::run),
         Command::Status(command) => command.run(context, status::run),
         Command::Top(command) => command.run(context, top::run),
         Command::Doctor(command) => command.run(context, doctor::run),

@@ -62,7 +62,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     } else if !status.is_healthy {
         out.warn_incomplete("a broker has refused this user; connect as a user with Get on the cluster");
     }
-    out.show(&status, |out| print_health(&status.health, out))
+    out.show(&status, |out| print_health(&status.health, out))?;
+    out.flush()?;
+    super::definitions::warn_about_drift(&status.health, admin, out).await;
+    Ok(())
 }
 
 async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status, admin::Error> {

@@ -3,6 +3,7 @@
 mod brokers;
 mod conventions;
 mod dead_letters;
+mod definitions;
 mod diagnosis;
 mod failures;
 mod groups;

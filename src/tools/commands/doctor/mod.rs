@@ -2,6 +2,7 @@
 //!
 //! `facts` queries the cluster and this machine, and `rules` turns the facts into findings without any I/O.
 
+mod definitions;
 pub(super) mod facts;
 mod rules;
 
@@ -32,6 +33,7 @@ pub(super) enum Check {
     Subscriptions,
     Retention,
     Authentication,
+    Definitions,
 }
 
 impl Check {
@@ -58,6 +60,9 @@ pub(super) struct Report {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let facts = facts::collect(admin, &arguments.skip, out).await?;
     let mut report = diagnose(&facts);
+    if !arguments.skip.contains(&Check::Definitions) {
+        definitions::check(&facts, admin, &mut report).await;
+    }
     for list in [&mut report.findings, &mut report.not_checked] {
         list.retain(|finding| !arguments.skip.contains(&finding.check));
     }

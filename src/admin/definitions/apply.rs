@@ -1,0 +1,291 @@
+//! Carrying out a plan.
+//!
+//! Masters go first, because most slaves copy their users. Deletions go last, and only if everything else has
+//! succeeded, so that a renamed definition is never left with neither name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::diff::{Difference, diff, passwords_differ};
+use super::model::{Definition, Definitions, ForbiddenTopic, Group, Key, Kind, MESSAGE_TYPE, NORMAL, Policy, Topic};
+use super::plan::{Plan, Step};
+use crate::admin::client::{CONCURRENT_CALLS_MAX, command, concurrently, try_concurrently};
+use crate::admin::topics::attribute_changes;
+use crate::admin::users::user_command;
+use crate::admin::{AdminClient, Applied, Broker, Change, Error, Partial, TopicSettings, UserSettings};
+use crate::protocol::body::access::AclInfo;
+use crate::protocol::body::assignment::SetMessageRequestMode;
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest};
+use crate::protocol::headers::group_admin::GroupForbiddenRequest;
+use crate::protocol::{json, topic_name};
+
+impl AdminClient {
+    /// Adds to a plan what only the brokers know: how many messages its steps affect, and which groups are in use.
+    ///
+    /// # Errors
+    /// A request fails.
+    pub(crate) async fn assess_plan(&self, plan: &mut Plan) -> Result<(), Error> {
+        let risky = plan.steps.iter_mut().filter(|step| step.risk.is_some());
+        try_concurrently(risky.map(|step| self.assess_step(step)).collect()).await?;
+        // A consumer connects only to the brokers of its topics, but a group is deleted everywhere or nowhere.
+        let is_group_deletion = |step: &Step| step.difference.key.kind == Kind::Group && is_deletion(step);
+        let held_back = plan.steps.iter().filter(|step| is_group_deletion(step));
+        let obstacles: BTreeMap<Key, String> =
+            held_back.filter_map(|step| Some((step.difference.key.clone(), step.obstacle.clone()?))).collect();
+        for step in plan.steps.iter_mut().filter(|step| is_group_deletion(step)) {
+            step.obstacle = obstacles.get(&step.difference.key).cloned();
+            step.risk.take_if(|_| step.obstacle.is_some());
+        }
+        Ok(())
+    }
+
+    async fn assess_step(&self, step: &mut Step) -> Result<(), Error> {
+        let Difference { key, current, desired } = &step.difference;
+        let affected_queues = match (current, desired) {
+            (Some(Definition::Topic(_)), None) => 0..i32::MAX,
+            (Some(Definition::Topic(old)), Some(Definition::Topic(new))) if new.queues < old.queues => {
+                new.queues..old.queues
+            }
+            (Some(Definition::Group(_)), None) => {
+                if self.consumers(&step.broker, &key.name).await?.is_some() {
+                    step.obstacle = Some("its consumers are connected; stop them, or add it to the file".to_owned());
+                }
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let queues = self.queue_ranges(&step.broker, &key.name).await?;
+        let affected = queues.iter().filter(|range| affected_queues.contains(&range.queue));
+        let messages: i64 = affected.map(|range| range.messages()).sum();
+        step.risk = step.risk.take().map(|risk| format!("{risk} ({messages} stored)"));
+        Ok(())
+    }
+
+    /// Makes the steps that have no obstacle, marks those that succeed, and returns the failures. `on_progress` is
+    /// called after each step. Topics are visible to clients when this returns.
+    pub(crate) async fn apply_plan(&self, plan: &mut Plan, on_progress: &dyn Fn()) -> Vec<Error> {
+        let (mut deletions, updates): (Vec<_>, Vec<_>) =
+            plan.steps.iter_mut().filter(|step| step.obstacle.is_none()).partition(|step| is_deletion(step));
+        let mut errors = self.apply_on_each_broker(updates, on_progress).await;
+        if errors.is_empty() {
+            let (topics_and_groups, others) =
+                deletions.drain(..).partition(|step| matches!(step.difference.key.kind, Kind::Topic | Kind::Group));
+            errors = self.delete_topics_and_groups(topics_and_groups, on_progress).await;
+            errors.extend(self.apply_on_each_broker(others, on_progress).await);
+        } else if !deletions.is_empty() {
+            errors.push(Error::invalid("nothing was deleted, because other changes failed"));
+        }
+        errors.extend(self.wait_for_routes(&plan.steps).await.err());
+        errors
+    }
+
+    async fn apply_on_each_broker(&self, steps: Vec<&mut Step>, on_progress: &dyn Fn()) -> Vec<Error> {
+        let mut by_broker: BTreeMap<Broker, Vec<&mut Step>> = BTreeMap::new();
+        for step in steps {
+            by_broker.entry(step.broker.clone()).or_default().push(step);
+        }
+        let (masters, slaves): (Vec<_>, Vec<_>) = by_broker.into_iter().partition(|(broker, _)| broker.is_master());
+        let mut errors = Vec::new();
+        for brokers in [masters, slaves] {
+            let runs = brokers.into_iter().map(|(broker, steps)| self.apply_on_broker(broker, steps, on_progress));
+            errors.extend(concurrently(runs.collect()).await.into_iter().flatten());
+        }
+        errors
+    }
+
+    async fn apply_on_broker(&self, broker: Broker, mut steps: Vec<&mut Step>, on_progress: &dyn Fn()) -> Vec<Error> {
+        if !broker.is_master() {
+            match self.snapshot(&broker, &[Kind::User, Kind::Policy].into()).await {
+                Ok(snapshot) => mark_copied_steps(&mut steps, &snapshot.definitions),
+                Err(error) => return vec![error],
+            }
+        }
+        // Denials are added first and removed last, so that no user has more rights midway than before or after.
+        steps.sort_by_key(|step| {
+            let Difference { key, current, desired } = &step.difference;
+            let denies = |side: &Option<_>| matches!(side, Some(Definition::Policy(policy)) if policy.denies());
+            (key.kind, !denies(desired), denies(current))
+        });
+        let mut errors = Vec::new();
+        for same_kind in steps.chunk_by_mut(|one, other| one.difference.key.kind == other.difference.key.kind) {
+            let is_access_control = same_kind[0].difference.key.kind.is_access_control();
+            for batch in same_kind.chunks_mut(if is_access_control { 1 } else { CONCURRENT_CALLS_MAX }) {
+                let calls = batch.iter_mut().map(|step| async {
+                    let result = if step.is_applied { Ok(()) } else { self.send_step(step).await };
+                    step.is_applied = result.is_ok();
+                    on_progress();
+                    result.err().map(|error| (error.response_code().is_some(), failure(&step.difference.key, &error)))
+                });
+                let mut must_stop = false;
+                for (has_responded, error) in concurrently(calls.collect()).await.into_iter().flatten() {
+                    // Each further request to a broker that hangs would cost a timeout.
+                    must_stop |= !has_responded || is_access_control;
+                    errors.push(error);
+                }
+                if must_stop {
+                    return errors;
+                }
+            }
+        }
+        errors
+    }
+
+    async fn send_step(&self, Step { broker, difference, .. }: &Step) -> Result<(), Error> {
+        let request = match (&difference.current, &difference.desired) {
+            (current, Some(Definition::Topic(new))) => return self.put_topic(broker, current.as_ref(), new).await,
+            (current, Some(Definition::Group(new))) => return self.put_group(broker, current.as_ref(), new).await,
+            (_, Some(Definition::RequestMode(mode))) => {
+                let body = SetMessageRequestMode {
+                    consumer_group: mode.group.clone(),
+                    mode: mode.mode,
+                    pop_share_queue_num: mode.pop_share_queues,
+                    topic: mode.topic.clone(),
+                };
+                Command { body: json::to_java(&body).into(), ..command(request::SET_MESSAGE_REQUEST_MODE, |_| ()) }
+            }
+            (Some(Definition::ForbiddenTopic(entry)), _) | (_, Some(Definition::ForbiddenTopic(entry))) => {
+                let ForbiddenTopic { group, topic } = entry;
+                let header = GroupForbiddenRequest { group, topic, readable: Some(difference.desired.is_none()) };
+                command(request::UPDATE_AND_GET_GROUP_FORBIDDEN, |ext| header.encode(ext))
+            }
+            (current, Some(new @ Definition::User(user))) => {
+                // A password that could not be compared stays, because nobody has confirmed its replacement.
+                let sets_password = current.as_ref().is_none_or(|old| passwords_differ(old, new));
+                let settings = UserSettings {
+                    password: user.password.clone().filter(|_| sets_password),
+                    is_super: Some(user.is_super),
+                    is_enabled: Some(user.enabled),
+                };
+                let code = if current.is_some() { request::AUTH_UPDATE_USER } else { request::AUTH_CREATE_USER };
+                user_command(code, &user.name, &settings)
+            }
+            (current, Some(Definition::Policy(policy))) => {
+                let code = if current.is_some() { request::AUTH_UPDATE_ACL } else { request::AUTH_CREATE_ACL };
+                let acl = AclInfo { policies: vec![policy.to_info()], subject: subject(policy) };
+                let header = AclRequest { subject: &acl.subject };
+                Command { body: json::to_java(&acl).into(), ..command(code, |ext| header.encode(ext)) }
+            }
+            (Some(Definition::User(user)), None) => {
+                command(request::AUTH_DELETE_USER, |ext| UserRequest { username: &user.name }.encode(ext))
+            }
+            (Some(Definition::Policy(policy)), None) => {
+                let header = DeleteAclRequest {
+                    subject: &subject(policy),
+                    policy_type: Some(policy.policy_type().name()),
+                    resource: Some(&policy.resource),
+                };
+                command(request::AUTH_DELETE_ACL, |ext| header.encode(ext))
+            }
+            (_, None) => return Err(Error::invalid("it cannot be deleted from a single broker")),
+        };
+        self.call(broker, request).await.map(drop)
+    }
+
+    async fn put_topic(&self, broker: &Broker, current: Option<&Definition>, new: &Topic) -> Result<(), Error> {
+        let old_attributes = match current {
+            Some(Definition::Topic(old)) => old.to_config().attributes,
+            _ => [(MESSAGE_TYPE.to_owned(), NORMAL.to_uppercase())].into(),
+        };
+        let config = new.to_config();
+        self.put_topic_config(broker, &config, &attribute_changes(&old_attributes, &config.attributes)?).await
+    }
+
+    async fn put_group(&self, broker: &Broker, current: Option<&Definition>, new: &Group) -> Result<(), Error> {
+        let mut config = new.to_config();
+        config.attributes = new.attributes.iter().map(|(name, value)| (format!("+{name}"), value.clone())).collect();
+        if let Some(Definition::Group(old)) = current {
+            let removed = old.attributes.keys().filter(|name| !new.attributes.contains_key(*name));
+            config.attributes.extend(removed.map(|name| (format!("-{name}"), String::new())));
+        }
+        self.put_group_config(broker, &config).await
+    }
+
+    /// Deletes each topic or group from all its brokers, and stops at the first failure. `steps` are sorted by key.
+    async fn delete_topics_and_groups(&self, mut steps: Vec<&mut Step>, on_progress: &dyn Fn()) -> Vec<Error> {
+        if steps.iter().any(|step| step.difference.key.kind == Kind::Topic)
+            && let Err(error) = self.ensure_route_can_be_deleted().await
+        {
+            return vec![error];
+        }
+        for same_key in steps.chunk_by_mut(|one, other| one.difference.key == other.difference.key) {
+            let key = same_key[0].difference.key.clone();
+            let cluster = same_key[0].broker.cluster.clone();
+            let brokers: Vec<Broker> = same_key.iter().map(|step| step.broker.clone()).collect();
+            let Partial { value: applied, errors } = match key.kind {
+                Kind::Group => self.delete_group_from(brokers, &key.name, &cluster).await,
+                _ => self.remove_topic_from(complete(brokers), &key.name, Some(&cluster)).await,
+            };
+            for step in same_key {
+                step.is_applied = applied.iter().any(|applied| applied.broker == step.broker.name);
+                on_progress();
+            }
+            if !errors.is_empty() {
+                return errors.iter().map(|error| failure(&key, error)).collect();
+            }
+        }
+        Vec::new()
+    }
+
+    /// Like [`AdminClient::delete_group`], for these masters of one cluster.
+    async fn delete_group_from(&self, masters: Vec<Broker>, group: &str, cluster: &str) -> Partial<Vec<Applied>> {
+        let clean_offset = true;
+        let mut result = Partial::<Vec<Applied>>::default();
+        for master in &masters {
+            match self.delete_group_on_broker(master, group, clean_offset).await {
+                Ok(()) => result.value.push(Applied::new(master, Change::Deleted)),
+                Err(error) => result.errors.push(error),
+            }
+        }
+        let retry_topic = topic_name::retry_topic(group);
+        if result.errors.is_empty() {
+            result.errors = match self.route(&retry_topic).await {
+                Ok(Some(_)) => self.remove_topic_from(complete(masters), &retry_topic, Some(cluster)).await.errors,
+                Ok(None) => Vec::new(),
+                Err(error) => vec![error],
+            };
+        }
+        result
+    }
+
+    async fn wait_for_routes(&self, steps: &[Step]) -> Result<(), Error> {
+        let waits = steps.iter().filter(|step| step.is_applied).filter_map(|step| match &step.difference.desired {
+            Some(Definition::Topic(topic)) => Some(async move {
+                let settings = TopicSettings {
+                    read_queues: Some(topic.queues),
+                    write_queues: Some(topic.write_queue_count()),
+                    permission: Some(topic.to_config().perm),
+                    attributes: BTreeMap::new(),
+                };
+                self.wait_for_settings(&topic.name, &settings, &[Applied::new(&step.broker, Change::Updated)]).await
+            }),
+            _ => None,
+        });
+        try_concurrently(waits.collect()).await.map(drop)
+    }
+}
+
+/// Marks the steps that a slave no longer needs, because it has copied them from its master.
+fn mark_copied_steps(steps: &mut [&mut Step], on_slave: &Definitions) {
+    let desired = steps.iter().filter_map(|step| Some((step.difference.key.clone(), step.difference.desired.clone()?)));
+    let remaining: BTreeSet<Key> = diff(on_slave, &desired.collect()).into_iter().map(|found| found.key).collect();
+    for step in steps {
+        step.is_applied = !remaining.contains(&step.difference.key);
+    }
+}
+
+fn is_deletion(step: &Step) -> bool {
+    step.difference.change() == Change::Deleted
+}
+
+fn subject(policy: &Policy) -> String {
+    format!("User:{}", policy.user)
+}
+
+fn complete(brokers: Vec<Broker>) -> Partial<Vec<Broker>> {
+    Partial { value: brokers, errors: Vec::new() }
+}
+
+fn failure(key: &Key, error: &Error) -> Error {
+    Error::Invalid(format!("{key}: {error}"))
+}
