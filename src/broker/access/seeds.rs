@@ -46,8 +46,8 @@ pub(super) fn add_configured_users(
     if !user_set.has_admin_changes() && disk.exists(&config.store.config_dir().join("users/IDENTITY")) {
         tracing::warn!(
             %broker,
-            "this store holds users and policies in RocksDB (config/users/, config/acls/), which are not read. Copy \
-             them from a running Java broker with mqadmin copyUser and then copyAcl"
+            "this store holds users and policies in RocksDB (config/users/, config/acls/), which are not read. Export \
+             them from a running Java broker with mqcontainer definitions export --store-files"
         );
     }
     Ok(())

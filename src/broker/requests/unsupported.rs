@@ -25,13 +25,13 @@ const ROCKSDB_DIRS: [(&[&str], &str); 3] = [
     (
         &["consumequeue", "consumequeue_rocksdb"],
         "consume queues in RocksDB, which are not read: queues are rebuilt from the commit log, and a queue whose \
-         messages have all expired restarts at offset 0. Before a Java broker uses this store again, set \
-         storeType=default there",
+         messages have all expired restarts at offset 0 unless the file queueEnds lists it. Before a Java broker \
+         uses this store again, set storeType=default there",
     ),
     (
         &["config/topics", "config/subscriptionGroups", "config/consumerOffsets", "config/metadata", "config/rdb"],
-        "topics, groups or offsets in RocksDB, which are not read: only config/*.json is loaded. Export them with \
-         Java's mqadmin rocksDBConfigToJson first",
+        "topics, groups or offsets in RocksDB, which are not read: only config/*.json is loaded. Unless you have done \
+         so, export them from the running Java broker with mqcontainer definitions export --store-files",
     ),
     (
         &["kvStore"],

@@ -15,7 +15,8 @@ pub(super) const REFUSED: &[Refused] = &[
         name: "storeType",
         allowed: "default",
         why: "only Java's default file layout can be read and written; export the topics, groups and offsets with \
-              Java's mqadmin, then remove the key; the consume queues are rebuilt from the commit log",
+              mqcontainer definitions export --store-files, then remove the key; the consume queues are rebuilt from \
+              the commit log",
     },
     Refused {
         name: "configManagerVersion",

@@ -279,8 +279,8 @@ fn roles_ids_and_replica_counts_must_be_consistent() {
     check(
         "storeType = \"defaultRocksDB\"",
         &["container.toml:3: storeType = \"defaultRocksDB\": only Java's default file layout can be read and \
-             written; export the topics, groups and offsets with Java's mqadmin, then remove the key; the consume \
-             queues are rebuilt from the commit log"],
+             written; export the topics, groups and offsets with mqcontainer definitions export --store-files, then \
+             remove the key; the consume queues are rebuilt from the commit log"],
     );
     check(
         "storePathRootDir = \"/s\"\nstorePathCommitLog = \"/s/config/log\"",
