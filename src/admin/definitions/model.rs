@@ -469,8 +469,8 @@ pub(crate) struct Policy {
     pub entries: BTreeSet<PolicyEntry>,
 }
 
-/// Entries that deny sort last, because a Java broker keeps only the last entry for a resource when it updates a
-/// policy.
+/// Entries that deny sort last, because a later entry for a resource overwrites an earlier one when a Java broker
+/// updates a policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PolicyEntry {
