@@ -130,13 +130,14 @@ async fn drift_is_reported_until_the_new_broker_has_a_copy() -> TestResult<()> {
     let problems = ["group audit differs between a, b and new (max_retries)", "user app is missing on new"];
     assert_eq!(column(&report["findings"], "problem"), json!(problems));
     shell.ok(&format!("{doctor},definitions"));
-    assert!(shell.run("status").expect(0, "warning: user app is missing on new").starts_with("Healthy"));
+    let status = shell.ok("status");
+    assert!(status.starts_with("Healthy") && status.contains("- user app is missing on new"), "{status}");
 
     shell.run("definitions copy --to new").expect(FAILED, "moves message groups");
     shell.run("definitions copy --to new --yes").expect(INCOMPLETE, "its password is unknown");
     shell.run(&format!("definitions copy --to new {AS_ROOT}")).expect(0, "topic local is on only some brokers");
     shell.ok(&format!("{doctor} {AS_ROOT}"));
-    assert!(!shell.run("status").stderr.contains("warning"));
+    assert!(!shell.ok("status").contains("Warnings"));
     assert_eq!(column(&shell.json("topic show events")["brokers"], "broker"), json!(["a", "b", "new"]));
     assert_eq!(column(&shell.json("topic show local")["brokers"], "broker"), json!(["a"]));
     Ok(())

@@ -13,10 +13,7 @@ use self::changes::ApplyOptions;
 use super::values::ScopeOptions;
 use super::{Error, Output};
 use crate::admin::definitions::{ClusterDefinitions, Document, Kind, Plan, PlanOptions};
-use crate::admin::{AdminClient, Broker, Health, Scope};
-
-/// Maximum number of differences between brokers that `status` prints.
-const STATUS_WARNINGS_MAX: usize = 5;
+use crate::admin::{AdminClient, Broker, Scope};
 
 #[derive(Args)]
 pub struct Arguments {
@@ -186,17 +183,4 @@ async fn build_plan(
         out.warn_incomplete("existing passwords are neither compared nor changed; connect as a super user");
     }
     Ok(plan)
-}
-
-/// Prints the differences between the reachable brokers on stderr, without affecting the exit code.
-pub(super) async fn warn_about_drift(health: &Health, admin: &AdminClient, out: &mut Output) {
-    let reachable = health.brokers.iter().filter(|state| state.is_reachable).map(|state| &state.broker);
-    let drift = admin.definition_drift(&reachable.collect::<Vec<_>>()).await;
-    drift.value.iter().take(STATUS_WARNINGS_MAX).for_each(|found| out.note(format_args!("warning: {found}")));
-    if drift.value.len() > STATUS_WARNINGS_MAX {
-        out.note(format_args!("warning: {} definitions differ in all; run mqcontainer doctor", drift.value.len()));
-    }
-    if let Some(error) = drift.errors.first() {
-        out.note(format_args!("not checked: whether all brokers have the same definitions: {error}"));
-    }
 }
