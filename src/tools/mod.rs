@@ -12,4 +12,5 @@ mod durations;
 pub mod import;
 pub mod mqadmin;
 pub mod progress;
+mod rebuild;
 pub mod secure;

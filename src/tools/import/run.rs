@@ -26,6 +26,7 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::Options;
 use crate::store::record::{self, RecordParseResult};
 use crate::tools::progress::Progress;
+use crate::tools::rebuild::{Rebuilt, build_queues_and_index};
 
 /// Without a progress bar, a progress line is printed each time this many source bytes have been read.
 const PROGRESS_INTERVAL_BYTES: i64 = 256 << 20;
@@ -257,7 +258,8 @@ impl Import<'_> {
         store.commit_log = self.target.commit_log_dir();
         let path = store.commit_log.clone();
         let options = Options::new(store, broker.delay_levels);
-        let (found, end) = self.target.build_queues_and_index(options, context.now, context.print_line)?;
+        let Rebuilt { message_count: found, log_end: end } =
+            build_queues_and_index(&context.disk, options, context.now, context.print_line)?;
         if (found, end) != (stats.messages, relocator.end()) {
             return Err(ImportError::VerificationFailed {
                 path,

@@ -3,28 +3,18 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 
 use super::error::ImportError;
-use crate::env::{Disk, File, IoPool, OpenMode};
-use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
+use crate::env::{Disk, File, OpenMode};
+use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record;
 use crate::store::Error;
-use crate::store::Options;
-use crate::store::Progress as RecoveryProgress;
 use crate::store::layout;
-use crate::store::{Event, Store};
-use crate::tools::progress::Progress as ProgressBar;
 
 /// Size at which the write buffer is written to the file.
 const WRITE_BUFFER_BYTES: usize = 4 << 20;
-/// Interval between progress reports while the consume queues and the index are built.
-const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The interval between updates of the progress bar, which replaces the progress lines on a terminal.
-const PROGRESS_BAR_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The staging directory and the final path of the new store.
 pub(super) struct Target {
@@ -96,89 +86,12 @@ impl Target {
         }
     }
 
-    /// Rebuilds the consume queues and the index from the commit log, as broker recovery does, which validates every
-    /// record again. Then shuts the store down gracefully. Returns the number of messages found and the end of the log.
-    pub(super) fn build_queues_and_index(
-        &self,
-        options: Options,
-        now: Millis,
-        log: &mut dyn FnMut(&str),
-    ) -> Result<(u64, PhysicalOffset), ImportError> {
-        // No step here depends on elapsed time, so a constant monotonic time is enough.
-        let now = Now { wall: now, steady: Moment(0) };
-        let progress = Arc::new(RecoveryProgress::default());
-        let mut store = self.open_store(options, now, &progress, log)?;
-        let (message_count, end) = (progress.records(), store.written());
-        shut_down(&mut store, self.disk.as_ref(), now)?;
-        Ok((message_count, end))
-    }
-
-    /// Opens the store on another thread, so that this thread can report progress.
-    fn open_store(
-        &self,
-        options: Options,
-        now: Now,
-        progress: &Arc<RecoveryProgress>,
-        log: &mut dyn FnMut(&str),
-    ) -> Result<Store, ImportError> {
-        let (sender, receiver) = crossbeam_channel::bounded(1);
-        let (disk, job_progress) = (Arc::clone(&self.disk), Arc::clone(progress));
-        let job = move || drop(sender.send(Store::open(options, disk, now, &job_progress)));
-        // One thread runs this single job. If the pool rejects the job, it runs on the calling thread instead.
-        let (threads, jobs_max, weight) = (1, 1, 1);
-        let pool =
-            IoPool::start(threads, jobs_max).map_err(ImportError::io("start a thread for", &self.staging_dir))?;
-        if let Err(refused) = pool.create_share(weight, jobs_max).submit(Box::new(job)) {
-            (refused.job)();
-        }
-        let bar = ProgressBar::bytes("consume queues and index", 0);
-        loop {
-            match receiver.recv_timeout(if bar.is_enabled() { PROGRESS_BAR_INTERVAL } else { PROGRESS_LINE_INTERVAL }) {
-                Ok(store) => return Ok(store?),
-                Err(crossbeam_channel::RecvTimeoutError::Timeout) if bar.is_enabled() => {
-                    let (done, total) = progress.scanned_and_total_bytes();
-                    bar.set_total(total);
-                    bar.set(done);
-                }
-                Err(crossbeam_channel::RecvTimeoutError::Timeout) => {
-                    let (done, total) = progress.scanned_and_total_bytes();
-                    log(&format!("consume queues and index: {done} of {total} bytes, {} messages", progress.records()));
-                }
-                Err(crossbeam_channel::RecvTimeoutError::Disconnected) => {
-                    let error = std::io::Error::other("the thread that opens the store exited unexpectedly");
-                    return Err(ImportError::io("open", &self.staging_dir)(error));
-                }
-            }
-        }
-    }
-
     /// Renames the staging directory to its final name and makes the rename durable.
     pub(super) fn finish(&self) -> Result<(), ImportError> {
         self.disk.sync_dir(&self.staging_dir).map_err(ImportError::io("sync", &self.staging_dir))?;
         self.disk.rename(&self.staging_dir, &self.final_dir).map_err(ImportError::io("rename to", &self.final_dir))?;
         let parent = self.final_dir.parent().unwrap_or(&self.final_dir);
         self.disk.sync_dir(parent).map_err(ImportError::io("sync", parent))
-    }
-}
-
-/// Shuts the store down gracefully: fsyncs all data, writes the checkpoint and removes the `abort` file. The store
-/// hands out its disk work as jobs, which are run here on the calling thread.
-fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError> {
-    let mut events = Vec::new();
-    // Stop accepting writes and begin the last fsync.
-    store.begin_drain();
-    while !store.is_drained() {
-        // Dispatch the remaining records to the consume queues and the index.
-        store.reput(&mut Vec::new());
-        for job in store.take_due_jobs(now) {
-            events.extend(store.complete(job.run(disk), now.wall));
-        }
-    }
-    let final_result = store.create_final_job(now).run(disk);
-    events.extend(store.complete(final_result, now.wall));
-    match events.into_iter().find_map(|event| if let Event::Failed(error) = event { Some(error) } else { None }) {
-        Some(error) => Err(ImportError::Store(error)),
-        None => Ok(()),
     }
 }
 
