@@ -22,7 +22,7 @@ use crate::java_commands::{self, CommandOutcome};
 use crate::observe::{build_info, catalogue, logs};
 use crate::protocol::ids::Millis;
 use crate::proxy;
-use crate::tools::{bench, commands, import, mqadmin, secure};
+use crate::tools::{backup, bench, commands, import, mqadmin, secure};
 
 /// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
 /// filter, a failed `health` check, output that could not be written, and a Java command (such as `mqbroker` or
@@ -93,6 +93,10 @@ enum Command {
     Bench(Box<bench::Arguments>),
     #[command(arg(config_option()))]
     Import(import::Arguments),
+    #[command(arg(config_option()))]
+    Backup(Box<backup::BackupArguments>),
+    #[command(arg(config_option()))]
+    Restore(backup::RestoreArguments),
     Secure(secure::Arguments),
     Mqadmin(mqadmin::Arguments),
     /// Check that every mqcontainer server of this user in this PID namespace is ready; exit code 0 or 1
@@ -120,6 +124,8 @@ pub fn main() -> ExitCode {
         Command::Shell(command) => run_shell_command(*command, file, log_filter),
         Command::Bench(arguments) => run_bench(*arguments, file, log_filter),
         Command::Import(arguments) => import(&arguments),
+        Command::Backup(arguments) => run_store_command(file, |context| backup::run_backup(&arguments, context)),
+        Command::Restore(arguments) => run_store_command(file, |context| backup::run_restore(&arguments, context)),
         Command::Secure(arguments) => secure(&arguments),
         Command::Mqadmin(arguments) => run_mqadmin(&arguments, log_filter),
         Command::Health => health(),
@@ -249,6 +255,24 @@ fn import(arguments: &import::Arguments) -> ExitCode {
     match import::run(arguments, &mut context) {
         Ok(summary) => print(&summary),
         Err(error) => fail(&error, EXIT_FAILED),
+    }
+}
+
+/// Runs `backup` or `restore`, which work on the stores of the configured brokers.
+fn run_store_command(
+    file: Option<&Path>,
+    command: impl FnOnce(&backup::Context<'_>) -> Result<commands::Outcome, commands::Error>,
+) -> ExitCode {
+    let host_env = container::host_env();
+    match load_config(file, &host_env) {
+        Ok((config, _)) => shell_exit_code(command(&backup::Context {
+            disk: Arc::new(SystemDisk),
+            host_env: &host_env,
+            brokers: &config.brokers,
+            local_namesrv: namesrv_address(&config),
+            now: Millis(SystemClock::new().now_millis()),
+        })),
+        Err(errors) => report_config_errors(&errors),
     }
 }
 

@@ -54,6 +54,7 @@ pub use local_address::local_address;
 pub use memory_guard::{MemoryGuard, MemoryShortage};
 pub use output::Output;
 pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
+pub(crate) use private_files::other_owner_if_root;
 pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
 pub use rotated_file::RotatedFile;
 pub use server_status::{PublishedStatus, ServerProcess, StatusFile};

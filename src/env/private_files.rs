@@ -2,7 +2,7 @@
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// Returns whether `path` is a directory like `/tmp`, in which every user may create entries but remove only their own.
@@ -11,6 +11,13 @@ pub fn is_shared_dir(path: &Path) -> bool {
     const STICKY_AND_WORLD_WRITABLE: u32 = 0o1002;
     let mode = path.metadata().map_or(0, |metadata| metadata.permissions().mode());
     mode & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE
+}
+
+/// Returns the id of the user who owns `path`, if this process runs as root and that is another user. That user cannot
+/// write to the files that this process creates.
+pub(crate) fn other_owner_if_root(path: &Path) -> Option<u32> {
+    let owner = path.metadata().ok()?.uid();
+    (rustix::process::geteuid().is_root() && owner != 0).then_some(owner)
 }
 
 /// Creates a directory and its missing parents with mode 0700. An existing directory keeps its mode.

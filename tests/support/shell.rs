@@ -2,6 +2,7 @@
 #![allow(clippy::expect_used, reason = "a panic fails the test")]
 
 use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
@@ -51,6 +52,13 @@ impl Exited {
         assert!(self.code == code && self.stderr.contains(text), "expected code {code} and {text:?}: {self:#?}");
         self.stdout
     }
+}
+
+/// Runs a command that works on the stores of a configuration file, such as `backup`, in the directory of that file.
+pub fn run_with_config(config: &Path, line: &str) -> Exited {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+    command.args(line.split(' ')).arg("-c").arg(config).current_dir(config.parent().unwrap()).env_clear();
+    Exited::run(&mut command, b"")
 }
 
 impl Shell {

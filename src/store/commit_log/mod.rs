@@ -17,7 +17,7 @@
 //!   DLedger group, only committed bytes are confirmed.
 
 pub(super) mod append;
-pub(super) mod durable_offset;
+pub(crate) mod durable_offset;
 pub(super) mod flush;
 pub(super) mod iter;
 pub(super) mod prehashed;

@@ -31,7 +31,7 @@ use crate::store::retention::reserve;
 use crate::store::store::Store;
 
 /// A first line that marks the file as possibly incomplete: it may lack queues that this replica has never seen.
-const PARTIAL_HEADER: &str = "partial\n";
+pub(super) const PARTIAL_HEADER: &str = "partial\n";
 
 /// The in-memory state of the `queueEnds` file.
 pub(crate) struct QueueEndsFile {

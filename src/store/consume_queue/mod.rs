@@ -17,6 +17,7 @@
 
 pub(super) mod deleted_topics;
 pub(super) mod end_offsets;
+pub(super) mod expired_ends;
 pub(super) mod lite_deletions;
 pub(super) mod lmq;
 pub(super) mod next_offsets;

@@ -99,13 +99,11 @@ pub struct ForeignStore {
     pub marker: OwnerMarker,
     /// The broker that tried to open it.
     pub opener: StoreOwner,
-    /// The `owner` directories of all markers that name another owner.
-    pub marker_paths: Vec<PathBuf>,
 }
 
 impl fmt::Display for ForeignStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ForeignStore { dir, key, marker, opener, marker_paths } = self;
+        let ForeignStore { dir, key, marker, opener } = self;
         let owner =
             StoreOwner { cluster: marker.cluster.clone(), broker: marker.broker.clone(), member: marker.member };
         let dir = dir.display();
@@ -116,11 +114,10 @@ impl fmt::Display for ForeignStore {
         if owner.cluster == opener.cluster {
             write!(f, ", or set brokerName={} if only the host name has changed", owner.broker)?;
         }
-        let marker_paths: Vec<String> = marker_paths.iter().map(|marker| marker.display().to_string()).collect();
         write!(
             f,
-            ", or, if the broker has been given a new name, delete {} and start again",
-            marker_paths.join(" and ")
+            ", or, if the broker has been given a new name, run mqcontainer restore --in-place --rename --broker {}",
+            opener.broker
         )
     }
 }
@@ -204,19 +201,37 @@ pub fn is_copy(disk: &dyn Disk, store: &StoreOptions) -> bool {
 /// Checks that `opener` may open the store, without changing anything.
 ///
 /// # Errors
-/// [`Error::ForeignStore`] if a directory belongs to another broker.
+/// [`Error::ForeignStore`] if a directory belongs to another broker, or an I/O error if a restore has not finished.
 pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Result<(), Error> {
+    check_not_restoring(disk, store)?;
+    check_owner(disk, store, opener)
+}
+
+/// Returns the path of the file that exists while `mqcontainer restore` replaces the contents of the store.
+pub(crate) fn restore_marker(store: &StoreOptions) -> PathBuf {
+    store.root.join("restoring")
+}
+
+/// Fails if a restore is replacing the contents of the store, or was interrupted.
+pub(crate) fn check_not_restoring(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
+    if !disk.exists(&restore_marker(store)) {
+        return Ok(());
+    }
+    let reason =
+        "a restore has not finished, so the store is incomplete; wait for it, or run mqcontainer restore again";
+    Err(Error::io("open", &store.root)(std::io::Error::other(reason)))
+}
+
+/// Fails with [`Error::ForeignStore`] if a directory belongs to another broker than `opener`.
+pub(crate) fn check_owner(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Result<(), Error> {
     let read_foreign_marker = |store_dir: StoreDir| {
         let marker = read_marker(disk, &store_dir.marker_root).filter(|marker| !may_open(Some(marker), opener))?;
         Some((store_dir, marker))
     };
-    let foreign_dirs: Vec<(StoreDir, OwnerMarker)> =
-        store_dirs(disk, store).into_iter().filter_map(read_foreign_marker).collect();
-    let marker_paths = foreign_dirs.iter().map(|(store_dir, _)| store_dir.marker_root.join(DIR_NAME)).collect();
-    match foreign_dirs.into_iter().next() {
+    match store_dirs(disk, store).into_iter().find_map(read_foreign_marker) {
         None => Ok(()),
         Some((StoreDir { key, dir, .. }, marker)) => {
-            Err(Error::ForeignStore(Box::new(ForeignStore { dir, key, marker, opener: opener.clone(), marker_paths })))
+            Err(Error::ForeignStore(Box::new(ForeignStore { dir, key, marker, opener: opener.clone() })))
         }
     }
 }
@@ -243,13 +258,28 @@ pub(crate) fn check_and_record_owner(
         if existing.as_ref() == Some(&marker) {
             continue;
         }
-        let marker_dir = marker_root.join(DIR_NAME);
-        let path = marker_dir.join(FILE_NAME);
-        disk.create_dir(&marker_dir).map_err(Error::io("create", &marker_dir))?;
-        disk.replace(&path, &json::to_java(&marker), None).map_err(Error::io("write", &path))?;
-        disk.sync_dir(&marker_root).map_err(Error::io("sync", &marker_root))?;
+        write_marker(disk, &marker_root, &marker)?;
         tracing::info!(dir = %marker_root.display(), owner = %opener, copy = marker.copy_id, "marked the directory as owned by this broker");
     }
+    Ok(())
+}
+
+/// Gives the store to `owner`, whoever had it before, and makes [`is_copy`] true until a broker has opened it. The store
+/// must be locked.
+pub(crate) fn mark_as_copy(disk: &dyn Disk, store: &StoreOptions, owner: &StoreOwner) -> Result<(), Error> {
+    // No file has this inode number.
+    let lock_inode = 0;
+    let marker = new_marker(None, owner, lock_inode, 0);
+    let mut dirs = store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.should_write_marker);
+    dirs.try_for_each(|store_dir| write_marker(disk, &store_dir.marker_root, &marker))
+}
+
+fn write_marker(disk: &dyn Disk, marker_root: &Path, marker: &OwnerMarker) -> Result<(), Error> {
+    let marker_dir = marker_root.join(DIR_NAME);
+    let path = marker_dir.join(FILE_NAME);
+    disk.create_dir(&marker_dir).map_err(Error::io("create", &marker_dir))?;
+    disk.replace(&path, &json::to_java(marker), None).map_err(Error::io("write", &path))?;
+    disk.sync_dir(marker_root).map_err(Error::io("sync", marker_root))?;
     Ok(())
 }
 

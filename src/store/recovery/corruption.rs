@@ -268,7 +268,7 @@ fn write_field(record: &mut [u8], at: usize, value: &[u8]) {
 
 /// Returns the first index at or after `from` where a record may start: either a header that states its own position,
 /// or a blank that reaches the end of the file. `start` is the log position of `bytes[0]`.
-pub(super) fn next_candidate(
+pub(crate) fn next_candidate(
     bytes: &[u8],
     start: PhysicalOffset,
     from: usize,

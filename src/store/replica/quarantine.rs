@@ -15,6 +15,7 @@
 //! If a whole log is discarded and lives on a separate disk, it stays on that disk, in `set-aside` under the commit log
 //! directory.
 
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -38,6 +39,8 @@ const UNFINISHED_DIR_NAME: &str = "unfinished";
 const QUARANTINED_LOGS_MAX: usize = 16;
 /// Ends the name of a directory of `QuarantineKind::Tail`.
 const TAIL_SUFFIX: &str = "-tail";
+/// Ends the name of a directory that holds a whole store.
+const WHOLE_SUFFIX: &str = "-whole";
 /// The log is copied in pieces of this many bytes.
 const COPY_CHUNK_BYTES: usize = 1 << 20;
 
@@ -174,14 +177,31 @@ pub(crate) fn quarantine_store_if_requested(
     disk.create_dir(log_dir).map_err(Error::io("create", log_dir))?;
     // Lock the log too, because another store root may share it.
     let _log_lock = disk.lock_dir(log_dir).map_err(Error::lock(log_dir, "storePathCommitLog"))?;
-    let quarantine_dir = root.join(DIR_NAME).join(whole_store_dir_name(disk, &marker, now)?);
-    disk.create_dir(&quarantine_dir).map_err(Error::io("create", &quarantine_dir))?;
+    let name = whole_store_dir_name(disk, &marker, now)?;
     // These paths stay in the root: the lock, the resync marker, earlier quarantines, the list of known slaves and the
     // marker that records which broker the store belongs to.
     let kept_paths = [lock, marker.clone(), root.join(DIR_NAME), options.slaves_file(), owner::marker_dir(root)];
+    let quarantine_dir = quarantine_entries(options, disk, &name, |path| !kept_paths.iter().any(|kept| kept == path))?;
+    disk.remove(&marker).map_err(Error::io("remove", &marker))?;
+    disk.sync_dir(root).map_err(Error::io("sync", root))?;
+    Ok(Some(quarantine_dir))
+}
+
+/// Durably moves the commit log, and the entries of the root that `should_move` selects, to the quarantine directory
+/// `name`, and returns that directory. The store must be locked. An interrupted move can be repeated.
+pub(crate) fn quarantine_entries(
+    options: &StoreOptions,
+    disk: &dyn Disk,
+    name: &str,
+    should_move: impl Fn(&Path) -> bool,
+) -> Result<PathBuf, Error> {
+    let root = &options.root;
+    let log_dir = &options.commit_log;
+    let quarantine_dir = root.join(DIR_NAME).join(name);
+    disk.create_dir(&quarantine_dir).map_err(Error::io("create", &quarantine_dir))?;
     let entries = disk.list(root).map_err(Error::io("list", root))?;
     let paths = entries.iter().map(|entry| root.join(&entry.name));
-    for path in paths.filter(|path| !kept_paths.contains(path) && !log_dir.starts_with(path)) {
+    for path in paths.filter(|path| should_move(path) && !log_dir.starts_with(path)) {
         let to = quarantine_dir.join(path.file_name().unwrap_or_default());
         let cross_device = io::ErrorKind::CrossesDevices;
         // A link to a directory elsewhere is not renamed, but treated like a rename that failed across devices.
@@ -198,21 +218,23 @@ pub(crate) fn quarantine_store_if_requested(
     for dir in [&quarantine_dir, &root.join(DIR_NAME), root] {
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     }
-    disk.remove(&marker).map_err(Error::io("remove", &marker))?;
-    disk.sync_dir(root).map_err(Error::io("sync", root))?;
-    Ok(Some(quarantine_dir))
+    Ok(quarantine_dir)
 }
 
-/// Returns the name of the quarantine directory for a whole store. The name is saved in the resync marker before
+/// Returns the name of the quarantine directory for a whole store that is moved there at `now`.
+pub(crate) fn whole_store_quarantine_name(now: Millis) -> String {
+    format!("{}{WHOLE_SUFFIX}", local_timestamp(now.0))
+}
+
+/// Returns the name of the quarantine directory for a resync. The name is saved in the resync marker before
 /// anything is moved, so that a move that is resumed after a crash does not split the store between two directories.
 fn whole_store_dir_name(disk: &dyn Disk, marker: &Path, now: Millis) -> Result<String, Error> {
-    const SUFFIX: &str = "-whole";
     // The operator may have put anything into the marker.
     let saved = String::from_utf8(disk.read(marker).unwrap_or_default()).unwrap_or_default();
-    if saved.strip_suffix(SUFFIX).is_some_and(|timestamp| timestamp.parse::<u64>().is_ok()) {
+    if saved.strip_suffix(WHOLE_SUFFIX).is_some_and(|timestamp| timestamp.parse::<u64>().is_ok()) {
         return Ok(saved);
     }
-    let name = format!("{}{SUFFIX}", local_timestamp(now.0));
+    let name = whole_store_quarantine_name(now);
     disk.replace(marker, name.as_bytes(), None).map_err(Error::io("write", marker))?;
     Ok(name)
 }
@@ -223,11 +245,16 @@ fn is_link_to_other_dir(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
     device_and_inode(&path.join("..")).is_some_and(|parent_id| Some(parent_id) != device_and_inode(root))
 }
 
+/// Returns where the files of `dir` are kept for the quarantine directory `name`, if `dir` is on a separate disk.
+pub(crate) fn quarantine_on_own_disk(dir: &Path, name: &OsStr) -> PathBuf {
+    dir.join(DIR_NAME).join(name)
+}
+
 /// Moves the files of the directory `from` to `to`, and leaves `from` itself in place. If `to` is on another disk, the
 /// files go to a directory under `from/set-aside` instead. Subdirectories, which hold consume queues, are not moved;
 /// they are deleted when the store opens without a log.
 fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
-    let same_disk_dir = from.join(DIR_NAME).join(to.parent().and_then(Path::file_name).unwrap_or_default());
+    let same_disk_dir = quarantine_on_own_disk(from, to.parent().and_then(Path::file_name).unwrap_or_default());
     let mut to = to.to_owned();
     disk.create_dir(&to).map_err(Error::io("create", &to))?;
     let entries = disk.list(from).map_err(Error::io("list", from))?;

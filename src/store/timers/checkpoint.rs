@@ -217,18 +217,18 @@ impl TimerCheckpointFile {
 }
 
 /// Invalidates the timer log if it was built from records beyond `end`, the end of the commit log after a truncation or
-/// recovery. Also resets a checkpoint that was imported without its timer log.
+/// recovery. Also resets a checkpoint that was imported or restored without its timer log.
 pub(in crate::store) fn invalidate_timer_log_if_stale(
     shared: &Shared,
     disk: &dyn Disk,
     end: PhysicalOffset,
 ) -> Result<(), Error> {
     let checkpoint = TimerCheckpointFile::load(shared, disk)?;
-    // Importing a Java broker's store copies its timer checkpoint but not its timer log. Reset such a checkpoint, so
-    // that a Java broker that later opens this store does not rely on positions in the missing timer log.
-    let is_imported = checkpoint.external_progress != TimerProgress::default()
-        && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
-    if checkpoint.commit_log_end > end || is_imported {
+    // `import` and `restore` copy the timer checkpoint but not the timer log. Reset such a checkpoint, so that neither
+    // the wheel nor a Java broker that later opens this store relies on positions in the missing timer log.
+    let is_used = checkpoint.external_progress != TimerProgress::default() || checkpoint.java.log_flushed > 0;
+    let lacks_timer_log = is_used && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
+    if checkpoint.commit_log_end > end || lacks_timer_log {
         checkpoint.without_timer_log(shared).save(shared, disk)
     } else {
         Ok(())

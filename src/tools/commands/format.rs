@@ -17,7 +17,7 @@ pub(super) fn count<N: Display + PartialEq + From<u8>>(number: N, noun: &str) ->
 }
 
 /// Formats milliseconds since the Unix epoch as a local time that `--from` and `--to` accept.
-pub(super) fn time(millis: i64) -> String {
+pub(in crate::tools) fn time(millis: i64) -> String {
     let local = Local.timestamp_millis_opt(millis).single();
     local.map_or_else(|| millis.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
 }

@@ -15,7 +15,7 @@ mod definitions;
 mod dlq;
 mod doctor;
 mod escape;
-mod format;
+pub(super) mod format;
 mod group;
 mod help_files;
 mod input;
@@ -36,7 +36,7 @@ use std::io;
 use clap::{Args, Subcommand};
 
 pub use self::escape::escape;
-pub(super) use self::output::Output;
+pub(super) use self::output::{Output, Table};
 use super::connection::{ConnectionOptions, ConnectionSettings, InvalidConnectionSettings};
 use crate::admin::{self, AdminClient};
 use crate::config::HostEnv;

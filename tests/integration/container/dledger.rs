@@ -9,6 +9,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::shell::run_with_config;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, free_port, member_tables, until,
 };
@@ -230,7 +231,6 @@ async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container
     Ok(())
 }
 
-/// Follows the procedure for restoring a whole group in `docs/operations/backup.md`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_is_restored_from_the_backup_of_one_member() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
@@ -243,15 +243,11 @@ async fn a_group_is_restored_from_the_backup_of_one_member() -> TestResult<()> {
     let backup_id = agreed_leader(&[&running], 3).await;
     let dir = running.stop().await;
 
-    let store = |id: i64| dir.path().join(format!("g-{id}"));
-    // `raftState` and `owner` belong to one member, so they must not be copied to the others.
-    std::fs::remove_file(store(backup_id).join("raftState"))?;
-    std::fs::remove_dir_all(store(backup_id).join("owner"))?;
-    for lost in (0..3).filter(|id| *id != backup_id) {
-        std::fs::remove_dir_all(store(lost))?;
-        let copy = std::process::Command::new("cp").arg("-a").args([store(backup_id), store(lost)]).status()?;
-        assert!(copy.success());
-    }
+    let config = dir.path().join("container.toml");
+    std::fs::write(&config, configuration(dir.path(), free_port(), free_port(), &tables))?;
+    run_with_config(&config, &format!("backup saved --local --broker g/{backup_id}")).ok();
+    // Without --new-group, the members keep the membership, and all of them must agree on the first leader.
+    run_with_config(&config, "restore saved --yes").ok();
 
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     agreed_leader(&[&running], 3).await;

@@ -15,6 +15,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
 use crate::child::Child;
+use crate::support::shell::run_with_config;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, until};
 
 /// Returns a `[[broker]]` table with `dir` as the store directory.
@@ -70,9 +71,8 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> TestResul
     let expected = format!(
         "{} is the store of a (cluster DefaultCluster), but b (cluster DefaultCluster) tried to open it: correct \
          storePathRootDir, or set brokerName=a if only the host name has changed, or, if the broker has been given a \
-         new name, delete {} and start again",
-        dir_a.display(),
-        dir_a.join("owner").display()
+         new name, run mqcontainer restore --in-place --rename --broker b",
+        dir_a.display()
     );
     assert_eq!(failure_reason(&running, "b").await, Some(expected));
     assert!(failure_reason(&running, "a").await.is_some_and(|reason| reason.contains("is the store of b")));
@@ -81,9 +81,13 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> TestResul
     let running = start_container(dir, &(broker_in("a", a, &dir_a) + &broker_in("b", b, &dir_b))).await?;
     assert_eq!(peer.pull_all(&address(a), "T", 1).await?, ["of a"]);
 
-    // The operator confirms a deliberate rename by deleting the `owner` directory.
+    // The operator confirms a deliberate rename.
     let dir = running.stop().await;
-    fs::remove_dir_all(dir_a.join("owner"))?;
+    let config = dir.path().join("renamed.toml");
+    fs::write(&config, configuration(dir.path(), free_port(), free_port(), &broker_in("z", a, &dir_a)))?;
+    run_with_config(&config, "restore --in-place --yes").expect(2, "--rename");
+    run_with_config(&config, "restore --in-place --rename").expect(2, "give the store of a");
+    run_with_config(&config, "restore --in-place --rename --broker z --yes").ok();
     let running = start_container(dir, &broker_in("z", a, &dir_a)).await?;
     assert_eq!(failure_reason(&running, "z").await, None);
     assert_eq!(peer.pull_all(&address(a), "T", 1).await?, ["of a"]);

@@ -214,6 +214,43 @@ async fn a_broker_under_a_controller_keeps_pending_work_and_accepts_old_handles(
     assert_pending_work_is_kept("controlled", &["controller", "replica"]).await
 }
 
+/// A backup has no consume queues, index or timer wheel, and the restored Controller starts empty.
+async fn assert_backup_keeps_everything(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
+    for version in versions(3) {
+        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(version.join(HANDLES_FILE))?)?;
+        let restored = StoreDirs::copy(&version)?.back_up_and_restore(stores)?;
+        let server = Server::open(restored, stores, AGE_NOTHING_DUE).await?;
+        let client = TestClient::new();
+        let master = contents::leader(&client, server.namesrv(), broker_name).await?;
+        contents::check_all(&client, &master).await?;
+        users::check(&master).await?;
+        light_queues::check(&client, &master).await?;
+        pending::check_pending_and_use_handles(&client, &master, &handles[broker_name]).await?;
+
+        let restored = server.stop().await.back_up_and_restore(stores)?;
+        let server = Server::open(restored, stores, AGE_ALL_OVERDUE).await?;
+        let master = contents::leader(&client, server.namesrv(), broker_name).await?;
+        pending::check_delivered(&client, &master, pending::HandlesUsed::Yes).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_a_master_keeps_pending_work() -> TestResult<()> {
+    assert_backup_keeps_everything("pair", &["master", "slave"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_a_dledger_group_keeps_pending_work() -> TestResult<()> {
+    assert_backup_keeps_everything("group", &MEMBERS).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_a_broker_under_a_controller_keeps_pending_work() -> TestResult<()> {
+    assert_backup_keeps_everything("controlled", &["controller", "replica"]).await
+}
+
 /// Writes the stores that the other tests open, to the directory in `WRITE_STORES` or else to a temporary one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn this_release_writes_the_same() -> TestResult<()> {

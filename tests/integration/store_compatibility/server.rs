@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 use super::users;
 use crate::support::process::Process;
+use crate::support::shell::run_with_config;
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until,
 };
@@ -64,6 +65,20 @@ impl StoreDirs {
         let first = records(&log, BodyCrc::Check).next().ok_or("the master's log is empty")??;
         let version = fixture_dir.file_name().ok_or("no version")?.to_string_lossy().parse()?;
         Ok(StoreDirs { dir, version, written_at: first.store_timestamp.0 })
+    }
+
+    /// Backs up the stores `names`, and restores them into an empty directory.
+    pub fn back_up_and_restore(self, names: &[&'static str]) -> TestResult<StoreDirs> {
+        let dir = tempfile::tempdir()?;
+        let backup = self.dir.path().join("backup").display().to_string();
+        let steps = [(&self.dir, format!("backup {backup} --local")), (&dir, format!("restore {backup} --new-group"))];
+        for (dir, line) in steps {
+            let (tables, _addresses) = config_tables(dir.path(), self.version, names);
+            let config = dir.path().join("container.toml");
+            fs::write(&config, configuration(dir.path(), free_port(), free_port(), &tables))?;
+            run_with_config(&config, &line).ok();
+        }
+        Ok(StoreDirs { dir, ..self })
     }
 }
 

@@ -1,0 +1,139 @@
+//! The backup of one store, whose broker may be running. An attempt has three steps:
+//!
+//! 1. [`Capture::take_snapshot`] copies the log, and then reads the state files.
+//! 2. [`Capture::extend_log`] copies what was written meanwhile. The log then has every record that the state files
+//!    refer to, including the pending messages that were copied forward from the files that retention has deleted.
+//! 3. [`Capture::finish`] checks that the log still belongs to those state files, and saves them.
+//!
+//! If the check fails, the next attempt keeps the part of the log that is still valid.
+
+use std::path::{Path, PathBuf};
+
+use super::error::Error;
+use super::log_copy::{LogCopy, list_log};
+use super::manifest::{SavedFile, SavedStore, StoreSummary};
+use super::state_files::{CONFIG_DIR, EPOCHS, QUEUE_ENDS, StateFiles, StorePaths};
+use crate::config::{Broker, Role};
+use crate::env::{Disk, create_private_dir, create_private_file};
+use crate::protocol::ids::PhysicalOffset;
+use crate::replication::epochs::Epochs;
+use crate::store;
+use crate::tools::progress::Progress;
+
+pub(super) struct Capture<'a> {
+    disk: &'a dyn Disk,
+    broker: &'a Broker,
+    paths: &'a StorePaths,
+    /// The name of `dir` in the backup.
+    dir_name: String,
+    dir: PathBuf,
+    log: LogCopy<'a>,
+    /// The epochs of the copied log. A replica saves a new epoch before it writes data of that epoch, so a part of the
+    /// log that was truncated and written again shows as a change of the epochs.
+    epochs: Epochs,
+}
+
+/// The state files, read while the store's log began at `log_start`.
+pub(super) struct Snapshot {
+    log_start: Option<PhysicalOffset>,
+    files: StateFiles,
+}
+
+/// Returns whether the configuration makes the broker a master, so that no other replica can have newer messages.
+pub(super) fn is_fixed_master(broker: &Broker) -> bool {
+    !broker.uses_elections() && broker.role != Role::Slave
+}
+
+impl<'a> Capture<'a> {
+    /// Prepares the backup of the store at `paths`, in a new subdirectory of `backup`.
+    pub(super) fn new(
+        disk: &'a dyn Disk,
+        broker: &'a Broker,
+        paths: &'a StorePaths,
+        backup: &Path,
+    ) -> Result<Capture<'a>, Error> {
+        let dir_name = broker.identity.to_string().replace('/', "_");
+        let dir = backup.join(&dir_name);
+        let log = LogCopy::new(disk, &paths.store, &dir)?;
+        Ok(Capture { disk, broker, paths, dir_name, dir, log, epochs: Epochs::default() })
+    }
+
+    /// Returns `None` if retention deleted a log file while the state files were read.
+    pub(super) fn take_snapshot(&mut self, progress: &Progress) -> Result<Option<Snapshot>, Error> {
+        let epochs = self.paths.read_epochs(self.disk)?;
+        if epochs != self.epochs {
+            let shared_end =
+                self.epochs.consistent_point_with_elected(self.log.end(), &epochs, PhysicalOffset(i64::MAX));
+            self.log.discard_from(shared_end.unwrap_or_default())?;
+            self.epochs = epochs;
+        }
+        self.log.catch_up(progress)?;
+        let log_start = self.store_log_start()?;
+        let mut files = self.paths.read_state_files(self.disk)?;
+        if self.store_log_start()? != log_start {
+            return Ok(None);
+        }
+        // The state files no longer describe expired messages. They forget deleted topics, for example, which such
+        // messages would bring back.
+        let start = log_start.unwrap_or_default();
+        self.log.discard_before(start)?;
+        let queue_ends = store::complete_queue_ends(self.disk, &self.paths.store, files.remove(QUEUE_ENDS), start)?;
+        files.extend(queue_ends.map(|content| (QUEUE_ENDS.to_owned(), content)));
+        files.extend(self.epochs.newest().map(|_| (EPOCHS.to_owned(), self.epochs.to_file().into_bytes())));
+        Ok(Some(Snapshot { log_start, files }))
+    }
+
+    /// Copies the log up to its current end, and returns that end.
+    pub(super) fn extend_log(&mut self, progress: &Progress) -> Result<PhysicalOffset, Error> {
+        self.log.catch_up(progress)?;
+        Ok(self.log.end())
+    }
+
+    /// Returns `None` if the log has outrun the snapshot: a file expired before it was copied, or a new epoch began.
+    pub(super) fn finish(&self, snapshot: Snapshot) -> Result<Option<SavedStore>, Error> {
+        if self.log.start() != snapshot.log_start || self.paths.read_epochs(self.disk)? != self.epochs {
+            return Ok(None);
+        }
+        let mut files = self.log.finish()?;
+        let config_dir = self.dir.join(CONFIG_DIR);
+        create_private_dir(&config_dir).map_err(Error::io("create", &config_dir))?;
+        for (name, content) in snapshot.files {
+            let path = self.dir.join(&name);
+            create_private_file(&path, &content).map_err(Error::io("write", &path))?;
+            files.push(SavedFile { name, bytes: content.len() as u64, crc32: crc32fast::hash(&content) });
+        }
+        for dir in [&config_dir, &self.dir] {
+            self.disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
+        }
+        let corruption = self.log.first_corruption().map(|position| {
+            format!(
+                "the commit log is corrupt, first at offset {position}, so a restore may lose the messages there; back \
+                 up another replica if there is one"
+            )
+        });
+        let identity = &self.broker.identity;
+        let summary = StoreSummary {
+            cluster: identity.cluster.clone(),
+            broker: identity.name.clone(),
+            id: identity.id.0,
+            log_start: snapshot.log_start.unwrap_or_default().0,
+            log_end: self.log.end().0,
+            bytes: files.iter().map(|file| file.bytes).sum(),
+            warnings: corruption.into_iter().collect(),
+        };
+        Ok(Some(SavedStore {
+            summary,
+            dir: self.dir_name.clone(),
+            address: self.broker.client_endpoint(),
+            uses_elections: self.broker.uses_elections(),
+            is_fixed_master: is_fixed_master(self.broker),
+            log_file_bytes: self.log.file_bytes(),
+            last_epoch: self.epochs.newest_before(self.log.end()).map(|epoch| epoch.number),
+            files,
+        }))
+    }
+
+    fn store_log_start(&self) -> Result<Option<PhysicalOffset>, Error> {
+        Ok(list_log(self.disk, &self.paths.store)?.first().copied())
+    }
+}

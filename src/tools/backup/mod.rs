@@ -1,0 +1,58 @@
+//! `mqcontainer backup` and `mqcontainer restore`, for the stores of the brokers in a configuration.
+//!
+//! ```text
+//! BACKUP/backup.json                     the manifest: each store, and the length and CRC of each of its files
+//!        CLUSTER_NAME_ID/commitlog/...   the used part of each commit log file
+//!                        config/...      topics, groups, offsets and users
+//!                        ...             the other state files (`state_files`)
+//! ```
+//!
+//! `create` is the command `backup`. It takes no lock. `capture` reads a store's state files first and the end of its
+//! log afterwards (`log_copy`, `log_source`), so the result is a state that a crash could have left. Pending work such
+//! as timers, transactions and POP leases is recovered from the log as after a crash. Consume queues, the index and the
+//! timer wheel are derived from the log, and are left out.
+//!
+//! `restore` is the other command. `install` replaces the contents of a store in place, because its directories may be
+//! mount points. `identity` decides which of the files that identify a replica it gets.
+//!
+//! Invariants:
+//! - A backup gets its name only when it is complete and durable. Only its owner can read it.
+//! - A restore changes nothing before it has verified every checksum, and quarantines the data that it replaces.
+//! - No broker opens a store whose restore has not finished (`store::owner::restore_marker`).
+//! - A restored store is marked as a copy, so that its broker does not trust it over the other replicas.
+
+mod arguments;
+mod capture;
+mod create;
+mod error;
+mod identity;
+mod install;
+mod log_copy;
+mod log_source;
+mod manifest;
+mod placement;
+mod restore;
+mod state_files;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+pub(crate) use arguments::{BackupArguments, RestoreArguments};
+pub(crate) use create::run_backup;
+pub(crate) use restore::run_restore;
+
+use crate::config::{Broker, HostEnv};
+use crate::env::Disk;
+use crate::protocol::ids::Millis;
+
+/// What the commands need from the process that runs them.
+pub(crate) struct Context<'a> {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) host_env: &'a HostEnv,
+    /// The brokers of the configuration.
+    pub(crate) brokers: &'a [Broker],
+    /// The NameServers of the configuration, which are used unless the user names others.
+    pub(crate) local_namesrv: Option<String>,
+    pub(crate) now: Millis,
+}

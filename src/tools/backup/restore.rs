@@ -1,0 +1,263 @@
+//! The command `restore`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::Serialize;
+
+use super::Context;
+use super::arguments::{RestoreArguments, label, select};
+use super::error::Error;
+use super::identity::MEMBERSHIP_FILES;
+use super::install::Target;
+use super::manifest::{Manifest, SavedStore, StoreSummary};
+use super::placement::{check_outside, check_space, device};
+use super::state_files::REPLICA_ID;
+use crate::broker::store_owner;
+use crate::env::{Disk, other_owner_if_root, raise_file_limit};
+use crate::store::owner::{self, StoreOwner};
+use crate::tools::commands::{self, Outcome, Output, Table, format};
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct Report {
+    dry_run: bool,
+    /// When the backup began. `None` with `--in-place`.
+    started_at: Option<i64>,
+    stores: Vec<RestoredStore>,
+}
+
+#[derive(Serialize)]
+struct RestoredStore {
+    broker: String,
+    id: i64,
+    dir: String,
+    /// The store in the backup. `None` with `--in-place`.
+    from: Option<StoreSummary>,
+    /// The directory to which the store's old data was moved.
+    set_aside: Option<String>,
+}
+
+impl RestoredStore {
+    fn new(target: &Target<'_>, from: Option<&SavedStore>) -> RestoredStore {
+        RestoredStore {
+            broker: target.broker.identity.name.clone(),
+            id: target.broker.identity.id.0,
+            dir: target.broker.store.root.display().to_string(),
+            from: from.map(|saved| saved.summary.clone()),
+            set_aside: None,
+        }
+    }
+}
+
+/// Runs `mqcontainer restore`.
+pub(crate) fn run_restore(arguments: &RestoreArguments, context: &Context<'_>) -> Result<Outcome, commands::Error> {
+    let brokers = select(context.brokers, &arguments.broker)?;
+    let mut targets: Vec<Target<'_>> = brokers.into_iter().map(|broker| Target::new(&context.disk, broker)).collect();
+    Output::run_command(arguments.json, |out| {
+        let report = match &arguments.dir {
+            Some(backup) => restore_from_backup(backup, &mut targets, arguments, context, out)?,
+            None => restore_in_place(&mut targets, arguments, context, out)?,
+        };
+        for root in targets.iter().map(|target| &target.broker.store.root).filter(|_| !arguments.dry_run) {
+            if let Some(user) = other_owner_if_root(root) {
+                let root = root.display();
+                out.note(format_args!(
+                    "warning: the new files belong to root, but {root} belongs to user {user}; if the broker runs as \
+                     that user, run chown -R {user} on the store's directories"
+                ));
+            }
+        }
+        out.show(&report, |out| print(&report, out))
+    })
+}
+
+fn restore_from_backup(
+    backup: &Path,
+    targets: &mut [Target<'_>],
+    arguments: &RestoreArguments,
+    context: &Context<'_>,
+    out: &mut Output,
+) -> Result<Report, commands::Error> {
+    let disk = context.disk.as_ref();
+    let manifest = Manifest::load(disk, backup)?;
+    let sources = targets.iter().map(|target| find_source(disk, &manifest, backup, target));
+    let sources: Vec<&SavedStore> = sources.collect::<Result<_, _>>()?;
+    check_targets_have_space(targets, &sources, context)?;
+    if !arguments.dry_run {
+        confirm_replacement(targets, &manifest, arguments, disk, out)?;
+    }
+    for saved in manifest.stores.iter().filter(|saved| sources.iter().any(|source| source.dir == saved.dir)) {
+        saved.verify(disk, backup)?;
+        for warning in &saved.summary.warnings {
+            out.warn_incomplete(format_args!("when {} was backed up: {warning}", saved.summary.label()));
+        }
+    }
+    let stores = targets.iter().zip(&sources).map(|(target, saved)| RestoredStore::new(target, Some(saved))).collect();
+    let mut report = Report { dry_run: arguments.dry_run, started_at: Some(manifest.started_at), stores };
+    if arguments.dry_run {
+        return Ok(report);
+    }
+    raise_file_limit();
+    // All stores are marked first and released last, so that an interruption leaves no mixture of old and restored
+    // stores that brokers would open.
+    targets.iter_mut().try_for_each(|target| target.begin(context.now))?;
+    for ((target, saved), restored) in targets.iter_mut().zip(sources).zip(&mut report.stores) {
+        restored.set_aside = target.clear()?.map(|dir| dir.display().to_string());
+        target.copy(backup, saved, arguments.new_group)?;
+        let log_end = target.rebuild(saved, context.now, &mut |line| out.note(line))?;
+        if log_end.0 < saved.summary.log_end {
+            out.warn_incomplete(format_args!(
+                "the log of {} ends at offset {log_end} instead of {}, because the rest is corrupt",
+                label(target.broker),
+                saved.summary.log_end
+            ));
+        }
+    }
+    targets.iter().try_for_each(Target::complete)?;
+    Ok(report)
+}
+
+/// Returns the store in the backup from which `target` can be restored.
+fn find_source<'a>(
+    disk: &dyn Disk,
+    manifest: &'a Manifest,
+    backup: &Path,
+    target: &Target<'_>,
+) -> Result<&'a SavedStore, Error> {
+    let broker = target.broker;
+    let Some(saved) = manifest.best_store_for(broker) else {
+        let describe = |saved: &SavedStore| format!("{} (cluster {})", saved.summary.broker, saved.summary.cluster);
+        let known: Vec<String> = manifest.stores.iter().map(describe).collect();
+        return Err(Error::Refused(format!(
+            "the backup has no store of {} (cluster {}), only of {}; select the brokers to restore with --broker",
+            broker.identity.name,
+            broker.identity.cluster,
+            known.join(", ")
+        )));
+    };
+    if let Some(bytes) = saved.log_file_bytes.filter(|bytes| *bytes != broker.store.commit_log_file_bytes) {
+        return Err(Error::Refused(format!(
+            "the commit log files of {} in the backup have {bytes} bytes; set mappedFileSizeCommitLog to that",
+            broker.identity.name
+        )));
+    }
+    check_outside(backup, &broker.store)?;
+    owner::check_owner(disk, &broker.store, &store_owner(broker))?;
+    Ok(saved)
+}
+
+fn check_targets_have_space(
+    targets: &[Target<'_>],
+    sources: &[&SavedStore],
+    context: &Context<'_>,
+) -> Result<(), Error> {
+    let disk = context.disk.as_ref();
+    let mut bytes_by_device = BTreeMap::new();
+    for (target, saved) in targets.iter().zip(sources) {
+        // The files of an interrupted restore occupy the space that the first attempt has found sufficient.
+        if !target.has_partial_restore()? {
+            let dir = &target.broker.store.commit_log;
+            let bytes: &mut u64 = bytes_by_device.entry(device(disk, dir)?).or_default();
+            *bytes = bytes.saturating_add(saved.summary.bytes);
+            check_space(disk, dir, *bytes, context.brokers)?;
+        }
+    }
+    Ok(())
+}
+
+/// Locks the stores that exist, and asks before any data is replaced.
+fn confirm_replacement(
+    targets: &mut [Target<'_>],
+    manifest: &Manifest,
+    arguments: &RestoreArguments,
+    disk: &dyn Disk,
+    out: &mut Output,
+) -> Result<(), commands::Error> {
+    let mut replaced = Vec::new();
+    for target in targets.iter_mut().filter(|target| disk.exists(&target.broker.store.root)) {
+        target.lock()?;
+        if target.has_old_data()? {
+            replaced.push(label(target.broker));
+        }
+    }
+    let time = format::time(manifest.started_at);
+    let action = format!("set {} back to {time}, and move the present data to set-aside", replaced.join(", "));
+    out.confirm(arguments.yes || replaced.is_empty(), action)
+}
+
+/// Handles only the identity files, for stores that are already in their place.
+fn restore_in_place(
+    targets: &mut [Target<'_>],
+    arguments: &RestoreArguments,
+    context: &Context<'_>,
+    out: &mut Output,
+) -> Result<Report, commands::Error> {
+    let disk = context.disk.as_ref();
+    let mut changes = Vec::new();
+    for target in targets.iter_mut() {
+        changes.push(check_in_place(disk, target, arguments)?);
+        if !arguments.dry_run {
+            target.lock()?;
+        }
+    }
+    if !arguments.dry_run {
+        let new_group = if arguments.new_group { ", as a new group" } else { "" };
+        let descriptions: Vec<&str> = changes.iter().map(|change| change.description.as_str()).collect();
+        out.confirm(arguments.yes, format_args!("{}{new_group}", descriptions.join(", and ")))?;
+        for (target, change) in targets.iter().zip(&changes) {
+            target.remove_state_files(change.files_to_remove)?;
+            target.complete()?;
+        }
+    }
+    let stores = targets.iter().map(|target| RestoredStore::new(target, None)).collect();
+    Ok(Report { dry_run: arguments.dry_run, started_at: None, stores })
+}
+
+/// What `--in-place` does to one store.
+struct InPlaceChange {
+    description: String,
+    files_to_remove: &'static [&'static str],
+}
+
+fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArguments) -> Result<InPlaceChange, Error> {
+    let store = &target.broker.store;
+    let name = label(target.broker);
+    owner::check_not_restoring(disk, store)?;
+    if !target.paths.has_data(disk)? {
+        return Err(Error::Refused(format!("{} holds no store of {name}", store.root.display())));
+    }
+    // The copy may come from any member of the group.
+    let any_member = StoreOwner { member: None, ..store_owner(target.broker) };
+    let former_name = match owner::check_owner(disk, store, &any_member) {
+        Ok(()) => None,
+        Err(crate::store::Error::ForeignStore(foreign)) if arguments.rename => Some(foreign.marker.broker),
+        Err(error) => return Err(error.into()),
+    };
+    let files_to_remove: &[&str] = match former_name {
+        _ if arguments.new_group => &MEMBERSHIP_FILES,
+        // The Controllers gave the id for the former name.
+        Some(_) => &[REPLICA_ID],
+        None => &[],
+    };
+    let description = match former_name {
+        Some(former_name) => format!("give the store of {former_name} in {} to {name}", store.root.display()),
+        None => format!("mark the store of {name} as restored"),
+    };
+    Ok(InPlaceChange { description, files_to_remove })
+}
+
+fn print(report: &Report, out: &mut Output) -> Result<(), commands::Error> {
+    let verb = if report.dry_run { "Would restore" } else { "Restored" };
+    match report.started_at {
+        Some(started_at) => out.line(format!("{verb} the backup of {}.", format::time(started_at)))?,
+        None => out.line(format!("{verb} in place."))?,
+    }
+    let mut table = Table::new(&["BROKER", "FROM", "DIRECTORY", "OLD DATA"]);
+    for store in &report.stores {
+        let from = store.from.as_ref().map_or_else(|| "-".to_owned(), StoreSummary::label);
+        let set_aside = store.set_aside.as_deref().unwrap_or("-");
+        table.row(&[&format!("{}/{}", store.broker, store.id), &from, &store.dir, &set_aside]);
+    }
+    out.section(&table)
+}
