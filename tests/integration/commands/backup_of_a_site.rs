@@ -7,19 +7,24 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tokio::task::{JoinHandle, block_in_place};
+use tokio::task::JoinHandle;
 
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell, run_with_config};
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, member_tables, until,
+    DEADLINE, NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, member_tables, until,
 };
 
 const BROKER_NAMES: [&str; 3] = ["controlled", "group", "pair"];
 const BROKER_COUNT: usize = 8;
+/// The master acknowledges only what its slave has, so that no message depends on one disk.
+const PAIR_ROLES: [&str; 2] = [
+    "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nslaveTimeout = 20000\n",
+    "brokerRole = \"SLAVE\"\nbrokerId = 1\n",
+];
 const ACCESS_CONTROL: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n\
                               [security]\naccess_key = \"root\"\nsecret_key = \"root-secret\"\nrequire_credentials = true\n";
 const CREDENTIALS: &str = "--access-key root --secret-key root-secret";
@@ -53,7 +58,7 @@ impl Site {
                 controllers.join(";"),
                 member_tables("group", &member_ports, &disk)[node]
             );
-            if let Some(role) = ["brokerRole = \"SYNC_MASTER\"\n", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"].get(node) {
+            if let Some(role) = PAIR_ROLES.get(node) {
                 tables += &(broker_table("pair", free_port()) + role);
             }
             let container = format!("[container]\nnamesrvAddr = {:?}", site.namesrvs.join(";"));
@@ -109,13 +114,19 @@ impl Site {
         Ok(fs::remove_dir_all(self.disk(node))?)
     }
 
-    async fn assert_readable(&self, bodies: &BTreeSet<String>) {
-        until("all acknowledged messages are readable", || async {
-            let read = block_in_place(|| self.shell("read t").stdout);
-            let read: BTreeSet<&str> = read.lines().collect();
-            bodies.iter().all(|body| read.contains(body.as_str()))
-        })
-        .await;
+    /// Waits until `bodies` are all in the topic. A message becomes readable shortly after its send has returned.
+    #[track_caller]
+    fn assert_readable(&self, bodies: &BTreeSet<String>) {
+        let started = Instant::now();
+        loop {
+            let read = self.shell("read t");
+            let found: BTreeSet<&str> = read.stdout.lines().collect();
+            let missing: Vec<&String> = bodies.iter().filter(|body| !found.contains(body.as_str())).collect();
+            if missing.is_empty() {
+                return;
+            }
+            assert!(started.elapsed() < DEADLINE, "acknowledged messages are missing: {missing:?} {}", read.stderr);
+        }
     }
 }
 
@@ -187,12 +198,12 @@ async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<
 
     (0..3).for_each(|node| site.run(node, "restore saved --new-group"));
     site.start()?;
-    site.assert_readable(&acknowledged).await;
+    site.assert_readable(&acknowledged);
     site.shell("user show shipping").ok();
     let load = Load::start(&site.namesrvs[0], "after");
     load.advance().await;
     acknowledged.extend(load.stop().await);
-    site.assert_readable(&acknowledged).await;
+    site.assert_readable(&acknowledged);
     Ok(())
 }
 
@@ -216,6 +227,6 @@ async fn a_lost_disk_is_replaced_without_losing_a_message() -> TestResult<()> {
     site.lose_disk(2)?;
     site.start()?;
     load.advance().await;
-    site.assert_readable(&load.stop().await).await;
+    site.assert_readable(&load.stop().await);
     Ok(())
 }
