@@ -10,6 +10,7 @@ mod faults {
     pub mod crash;
     pub mod hostile;
     pub mod hosts;
+    pub mod site_recovery;
     pub mod unusual_files;
 
     // Code that several of the suites above share.

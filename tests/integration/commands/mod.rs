@@ -1,7 +1,6 @@
 //! Tests of the shell commands. They run the real binary against a container in the test process.
 
 mod backup;
-mod backup_of_a_site;
 mod brokers;
 mod conventions;
 mod dead_letters;

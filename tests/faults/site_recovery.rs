@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
@@ -93,7 +94,16 @@ impl Site {
     }
 
     /// Starts the nodes that are not running, and waits until all brokers are healthy.
-    fn start(&mut self) -> TestResult<()> {
+    fn start(&mut self) {
+        self.launch();
+        self.await_health();
+    }
+
+    fn await_health(&self) {
+        self.shell(&format!("status --wait 90s --brokers {BROKER_COUNT}")).ok();
+    }
+
+    fn launch(&mut self) {
         let configs = [0, 1, 2].map(|node| self.config(node));
         // A node prints its banner only when it has found the others, or has given up.
         std::thread::scope(|scope| {
@@ -105,8 +115,20 @@ impl Site {
                 });
             }
         });
-        self.shell(&format!("status --wait 90s --brokers {BROKER_COUNT}")).ok();
-        Ok(())
+    }
+
+    /// Waits until the replica on a new disk has joined under a new id, and removes its old id.
+    async fn forget_lost_replica(&self) {
+        until("the lost replica is forgotten", || async {
+            let shown =
+                serde_json::from_str(&self.shell("broker show controlled --json").stdout).unwrap_or(Value::Null);
+            let Some(replicas) = shown["replicas"].as_array().filter(|replicas| replicas.len() == 4) else {
+                return false;
+            };
+            let lost: Vec<&Value> = replicas.iter().filter(|replica| replica["is_alive"] == false).collect();
+            lost.len() == 1 && self.shell(&format!("broker forget controlled --id {} --yes", lost[0]["id"])).code == 0
+        })
+        .await;
     }
 
     fn lose_disk(&mut self, node: usize) -> TestResult<()> {
@@ -185,7 +207,7 @@ impl Load {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<()> {
     let mut site = Site::new()?;
-    site.start()?;
+    site.start();
     site.shell("topic create t --queues 1").ok();
     site.shell("user create shipping").ok();
     let load = Load::start(&site.namesrvs[0], "before");
@@ -197,7 +219,7 @@ async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<
     load.stop().await;
 
     (0..3).for_each(|node| site.run(node, "restore saved --new-group"));
-    site.start()?;
+    site.start();
     site.assert_readable(&acknowledged);
     site.shell("user show shipping").ok();
     let load = Load::start(&site.namesrvs[0], "after");
@@ -210,7 +232,7 @@ async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_disk_is_replaced_without_losing_a_message() -> TestResult<()> {
     let mut site = Site::new()?;
-    site.start()?;
+    site.start();
     site.shell("topic create t --queues 1").ok();
     let load = Load::start(&site.namesrvs[1], "load");
     load.advance().await;
@@ -220,12 +242,14 @@ async fn a_lost_disk_is_replaced_without_losing_a_message() -> TestResult<()> {
     // This node has the master, whose slave has messages that the backup lacks.
     site.lose_disk(0)?;
     site.run(0, "restore saved");
-    site.start()?;
+    site.start();
     load.advance().await;
 
     // This node has no master that would need a backup.
     site.lose_disk(2)?;
-    site.start()?;
+    site.launch();
+    site.forget_lost_replica().await;
+    site.await_health();
     load.advance().await;
     site.assert_readable(&load.stop().await);
     Ok(())
