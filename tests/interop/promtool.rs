@@ -1,5 +1,5 @@
-//! Lint of the `/metrics` output. `promtool check metrics` must parse it and report only the findings in
-//! `promtool.txt`.
+//! Checks of the alert rules and of the `/metrics` output. `promtool check metrics` must parse the output and report only
+//! the findings in `promtool.txt`.
 //!
 //! That file is promtool's report on the series of revision ae101f9. Their names come from Java or are already in use,
 //! so they cannot change. A new series must not add a finding.
@@ -26,6 +26,17 @@ fn new_findings(response: &[u8]) -> TestResult<Vec<String>> {
     assert!(output.status.success() || !report.is_empty(), "promtool failed without a report: {}", output.status);
     let is_known = |line: &str| include_str!("promtool.txt").lines().any(|known| known == line);
     Ok(report.lines().filter(|line| !is_known(line)).map(str::to_owned).collect())
+}
+
+#[test]
+fn alerts_fire_and_resolve_for_given_series() -> TestResult<()> {
+    if !toolchain::is_installed("promtool", "--version") {
+        return Ok(());
+    }
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/alert_rules.yml");
+    let output = Command::new("promtool").args(["test", "rules", file]).output()?;
+    assert!(output.status.success(), "{}", String::from_utf8([output.stdout, output.stderr].concat())?);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

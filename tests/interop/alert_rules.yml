@@ -1,0 +1,28 @@
+# Input for `promtool test rules`. It covers the alerts whose causes take too long or too many processes to stage.
+rule_files:
+  - ../../examples/prometheus/alerts.yml
+
+tests:
+  - name: each alert fires during its cause and resolves afterwards
+    interval: 1m
+    input_series:
+      - series: mqcontainer_controller_reachable
+        values: 0x70 1x20
+      - series: rocketmq_broker_permission
+        values: 4x70 6x20
+      - series: mqcontainer_connections_refused_total
+        values: 0+1x70 70x20
+      # The test's clock starts in 1970. The certificate expires after 29 days, and its replacement after 31.
+      - series: mqcontainer_tls_certificate_expiry_timestamp_seconds
+        values: 2505600x70 2678400x20
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="ControllerUnreachable"}', value: 1 }
+          - { labels: '{alertname="BrokerReadOnly"}', value: 1 }
+          - { labels: '{alertname="ConnectionsRefused"}', value: 1 }
+          - { labels: '{alertname="CertificateExpiring"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 85m
+        exp_samples: []
