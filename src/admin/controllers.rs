@@ -121,6 +121,7 @@ impl Controller {
     }
 
     /// Returns the replicas, the master and the SyncStateSet of each of the broker names that the Controller knows.
+    /// If `names` is empty, an mqcontainer Controller returns all that it knows, and a Java Controller none.
     ///
     /// # Errors
     /// The request fails.

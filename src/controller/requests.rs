@@ -232,7 +232,11 @@ impl LeaderHandler<'_> {
         Ok(Some(Command { body: to_java(&body).into(), ..response }))
     }
 
-    fn sync_state_data(&self, broker_names: Vec<String>) -> Command {
+    /// Describes the named groups. An empty list, for which Java describes none, selects all of them.
+    fn sync_state_data(&self, mut broker_names: Vec<String>) -> Command {
+        if broker_names.is_empty() {
+            broker_names.extend(self.groups.keys().cloned());
+        }
         let mut replicas_info = BrokerReplicasInfo::default();
         for group in broker_names.iter().filter_map(|name| self.groups.get(name)) {
             let replicas = group.replicas.iter().map(|replica| ReplicaIdentity {

@@ -95,7 +95,7 @@ struct ControllersReport {
 
 impl AdminClient {
     /// Checks every NameServer, every registered broker and their Controllers. A broker that has stopped is no longer
-    /// registered, so it is noticed only if another replica of its name is still running.
+    /// registered, so it is noticed only if a Controller or another replica of its name remembers it.
     ///
     /// # Errors
     /// No NameServer responds.
@@ -137,9 +137,10 @@ impl AdminClient {
         }
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
-            health.check_group(reports, replicas.get(name), read_only.contains(name));
+            health.check_group(reports, replicas.remove(name).as_ref(), read_only.contains(name));
             health.brokers.extend(reports.iter().map(|report| broker_health(report, &reports[0])));
         }
+        replicas.iter().for_each(|(name, info)| health.check_unregistered_group(name, info));
         health.check_processes(&reports, self.now());
         Ok(health)
     }
@@ -181,7 +182,11 @@ impl AdminClient {
         let unreachable = errors.filter(|error| error.response_code().is_none()).cloned().collect();
         let names: BTreeSet<&str> = users.iter().map(|report| report.broker.name.as_str()).collect();
         let replicas = match self.choose_leader(addresses, views) {
-            Ok(leader) => leader.replicas(&Vec::from_iter(names)).await,
+            Ok(leader) => match leader.replicas(&[]).await {
+                Ok(all) if !all.is_empty() => Ok(all),
+                // Java and 0.1.0 Controllers describe only the names for which they are asked.
+                _ => leader.replicas(&Vec::from_iter(names)).await,
+            },
             Err(error) => Err(error),
         };
         ControllersReport { count: addresses.len(), unreachable, replicas }

@@ -75,6 +75,19 @@ impl Health {
         }
     }
 
+    /// Checks a broker name that a Controller knows, but the NameServers do not.
+    pub(super) fn check_unregistered_group(&mut self, name: &str, replicas: &ReplicasInfo) {
+        // The Controllers may also serve brokers that register with other NameServers.
+        if replicas.master_broker_id.is_some() {
+            self.warnings.push(format!("the Controller knows a master of {name}, which is not registered here"));
+        } else {
+            self.problems.push(format!(
+                "{name} has no master, so its messages are unavailable; \"mqcontainer broker show {name} --controller \
+                 ADDRESS\" lists its replicas, and \"broker forget\" with --all removes a retired name"
+            ));
+        }
+    }
+
     fn check_broker(&mut self, report: &Report, disk_full_percent: f64) {
         let broker = &report.broker;
         let disk_percent = 100.0 * report.runtime.as_ref().ok().and_then(RuntimeInfo::disk_used_ratio).unwrap_or(0.0);

@@ -185,6 +185,17 @@ async fn a_lost_replica_is_reported_until_it_is_forgotten_and_lost_controllers_a
     let clean = format!("mqadmin cleanBrokerMetadata -a {controller} -c DefaultCluster -bn g");
     shell.run(&clean).expect(FAILED, "is still alive");
 
+    let conf = cluster.brokers.file("h.conf");
+    let keys = format!("enableControllerMode=true\ncontrollerAddr={}\n", cluster.controller_addresses.join(";"));
+    std::fs::write(&conf, java_conf("h", free_port(), &cluster.brokers.file("h")) + &keys)?;
+    shell.ok(&format!("mqadmin addBroker -c {} -b {}", cluster.brokers.admin, conf.display()));
+    shell.ok("status --wait 60s --brokers 3");
+    shell.ok(&format!("broker remove h --container {} --yes", cluster.brokers.admin));
+    cluster.until_problem("h has no master, so its messages are unavailable").await;
+    let forget = format!("broker forget h --all --controller {controller} --yes");
+    until("h is forgotten", || async { shell.run(&forget).code == 0 }).await;
+    shell.ok("status --wait 60s");
+
     cluster.controllers.remove(2).stop().await;
     cluster.until_problem(&format!("Controller {controller}")).await;
     cluster.controllers.remove(1).stop().await;
