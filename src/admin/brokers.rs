@@ -12,9 +12,9 @@ use super::{AdminClient, Error, Partial};
 use crate::protocol::body::connection::{Connection, ConsumerConnection, ProducerTable};
 use crate::protocol::body::route::ClusterInfo;
 use crate::protocol::body::stats::{HaRuntimeInfo, KvTable};
-use crate::protocol::codes::{language, request, response, version};
+use crate::protocol::codes::{language, own, request, response, version};
 use crate::protocol::headers::client::ConsumerGroupRequest;
-use crate::protocol::headers::operations::runtime_key;
+use crate::protocol::headers::operations::{ProcessStatus, runtime_key};
 use crate::protocol::ids::BrokerId;
 use crate::protocol::properties_text;
 
@@ -274,6 +274,20 @@ impl AdminClient {
     pub async fn runtime_info(&self, broker: &Broker) -> Result<RuntimeInfo, Error> {
         let info: KvTable = self.call_json(broker, command(request::GET_BROKER_RUNTIME_INFO, |_| ())).await?;
         Ok(RuntimeInfo(info.table))
+    }
+
+    /// Returns the state of the process that hosts a broker. Java and 0.1.0 brokers reject the request.
+    pub(super) async fn process_status(&self, broker: &Broker) -> Result<ProcessStatus, Error> {
+        let response = self.call(broker, command(own::GET_PROCESS_STATUS, |_| ())).await?;
+        ProcessStatus::decode(&response.ext).map_err(|error| malformed_response_error(broker, error))
+    }
+
+    /// Returns the number of NameServers with which a broker registers, or `None` if the broker does not say.
+    pub(crate) async fn namesrv_count_of(&self, broker: &Broker) -> Option<usize> {
+        match self.process_status(broker).await {
+            Ok(process) => process.name_servers.try_into().ok(),
+            Err(_) => Some(self.broker_config(broker).await.ok()?.get("namesrvAddr")?.split_terminator(';').count()),
+        }
     }
 
     /// Returns a broker's replication status.

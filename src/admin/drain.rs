@@ -156,10 +156,10 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or `broker` does not.
     pub async fn drain_effects(&self, broker: &Broker) -> Result<DrainEffects, Error> {
-        let read_only = self.read_only_brokers().await?;
+        let permissions = self.write_permissions().await.value;
         let mut writable_elsewhere = BTreeSet::new();
         for other in self.masters(&Scope::default()).await?.value {
-            if other.name != broker.name && !read_only.contains(&other.name) {
+            if other.name != broker.name && permissions.is_writable(&other.name) {
                 // A broker that does not respond accepts no sends either.
                 let configs = self.topic_configs(&other).await.unwrap_or_default();
                 writable_elsewhere

@@ -67,3 +67,4 @@ pub use reset::{OffsetChange, ResetPlan};
 pub(crate) use topics::MESSAGE_TYPE;
 pub use topics::{Applied, Change, QueueRange, Topic, TopicOnBroker, TopicSettings};
 pub use users::{AclEntry, Explanation, User, UserSettings};
+pub use write_permission::WritePermissions;

@@ -2,16 +2,40 @@
 
 use std::collections::BTreeSet;
 
-use super::client::{command, concurrently, malformed_response_error};
-use super::error::split_off_errors;
+use super::client::{command, concurrently, decode_body, malformed_response_error, namesrv_error};
+use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Broker, Error, Partial, ReplicaGroup};
-use crate::protocol::codes::{language, request};
+use crate::protocol::body::route::TopicRouteData;
+use crate::protocol::codes::{language, request, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::namesrv::{AddWritePermResponse, BrokerNameRequest, WipeWritePermResponse};
+use crate::protocol::headers::namesrv::{AddWritePermResponse, BrokerNameRequest, RouteRequest, WipeWritePermResponse};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
 const PERMISSION_KEY: &str = "brokerPermission";
+
+/// The write permissions of the broker names, on which the NameServers may disagree.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WritePermissions {
+    /// The names that are writable on at least one NameServer.
+    open: BTreeSet<String>,
+    /// The names that are read-only on at least one NameServer.
+    closed: BTreeSet<String>,
+}
+
+impl WritePermissions {
+    /// Returns whether at least one NameServer directs producers to the broker name.
+    #[must_use]
+    pub fn is_writable(&self, name: &str) -> bool {
+        !self.closed.contains(name) || self.open.contains(name)
+    }
+
+    /// Returns whether the broker name is writable on some NameServers and read-only on others.
+    #[must_use]
+    pub fn is_disputed(&self, name: &str) -> bool {
+        self.open.contains(name) && self.closed.contains(name)
+    }
+}
 
 impl AdminClient {
     /// Adds or removes the write permission of a broker name in the routes of one NameServer, and returns the number of
@@ -33,16 +57,22 @@ impl AdminClient {
     /// The permission is set on all NameServers. A Java NameServer forgets that at the broker's next change, so with
     /// one of those, the `brokerPermission` of each replica is changed too. It is not changed otherwise, because it
     /// also makes a broker refuse the retries that consumers send back.
-    pub async fn set_write_permission(&self, group: &ReplicaGroup, is_writable: bool) -> Partial<()> {
+    ///
+    /// # Errors
+    /// No NameServer has accepted the change. If only some servers fail, the result lists their errors.
+    pub async fn set_write_permission(&self, group: &ReplicaGroup, is_writable: bool) -> Result<Partial<()>, Error> {
         let request = write_permission_request(&group.primary.name, is_writable);
         let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, request.clone()));
         let mut errors = Vec::new();
         let responses = split_off_errors(concurrently(calls.collect()).await, &mut errors);
+        if responses.is_empty() {
+            return Err(namesrv_error(errors));
+        }
         if is_writable || responses.iter().any(|response| response.language != language::RUST) {
             let updates = group.members().map(|broker| self.set_broker_permission(broker, is_writable));
             split_off_errors(concurrently(updates.collect()).await, &mut errors);
         }
-        Partial { value: (), errors }
+        Ok(Partial { value: (), errors })
     }
 
     async fn set_broker_permission(&self, broker: &Broker, is_writable: bool) -> Result<(), Error> {
@@ -56,15 +86,24 @@ impl AdminClient {
         Ok(())
     }
 
-    /// Returns the broker names whose routes are not writable.
-    ///
-    /// # Errors
-    /// No NameServer responds.
-    pub async fn read_only_brokers(&self) -> Result<BTreeSet<String>, Error> {
+    /// Returns which broker names the routes of each NameServer close to producers.
+    pub async fn write_permissions(&self) -> Partial<WritePermissions> {
         // Every broker has this topic, with all permissions.
-        let route = self.route(topic_name::SELF_TEST).await?.unwrap_or_default();
-        let read_only = route.queue_datas.into_iter().filter(|queues| !perm::is_writable(queues.perm));
-        Ok(read_only.map(|queues| queues.broker_name).collect())
+        let header = RouteRequest { topic: topic_name::SELF_TEST, accept_standard_json_only: Some(true) };
+        let query = &command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext));
+        let routes = self.namesrvs().iter().map(|address| async move {
+            let response = self.call_namesrv(address, query.clone()).await;
+            let response = none_if_rejected_with(response::TOPIC_NOT_EXIST, response)?;
+            response.map_or_else(|| Ok(TopicRouteData::default()), |response| decode_body(address, &response))
+        });
+        let mut permissions = Partial::<WritePermissions>::default();
+        let routes = split_off_errors(concurrently(routes.collect()).await, &mut permissions.errors);
+        for queues in routes.into_iter().flat_map(|route| route.queue_datas) {
+            let WritePermissions { open, closed } = &mut permissions.value;
+            let names = if perm::is_writable(queues.perm) { open } else { closed };
+            names.insert(queues.broker_name);
+        }
+        permissions
     }
 }
 

@@ -12,7 +12,7 @@ use super::controllers::configured_controllers;
 use super::{AdminClient, Broker, Error, PendingWork, ReplicaGroup, RuntimeInfo};
 use crate::protocol::body::controller::ReplicasInfo;
 use crate::protocol::body::stats::HaRuntimeInfo;
-use crate::protocol::codes::{own, request};
+use crate::protocol::codes::request;
 use crate::protocol::headers::operations::ProcessStatus;
 
 /// The state of a cluster.
@@ -128,7 +128,7 @@ impl AdminClient {
         let members = groups.iter().flat_map(ReplicaGroup::members);
         let reports = concurrently(members.map(|broker| self.fetch_report(broker)).collect()).await;
         // The loss of a NameServer is reported above.
-        let read_only = self.read_only_brokers().await.unwrap_or_default();
+        let permissions = self.write_permissions().await.value;
         let mut replicas = BTreeMap::new();
         for (addresses, users) in reports_by_controllers(&reports) {
             let controllers = self.fetch_controllers_report(&addresses, &users).await;
@@ -137,7 +137,7 @@ impl AdminClient {
         }
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
-            health.check_group(reports, replicas.remove(name).as_ref(), read_only.contains(name));
+            health.check_group(reports, replicas.remove(name).as_ref(), &permissions);
             health.brokers.extend(reports.iter().map(|report| broker_health(report, &reports[0])));
         }
         replicas.iter().for_each(|(name, info)| health.check_unregistered_group(name, info));
@@ -158,8 +158,7 @@ impl AdminClient {
             Report { broker: broker.clone(), runtime, replication: None, config: BTreeMap::new(), process: None };
         let Ok(runtime) = &report.runtime else { return report };
         let replication = async { if broker.is_master() { Some(self.ha_status(broker).await) } else { None } };
-        let query = command(own::GET_PROCESS_STATUS, |_| ());
-        let process = async { if runtime.has_own_keys() { self.call(broker, query).await.ok() } else { None } };
+        let process = async { if runtime.has_own_keys() { self.process_status(broker).await.ok() } else { None } };
         let (replication, config, process) = tokio::join!(replication, self.broker_config(broker), process);
         let replication = replication.transpose();
         // An error response is not a problem, because a Java DLedger broker has no replication status, and a user may
@@ -171,7 +170,7 @@ impl AdminClient {
         }
         report.replication = replication.unwrap_or_default();
         report.config = config.unwrap_or_default();
-        report.process = process.and_then(|response| ProcessStatus::decode(&response.ext).ok());
+        report.process = process;
         report
     }
 

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use chrono::DateTime;
 
 use super::{ControllersReport, Health, Report};
-use crate::admin::{Error, RuntimeInfo};
+use crate::admin::{Error, RuntimeInfo, WritePermissions};
 use crate::protocol::body::controller::ReplicasInfo;
 use crate::protocol::headers::operations::runtime_key;
 use crate::protocol::ids::Millis;
@@ -49,7 +49,12 @@ impl Report {
 
 impl Health {
     /// Checks one broker name. `reports` is sorted by broker id, and `replicas` is what its Controller knows.
-    pub(super) fn check_group(&mut self, reports: &[Report], replicas: Option<&ReplicasInfo>, is_read_only: bool) {
+    pub(super) fn check_group(
+        &mut self,
+        reports: &[Report],
+        replicas: Option<&ReplicasInfo>,
+        permissions: &WritePermissions,
+    ) {
         let Some(primary) = reports.first() else { return };
         let name = &primary.broker.name;
         let disk_full_percent = primary.setting("diskSpaceWarningLevelRatio").unwrap_or(DISK_FULL_PERCENT);
@@ -58,7 +63,11 @@ impl Health {
         }
         if !primary.broker.is_master() {
             self.problems.push(format!("{name} has no master, so it accepts no messages"));
-        } else if is_read_only {
+        } else if permissions.is_disputed(name) {
+            self.warnings.push(format!(
+                "{name} is writable on only some NameServers; repeat \"mqcontainer broker drain\" or \"resume\" with all of them"
+            ));
+        } else if !permissions.is_writable(name) {
             self.warnings.push(format!(
                 "{name} has no write permission, so producers avoid it; \"mqcontainer broker resume {name}\" restores it"
             ));
@@ -218,7 +227,7 @@ mod tests {
 
     fn health_of_group(reports: &[Report], replicas: Option<&ReplicasInfo>) -> Health {
         let mut health = Health::default();
-        health.check_group(reports, replicas, false);
+        health.check_group(reports, replicas, &WritePermissions::default());
         health
     }
 

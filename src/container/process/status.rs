@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::cluster::registration::Registrar;
 use crate::env::TlsFiles;
 use crate::protocol::command::Command;
 use crate::protocol::headers::operations::ProcessStatus;
@@ -25,13 +26,14 @@ impl ProcessStatusSource {
         *self.tls_files.lock().unwrap_or_else(PoisonError::into_inner) = files;
     }
 
-    pub(crate) fn response(&self) -> Command {
+    pub(crate) fn response(&self, registrar: &Registrar) -> Command {
         let tls_files = self.tls_files.lock().unwrap_or_else(PoisonError::into_inner);
         let expiry_times = tls_files.iter().flat_map(|files| files.expiry_times());
         let status = ProcessStatus {
             connections: self.transport.open_connections().try_into().unwrap_or(i64::MAX),
             connection_limit: self.transport.connection_limit().limit().try_into().unwrap_or(i64::MAX),
             certificate_expires_at: expiry_times.map(|(_, time)| time).min(),
+            name_servers: registrar.status().len().try_into().unwrap_or(i32::MAX),
             is_loopback_only: self.bind.is_loopback(),
         };
         let mut response = Command::default();

@@ -78,7 +78,7 @@ impl Service for StartupGate {
             return request.reply.respond(Command { code: response::SUCCESS, ..Command::default() });
         }
         if request.command.code == own::GET_PROCESS_STATUS {
-            return request.reply.respond(self.process_status.response());
+            return request.reply.respond(self.process_status.response(&self.registrar));
         }
         if request.command.code == own::EXPLAIN_ACCESS {
             // This mqcontainer-specific request queries a user's rights. It gets here only if access control is off,

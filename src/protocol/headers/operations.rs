@@ -27,6 +27,8 @@ header! {
         connection_limit: i64 => "connectionLimit",
         /// When the first of the TLS certificates in use expires, in seconds since the Unix epoch.
         certificate_expires_at: Option<i64> => "certificateExpiresAt",
+        /// The number of NameServers with which the process registers its brokers.
+        name_servers: i32 => "nameServers",
         /// Whether the broker listens only on a loopback address.
         is_loopback_only: bool => "loopbackOnly" or false,
     }

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, one_master, start};
 use crate::support::consumer::Consumer;
 use crate::support::shell::{Background, Shell};
-use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port, java_conf, until};
+use crate::support::{
+    NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, until,
+};
 
 const DRAIN_AND_WAIT: &str = "broker drain a --quiet-period 1ms --wait";
 
@@ -94,6 +96,26 @@ async fn resuming_a_broker_leaves_its_read_only_topics_read_only() -> TestResult
     shell.run("mqadmin wipeWritePerm -b typo").expect(INCOMPLETE, "no topic of a broker named typo");
     shell.run("broker elect a --id 1").expect(FAILED, "a is not in Controller mode");
     assert_eq!(shell.ok("mqadmin deleteExpiredCommitLog"), "success\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_that_misses_a_name_server_is_incomplete() -> TestResult<()> {
+    let other = TestContainer::start("").await?;
+    let dir = tempfile::tempdir()?;
+    let [admin, namesrv] = [free_port(), free_port()];
+    let both = format!("127.0.0.1:{namesrv};{}", other.namesrv);
+    let text = configuration(dir.path(), admin, namesrv, &broker_table("a", free_port()));
+    let text = text.replacen("[container]", &format!("[container]\nnamesrvAddr = {both:?}"), 1);
+    let _running = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;
+    let shell = Shell::new(&both);
+    shell.ok("status --wait 60s --brokers 1");
+
+    Shell::new(&other.namesrv).run("broker drain a").expect(INCOMPLETE, "a registers with 2 NameServers");
+    assert!(shell.ok("status").contains("a is writable on only some NameServers"));
+    other.stop().await;
+    shell.run("broker drain a").expect(INCOMPLETE, "only partly made");
+    shell.run(&format!("{DRAIN_AND_WAIT} 60s")).expect(FAILED, "only partly drained");
     Ok(())
 }
 

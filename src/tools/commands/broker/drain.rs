@@ -77,10 +77,14 @@ pub(super) async fn drain(arguments: Drain, admin: &AdminClient, out: &mut Outpu
         action +=
             &format!(", and make all sends to {} fail, which no other broker accepts", effects.sole_topics.join(", "));
     }
-    let is_harmless = effects == DrainEffects::default() || admin.read_only_brokers().await?.contains(name);
+    let is_harmless = effects == DrainEffects::default() || !admin.write_permissions().await.value.is_writable(name);
     let confirmation = Confirmation { yes: arguments.confirmation.yes || is_harmless, ..arguments.confirmation };
     if confirmation.allows(&action, out)? {
-        stop_sends(&group, admin).await?;
+        let is_writable = false;
+        set_write_permission(&group, is_writable, admin, out).await?;
+        if out.is_incomplete() && arguments.wait.is_some() {
+            return Err(Error::Failed(format!("{name} is only partly drained, so waiting would prove nothing")));
+        }
         out.note(format_args!("Producers stop sending to {name} when they next fetch their routes."));
     }
     let is_removable = arguments.wait.is_some() && wait_until_removable(&arguments, admin, out).await;
@@ -95,9 +99,25 @@ pub(super) async fn drain(arguments: Drain, admin: &AdminClient, out: &mut Outpu
     })
 }
 
-async fn stop_sends(group: &ReplicaGroup, admin: &AdminClient) -> Result<(), admin::Error> {
-    let is_writable = false;
-    admin.set_write_permission(group, is_writable).await.into_complete()
+/// Changes the write permission, and warns about every server that has not received the change.
+async fn set_write_permission(
+    group: &ReplicaGroup,
+    is_writable: bool,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    for error in admin.set_write_permission(group, is_writable).await?.errors {
+        out.warn_incomplete(format_args!("the change is only partly made; repeat it when this has passed: {error}"));
+    }
+    // The broker may know the NameServers under other addresses, so only their numbers can be compared.
+    let registered_with = admin.namesrv_count_of(&group.primary).await.unwrap_or(0);
+    if registered_with > admin.namesrvs().len() {
+        out.warn_incomplete(format_args!(
+            "{} registers with {registered_with} NameServers; repeat the command with all of them in --namesrv",
+            group.primary.name
+        ));
+    }
+    Ok(())
 }
 
 /// Returns whether the broker has become removable within the time limit. Failed checks are repeated, because the wait
@@ -135,7 +155,7 @@ async fn wait_until_removable(arguments: &Drain, admin: &AdminClient, out: &mut 
 async fn check(arguments: &Drain, admin: &AdminClient) -> Result<Remaining, admin::Error> {
     let name = &arguments.name;
     let group = admin.replica_group(name).await?;
-    if !admin.read_only_brokers().await?.contains(name) {
+    if admin.write_permissions().await.into_complete()?.is_writable(name) {
         return Err(admin::Error::Invalid(format!("{name} is writable; drain it again if nobody has resumed it")));
     }
     let mut remaining = admin.remaining_on(group.master()?).await?;
@@ -145,7 +165,7 @@ async fn check(arguments: &Drain, admin: &AdminClient) -> Result<Remaining, admi
 
 pub(super) async fn resume(name: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let is_writable = true;
-    admin.set_write_permission(&admin.replica_group(name).await?, is_writable).await.into_complete()?;
+    set_write_permission(&admin.replica_group(name).await?, is_writable, admin, out).await?;
     out.show(&json!({ "name": name, "is_writable": true }), |out| {
         out.line(format!("Producers send to {name} again when they next fetch their routes."))
     })

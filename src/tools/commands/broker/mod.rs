@@ -122,7 +122,7 @@ async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: 
         Err(error) => Err(error.clone()),
     };
     let details = Details {
-        is_writable: master.is_ok() && !admin.read_only_brokers().await?.contains(&name),
+        is_writable: master.is_ok() && admin.write_permissions().await.value.is_writable(&name),
         brokers: brokers(Some(&name), admin, out).await?,
         replicas: replicas.map_err(|error| out.warn_incomplete(error)).unwrap_or_default(),
         remaining: remaining.map_err(|error| out.warn_incomplete(error)).ok(),
