@@ -124,6 +124,7 @@ impl AdminClient {
                     errors.push(error);
                 }
                 if must_stop {
+                    errors.push(Error::Invalid(format!("no further change was tried on {broker}")));
                     return errors;
                 }
             }

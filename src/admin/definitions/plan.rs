@@ -124,7 +124,7 @@ impl Rules<'_> {
             let owner = Key::named(kind, name);
             self.snapshot.definitions.contains_key(&owner)
                 && self.document.kinds.contains(&kind)
-                && !self.document.contains(&owner)
+                && !self.is_in_document(kind, name)
         };
         match key.kind {
             Kind::Topic | Kind::Group | Kind::User => false,
@@ -134,6 +134,10 @@ impl Rules<'_> {
             }
             Kind::Policy => is_pruned(Kind::User, &key.name),
         }
+    }
+
+    fn is_in_document(&self, kind: Kind, name: &str) -> bool {
+        self.document.contains(&Key::named(kind, name))
     }
 
     fn obstacle(&self, Difference { key, current, desired }: &Difference) -> Option<&'static str> {
@@ -158,6 +162,9 @@ impl Rules<'_> {
                 "its password is unknown; connect as a super user, add a password, or use mqcontainer user create"
             }
             (Kind::Policy, _) if self.uncreated_users.contains(&key.name) => "its user is not created",
+            (Kind::Policy, Some(_)) if user.is_none() && !self.is_in_document(Kind::User, &key.name) => {
+                "its user does not exist; add it to the file"
+            }
             _ => return None,
         };
         Some(reason)
@@ -172,6 +179,13 @@ impl Rules<'_> {
             (Some(Definition::Topic(old)), Some(Definition::Topic(new))) => self.topic_risk(key, Some(old), new),
             (None, Some(Definition::Topic(new))) => self.topic_risk(key, None, new),
             (Some(old), Some(new)) if passwords_differ(old, new) => Some("locks out clients with the old password"),
+            // The user may have been locked out since the file was written.
+            (Some(Definition::User(old)), Some(Definition::User(new))) if new.enabled && !old.enabled => {
+                Some("lets a disabled user connect again")
+            }
+            (Some(Definition::User(old)), Some(Definition::User(new))) if new.is_super && !old.is_super => {
+                Some("allows the user everything")
+            }
             _ => None,
         }
     }
@@ -245,6 +259,16 @@ mod tests {
         let text = "user = [{ name = 'inner', super = true }, { name = 'me', enabled = false }]\n\
                     policy = [{ user = 'me', resource = '*', entries = [{ actions = ['All'], deny = true }] }]";
         check(&cluster, text, as_me, &["Updated user me a: no:", "Created policy of me for * a: no:"]);
+    }
+
+    #[test]
+    fn enabling_a_user_is_a_risk_and_a_policy_needs_its_user() {
+        let cluster = [snapshot("a", "user = [{ name = 'u', enabled = false }]")];
+        let text =
+            "user = [{ name = 'u' }]\npolicy = [{ user = 'ghost', resource = '*', entries = [{ actions = ['Get'] }] }]";
+        let expected =
+            ["Updated user u a: lets a disabled user", "Created policy of ghost for * a: no: its user does not"];
+        check(&cluster, text, PlanOptions::default(), &expected);
     }
 
     #[test]
