@@ -27,6 +27,9 @@ const BROKER_PROPERTIES: [&str; 13] = [
     key::PRODUCER_GROUP,
 ];
 
+/// The property in which the copy of a dead letter or retry names the topic of the original message.
+const ORIGIN_TOPIC: &str = "ORIGIN_TOPIC";
+
 /// The default of `maxMessageSize`. A larger body was stored compressed, so its copy is compressed too.
 const UNCOMPRESSED_BYTES_MAX: usize = 4 << 20;
 
@@ -64,7 +67,10 @@ impl MessageCopy {
                 || is_lite && name == key::INNER_MULTI_DISPATCH
         };
         let all = self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        all.filter(|(name, _)| !is_dropped(name)).collect()
+        // Under its own name, the topic of a dead letter would misdirect the retries of the copy.
+        let origin = [key::RETRY_TOPIC, key::DLQ_ORIGIN_TOPIC].into_iter().find_map(|name| self.properties.get(name));
+        let origin = origin.filter(|_| !self.properties.contains_key(ORIGIN_TOPIC));
+        all.filter(|(name, _)| !is_dropped(name)).chain(origin.map(|topic| (ORIGIN_TOPIC, topic.as_str()))).collect()
     }
 }
 

@@ -23,7 +23,9 @@ async fn messages_are_copied_to_another_cluster_with_their_content_and_order() -
     source.run_with_input("send t --file -", b"\xff\0\n").ok();
     source.run_with_input("send t --file - --compress zstd", &vec![b'a'; 5 << 20]).ok();
     source.ok("send t timer --delay 1s");
-    source.run_with_input("send t --from-json", br#"{"body":"by hand","flag":7}"#).ok();
+    source
+        .run_with_input("send t --from-json", br#"{"body":"by hand","flag":7,"properties":{"RETRY_TOPIC":"o"}}"#)
+        .ok();
     source.await_messages("t", 24);
 
     target.run_with_input("send u --from-json", source.ok("read t --json").as_bytes()).ok();
@@ -42,7 +44,7 @@ async fn messages_are_copied_to_another_cluster_with_their_content_and_order() -
             assert!(previous["queue"] == copy["queue"] && previous["offset"].as_i64() < copy["offset"].as_i64());
         }
     }
-    assert!(copies.iter().any(|copy| copy["flag"] == 7));
+    assert!(copies.iter().any(|copy| copy["flag"] == 7 && copy["properties"]["ORIGIN_TOPIC"] == "o"));
     let truncated = b"{\"body\":\"a\"}\n{\"body\":\"b";
     target.run_with_input("send u --from-json", truncated).expect(FAILED, "stopped after 1 message: line 2");
     Ok(())
