@@ -150,8 +150,9 @@ pub(super) struct ControllerSession {
     last_judged_heartbeat_at: Moment,
     /// The reason why the last request failed.
     last_error: Option<String>,
-    /// Whether the log has said that an address in `controllerAddr` belongs to another kind of server.
-    has_warned_of_other_server: bool,
+    /// Whether the log has said that an address in `controllerAddr` belongs to another kind of server, or refuses
+    /// this broker.
+    has_warned_of_misconfiguration: bool,
 }
 
 impl ControllerSession {
@@ -192,7 +193,7 @@ impl ControllerSession {
             last_incarnation_report: IncarnationReport::default(),
             last_judged_heartbeat_at: now,
             last_error: None,
-            has_warned_of_other_server: false,
+            has_warned_of_misconfiguration: false,
         }
     }
 
@@ -444,15 +445,18 @@ impl ControllerSession {
         effects: &mut Vec<Effect>,
     ) -> Option<SessionUpdate> {
         self.next_request_at = Some(now.steady);
-        let is_other_server =
-            response.as_ref().is_ok_and(|response| response.code == response::REQUEST_CODE_NOT_SUPPORTED);
+        let advice = match response.as_ref().map(|response| response.code) {
+            Ok(response::REQUEST_CODE_NOT_SUPPORTED) => Some("it is not a Controller; check controllerAddr"),
+            Ok(response::NO_PERMISSION) => Some("it refuses the credentials; check [security]"),
+            _ => None,
+        };
         match response.and_then(|response| self.handle_response(now, request, &response, effects)) {
             Ok(update) => update,
             Err(reason) => {
                 let last_error = format!("{}: {reason}", self.controllers[request.controller_index]);
-                if is_other_server && !self.has_warned_of_other_server {
-                    self.has_warned_of_other_server = true;
-                    tracing::warn!(broker = %self.broker_identity, last_error, "this server is not a Controller, so it cannot give the replica a role; check controllerAddr");
+                if let Some(advice) = advice.filter(|_| !self.has_warned_of_misconfiguration) {
+                    self.has_warned_of_misconfiguration = true;
+                    tracing::warn!(broker = %self.broker_identity, last_error, "this server cannot give the replica a role, because {advice}");
                 } else if self.last_error.is_none() {
                     tracing::info!(broker = %self.broker_identity, last_error, "a request to a Controller failed; looking for the Controller leader");
                 }
