@@ -141,8 +141,12 @@ pub(super) async fn elect(
     let group = ControlledGroup::find(target, admin).await?;
     let name = &group.name;
     let replica = group.replica(id)?;
+    let has_master = group.replicas.iter().any(|replica| replica.is_master);
+    if !replica.is_alive || has_master && !replica.is_in_sync {
+        return Err(Error::Failed(format!("replica {id} of {name} cannot be elected until it runs and is in sync")));
+    }
     if !replica.is_master {
-        let consequence = match group.replicas.iter().any(|replica| replica.is_master) {
+        let consequence = match has_master {
             true => "which interrupts its sends",
             false => "which gives up any messages that only the other replicas have",
         };
