@@ -62,6 +62,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     for problem in snapshot.problems() {
         out.note(format_args!("warning: {problem}"));
     }
+    if matches!(&snapshot, Snapshot::Brokers(health) if health.brokers.iter().any(|broker| broker.is_denied)) {
+        out.warn_incomplete("a broker has refused this user");
+    }
     out.show(&snapshot, |out| out.table(&snapshot.table()))
 }
 
