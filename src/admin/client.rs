@@ -163,7 +163,12 @@ impl AdminClient {
         // An election waits for the handover of the old master.
         let extra_time = if code == request::CONTROLLER_ELECT_MASTER { REPLICATION_WAIT } else { Duration::ZERO };
         match self.call_address(address, command, self.timeout.saturating_add(extra_time)).await {
-            Ok(response) => ensure_success(&server, code, response),
+            Ok(mut response) => {
+                if let Some(remark) = response.remark.as_mut().filter(|_| response.code == response::NO_PERMISSION) {
+                    remark.push_str(" (this port knows only the container's credentials, not the users of brokers)");
+                }
+                ensure_success(&server, code, response)
+            }
             Err(source) => Err(Error::Unreachable { server, source }),
         }
     }

@@ -115,6 +115,7 @@ fn not_found_reason(kind: &str, name: &str) -> &'static str {
             "names a group for light message queues, which this command does not support; its offsets are in each \
              broker's lmqConsumerOffset.json, and Java's mqadmin deleteSubGroup -r true deletes them"
         }
+        "broker" => "is not registered",
         _ => "does not exist",
     }
 }

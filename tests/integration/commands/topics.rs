@@ -40,7 +40,7 @@ async fn a_topic_is_created_updated_and_deleted() -> TestResult<()> {
     assert_eq!(column(&shell.json("topic create t --queues 2 --type fifo"), "change"), json!(["created", "unchanged"]));
     shell.run("topic create t --queues 3").expect(FAILED, "exists on b with other settings (read queues: 2, write");
     shell.run("topic create t --queues 3").expect(FAILED, "error: topic t exists on a");
-    shell.run("topic create u --broker c").expect(FAILED, "broker c does not exist");
+    shell.run("topic create u --broker c").expect(FAILED, "broker c is not registered");
     shell.ok("send t x --count 4");
     shell.await_messages("t", 4);
     assert_eq!(
