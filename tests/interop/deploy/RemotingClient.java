@@ -73,6 +73,24 @@ public class RemotingClient {
 
     private static void consume(String namesrv, String topic, RPCHook signer) throws Exception {
         int acknowledged = unconsumed.size();
+        DefaultMQPushConsumer consumer = null;
+        while (consumer == null) {
+            try {
+                consumer = startConsumer(namesrv, topic, signer);
+            } catch (IllegalStateException error) {
+                // The client picks a NameServer at random, and fails to start if that one is on the crashed node.
+                System.out.println("start failed: " + error);
+            }
+        }
+        while (!unconsumed.isEmpty()) {
+            System.out.println("waiting for " + unconsumed.size() + " of " + acknowledged + " messages");
+            Thread.sleep(500);
+        }
+        consumer.shutdown();
+        System.out.println("consumed all " + acknowledged + " messages");
+    }
+
+    private static DefaultMQPushConsumer startConsumer(String namesrv, String topic, RPCHook signer) throws Exception {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer("group-" + UUID.randomUUID(), signer);
         consumer.setNamesrvAddr(namesrv);
         consumer.setPollNameServerInterval(ROUTE_REFRESH_MILLIS);
@@ -83,11 +101,6 @@ public class RemotingClient {
             return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
         });
         consumer.start();
-        while (!unconsumed.isEmpty()) {
-            System.out.println("waiting for " + unconsumed.size() + " of " + acknowledged + " messages");
-            Thread.sleep(500);
-        }
-        consumer.shutdown();
-        System.out.println("consumed all " + acknowledged + " messages");
+        return consumer;
     }
 }
