@@ -12,8 +12,9 @@ use crate::protocol::headers::incarnation::IdList;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset};
 use crate::store::owner;
 
-/// How many starts a store remembers.
-const STARTS_MAX: usize = 8;
+/// How many starts a store remembers. A replica can fail before it has recorded its admission. If it then starts this
+/// often without being admitted again, the Controllers take it for a copy.
+const STARTS_MAX: usize = 32;
 
 /// A file in which a replica saves its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,8 +207,9 @@ mod tests {
     #[test]
     fn history_keeps_the_last_starts_and_ignores_malformed_content() {
         let mut history = History { log_origin: Some(-5), ..History::default() };
-        (1..=10).for_each(|life| history.add_start(life));
-        assert_eq!(history.to_file_content(), "starts=3;4;5;6;7;8;9;10\nlogOrigin=-5\n");
+        (1..=34).for_each(|life| history.add_start(life));
+        let content = history.to_file_content();
+        assert!(content.starts_with("starts=3;4;") && content.ends_with(";33;34\nlogOrigin=-5\n"), "{content}");
         assert_eq!(History::from_file_content(&history.to_file_content()), history);
         assert_eq!(History::from_file_content("starts=1;x\nlogOrigin=\n\0"), History::default());
     }
@@ -215,8 +217,9 @@ mod tests {
     #[test]
     fn history_keeps_the_admitted_start() {
         let mut history = History { admitted_life: Some(2), ..History::default() };
-        (1..=20).for_each(|life| history.add_start(life));
-        assert_eq!(history.to_file_content(), "starts=2;14;15;16;17;18;19;20\nadmitted=2\n");
+        (1..=50).for_each(|life| history.add_start(life));
+        let content = history.to_file_content();
+        assert!(content.starts_with("starts=2;20;21;") && content.ends_with(";49;50\nadmitted=2\n"), "{content}");
         assert_eq!(History::from_file_content(&history.to_file_content()), history);
     }
 

@@ -353,7 +353,7 @@ fn a_copy_that_advertises_the_address_of_its_running_original_gets_no_role() {
 fn a_sole_master_that_restarts_often_without_a_controller_is_not_taken_for_a_copy() {
     let mut world = World::calm(Scenario { changes_address: true, ..Scenario::calm(&[1]) });
     world.stop(world.controller_processes());
-    for _ in 0..20 {
+    for _ in 0..40 {
         world.stop([0]);
         world.release(0);
         world.advance(500);
