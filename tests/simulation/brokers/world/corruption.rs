@@ -39,6 +39,12 @@ impl Corruption {
         !self.corrupt_ranges.is_empty()
     }
 
+    /// Returns whether a record has taken the queue offset of a message that a flipped bit moved to another queue.
+    pub(super) fn has_reused_offset(&self, record: &[u8]) -> bool {
+        self.affected_queue.is_some_and(|queue| record[QUEUE_ID_BYTES] == queue.to_be_bytes())
+            && self.corrupt_records.iter().any(|corrupt| corrupt[QUEUE_OFFSET_BYTES] == record[QUEUE_OFFSET_BYTES])
+    }
+
     /// Returns whether the record at this physical offset was corrupted.
     pub fn is_corrupt_at(&self, position: i64) -> bool {
         self.corrupt_ranges.iter().any(|range| range.contains(&position))

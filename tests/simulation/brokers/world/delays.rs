@@ -164,8 +164,14 @@ impl World {
             let delayed = self.delayed_messages.sent.get(&message.body);
             delayed.is_some_and(|delayed| !delayed.deliveries.iter().any(|position| exists(position, &message.body)))
         };
-        let acknowledged =
-            self.load.acknowledged.iter().filter(|message| !is_expired_or_corrupt(message.physical_offset));
+        // An acting slave that delivered the moved message has already passed its offset.
+        let has_reused_offset = |physical_offset: i64| {
+            let record = view.record_at(PhysicalOffset(physical_offset), ReadMode::Blocking).ok().flatten();
+            record.is_some_and(|record| self.corruption.has_reused_offset(&record))
+        };
+        let acknowledged = self.load.acknowledged.iter().filter(|message| {
+            !is_expired_or_corrupt(message.physical_offset) && !has_reused_offset(message.physical_offset)
+        });
         delayed_delivery::check_all_delivered(
             &acknowledged.filter(is_pending).map(|message| message.physical_offset).collect::<Vec<_>>(),
         )
