@@ -199,8 +199,11 @@ impl Log {
     pub(super) fn on_peer_message(&mut self, message: PeerMessage) -> Result<(), Error> {
         let PeerMessage { from, saved_log_end, millis_since_leader_contact, process, marks, payload } = message;
         let is_vote_request = matches!(payload, Payload::Raft(Message::PreVote { .. } | Message::Vote { .. }));
-        let known_process = self.peer_processes.entry(from).or_insert(PeerProcess::new(process, self.now));
-        if !known_process.admit(self.now, process, is_vote_request) {
+        if !is_vote_request {
+            // A request for votes does not prove that its sender is at the member's address.
+            self.peer_processes.entry(from).or_insert(PeerProcess::new(process, self.now));
+        }
+        if self.peer_processes.get_mut(&from).is_some_and(|known| !known.admit(self.now, process, is_vote_request)) {
             return Err(Error::Invalid(format!(
                 "two running Controllers have the id {from}, and this one is not at the address in \
                  controllerDLegerPeers: stop it, or correct its controllerDLegerSelfId and empty its directory"

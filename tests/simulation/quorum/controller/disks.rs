@@ -147,3 +147,19 @@ fn second_process_with_the_id_of_a_node_is_refused_and_disturbs_nothing() {
         assert_eq!((world.leader(), world.master()), (Some(leader), Some(1)));
     }
 }
+
+/// The world fails the test if a node's own message is refused.
+#[test]
+fn a_copy_that_is_heard_first_does_not_displace_its_original() {
+    let mut world = World::with_group(3, 0, &["", ""]);
+    (0..3).for_each(|node| world.kill(node));
+    world.start_copy(2);
+    world.start(0);
+    world.advance(5_000);
+    // The original has nothing to respond to, so it only requests votes, like its copy.
+    world.blocked_links.push((0, 2));
+    world.start(2);
+    world.advance(10_000);
+    world.blocked_links.clear();
+    world.run_until("the copy is refused", |world| world.refused_copies > 0);
+}
