@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-pub(super) const UTF8_BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const UTF8_BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Decodes UTF-8 or UTF-16, with or without a byte order mark. A lone carriage return ends a line, as in Java.
 ///

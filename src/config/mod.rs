@@ -68,7 +68,7 @@ pub use checked::{ClientNetworks, ControllerMode};
 pub(crate) use data_dirs::DefaultDataDir;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::{Outside, Place, STORE_FILES, text_of_properties};
-pub(crate) use encoding::{decode as decode_text, decode_yaml_text};
+pub(crate) use encoding::{UTF8_BYTE_ORDER_MARK, decode as decode_text, decode_yaml_text};
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub(crate) use java_server::{JavaOptions, JavaServer, Override};

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::diff::{Difference, diff, passwords_differ};
-use super::model::{Definition, Definitions, ForbiddenTopic, Group, Key, Kind, MESSAGE_TYPE, NORMAL, Policy, Topic};
+use super::model::{Definition, Definitions, ForbiddenTopic, Group, Key, Kind, NORMAL, Policy, Topic};
 use super::plan::{Plan, Step};
 use crate::admin::client::{CONCURRENT_CALLS_MAX, command, concurrently, try_concurrently};
-use crate::admin::topics::attribute_changes;
+use crate::admin::topics::{MESSAGE_TYPE, attribute_changes};
 use crate::admin::users::user_command;
 use crate::admin::{AdminClient, Applied, Broker, Change, Error, Partial, TopicSettings, UserSettings};
 use crate::protocol::body::access::AclInfo;

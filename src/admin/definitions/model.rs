@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::admin::Broker;
-use crate::admin::topics::DEFAULT_QUEUES;
+use crate::admin::topics::{DEFAULT_QUEUES, MESSAGE_TYPE};
 use crate::auth::{Action, AddressList, Effect, PolicyType, ResourcePattern, SECRET_BYTES_MAX, Secret};
 use crate::protocol::body::access::{PolicyEntryInfo, PolicyInfo};
 use crate::protocol::body::assignment::MessageRequestMode;
@@ -20,8 +20,6 @@ use crate::protocol::body::topic::{TopicConfig, TopicFilterType};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
-/// The attribute that holds the type of a topic's messages.
-pub(super) const MESSAGE_TYPE: &str = "message.type";
 /// The message type of a topic without that attribute.
 pub(super) const NORMAL: &str = "normal";
 const MESSAGE_TYPES: [&str; 8] = [NORMAL, "fifo", "delay", "transaction", "priority", "lite", "mixed", "unspecified"];

@@ -3,13 +3,13 @@
 use std::io::{self, BufRead, Read};
 
 use super::Error;
+use crate::config::UTF8_BYTE_ORDER_MARK;
 
-/// Windows programs start a UTF-8 file with these bytes, which are not part of its text.
-pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_BYTE_ORDER_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
+/// Removes the bytes with which Windows programs start a UTF-8 file.
 pub(super) fn without_byte_order_mark(text: &[u8]) -> &[u8] {
-    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
+    text.strip_prefix(UTF8_BYTE_ORDER_MARK).unwrap_or(text)
 }
 
 /// The non-empty lines of stdin, without their line endings.
@@ -33,7 +33,7 @@ impl StdinLines {
         let failed = |reason: &str| Error::Failed(format!("cannot read stdin: {reason}"));
         loop {
             let mut line = Vec::new();
-            let limit = self.line_bytes_max + BYTE_ORDER_MARK.len() + "\r\n".len();
+            let limit = self.line_bytes_max + UTF8_BYTE_ORDER_MARK.len() + "\r\n".len();
             let read = io::stdin().lock().take(limit as u64).read_until(b'\n', &mut line);
             if read.map_err(|error| failed(&error.to_string()))? == 0 {
                 return Ok(None);

@@ -9,13 +9,14 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 
-use super::input::{BYTE_ORDER_MARK, without_byte_order_mark};
+use super::input::without_byte_order_mark;
 use super::output::Table;
 use super::topic::print_applied;
 use super::values::ScopeOptions;
 use super::{Error, Output, acl};
 use crate::admin::{self, AdminClient, Applied, Partial, User, UserSettings};
 use crate::auth::{SECRET_BYTES_MAX, Secret};
+use crate::config::UTF8_BYTE_ORDER_MARK;
 use crate::env::{Disk, SystemDisk, SystemEntropy};
 use crate::protocol::codes::{request, response};
 
@@ -185,7 +186,7 @@ fn read_password(path: &Path) -> Result<Secret, Error> {
         return Err(invalid("the terminal would display it; use a pipe or a file"));
     } else {
         // The additional byte reveals input that is too long.
-        let limit = BYTE_ORDER_MARK.len() + SECRET_BYTES_MAX + "\r\n".len() + 1;
+        let limit = UTF8_BYTE_ORDER_MARK.len() + SECRET_BYTES_MAX + "\r\n".len() + 1;
         let mut content = Vec::new();
         io::stdin().take(limit as u64).read_to_end(&mut content).map(|_| content)
     };
