@@ -17,6 +17,7 @@ mod faults {
     pub mod disk;
     pub mod journal;
     pub mod load;
+    pub mod site;
 }
 
 use faults::*;

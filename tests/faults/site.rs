@@ -1,0 +1,212 @@
+//! A secured cluster of three nodes and a load on it, for the tests of the manual's procedures. Each node runs a
+//! NameServer, a Controller, a DLedger member and a replica in Controller mode. The first two nodes also run a master
+//! and its slave.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::task::JoinHandle;
+
+use crate::support::process::Process;
+use crate::support::shell::{Exited, Shell, run_with_config};
+use crate::support::{
+    DEADLINE, NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, member_tables, until,
+};
+
+pub const BROKER_NAMES: [&str; 3] = ["controlled", "group", "pair"];
+const BROKER_COUNT: usize = 8;
+/// The master acknowledges only what its slave has, so that no message depends on one disk.
+const PAIR_ROLES: [&str; 2] = [
+    "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nslaveTimeout = 20000\n",
+    "brokerRole = \"SLAVE\"\nbrokerId = 1\n",
+];
+const ACCESS_CONTROL: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n\
+                              [security]\naccess_key = \"root\"\nsecret_key = \"root-secret\"\nrequire_credentials = true\n";
+const CREDENTIALS: &str = "--access-key root --secret-key root-secret";
+
+pub struct Site {
+    dir: TempDir,
+    pub namesrvs: Vec<String>,
+    processes: [Option<Process>; 3],
+}
+
+impl Site {
+    pub fn new() -> TestResult<Site> {
+        let ports = || [(); 3].map(|()| free_port());
+        let [namesrv_ports, controller_ports, member_ports] = [(); 3].map(|()| ports());
+        let addresses = |ports: [u16; 3]| ports.map(|port| format!("127.0.0.1:{port}"));
+        let site = Site {
+            dir: tempfile::tempdir()?,
+            namesrvs: addresses(namesrv_ports).into(),
+            processes: Default::default(),
+        };
+        let controllers = addresses(controller_ports);
+        let peers: Vec<String> = (0..3).map(|node| format!("n{node}-{}", controllers[node])).collect();
+        for (node, namesrv_port) in namesrv_ports.into_iter().enumerate() {
+            let disk = site.disk(node);
+            let mut tables = format!(
+                "{NO_FAST_FAILURE}{ACCESS_CONTROL}[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{node}\"\n\
+                 controllerStorePath = {:?}\n{}enableControllerMode = true\ncontrollerAddr = {:?}\n\
+                 allAckInSyncStateSet = true\n{}",
+                disk.join("controller"),
+                broker_table("controlled", free_port()),
+                controllers.join(";"),
+                member_tables("group", &member_ports, &disk)[node]
+            );
+            if let Some(role) = PAIR_ROLES.get(node) {
+                tables += &(broker_table("pair", free_port()) + role);
+            }
+            let container = format!("[container]\nnamesrvAddr = {:?}", site.namesrvs.join(";"));
+            let text = configuration(&disk, free_port(), namesrv_port, &tables);
+            fs::write(site.config(node), text.replacen("[container]", &container, 1))?;
+        }
+        Ok(site)
+    }
+
+    /// Returns the directory that holds all data of a node.
+    pub fn disk(&self, node: usize) -> PathBuf {
+        self.dir.path().join(format!("disk{node}"))
+    }
+
+    pub fn config(&self, node: usize) -> PathBuf {
+        self.dir.path().join(format!("node{node}.toml"))
+    }
+
+    /// Returns a client that signs as the super user.
+    pub fn client(&self) -> TestClient {
+        TestClient::new().signing_as("root", "root-secret")
+    }
+
+    /// Runs a shell command as the super user.
+    pub fn shell(&self, line: &str) -> Exited {
+        Shell::new(&self.namesrvs.join(";")).run(&format!("{line} {CREDENTIALS}"))
+    }
+
+    #[track_caller]
+    pub fn back_up(&self, node: usize) {
+        self.run(node, &format!("backup saved --timeout 60s --wait 60s {CREDENTIALS}"));
+    }
+
+    #[track_caller]
+    pub fn run(&self, node: usize, line: &str) {
+        run_with_config(&self.config(node), line).ok();
+    }
+
+    /// Starts the nodes that are not running, and waits until all brokers are healthy.
+    pub fn start(&mut self) {
+        self.launch();
+        self.await_health();
+    }
+
+    pub fn await_health(&self) {
+        self.shell(&format!("status --wait 90s --brokers {BROKER_COUNT}")).ok();
+    }
+
+    pub fn launch(&mut self) {
+        let configs = [0, 1, 2].map(|node| self.config(node));
+        // A node prints its banner only when it has found the others, or has given up.
+        std::thread::scope(|scope| {
+            for (process, config) in self.processes.iter_mut().zip(&configs).filter(|(process, _)| process.is_none()) {
+                scope.spawn(move || {
+                    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+                    command.args(["--log", "error", "-c"]).arg(config);
+                    *process = Some(Process::start_until_banner(&mut command).unwrap().0);
+                });
+            }
+        });
+    }
+
+    /// Waits until the replica on a new disk has joined under a new id, and removes its old id.
+    pub async fn forget_lost_replica(&self) {
+        until("the lost replica is forgotten", || async {
+            let shown =
+                serde_json::from_str(&self.shell("broker show controlled --json").stdout).unwrap_or(Value::Null);
+            let Some(replicas) = shown["replicas"].as_array().filter(|replicas| replicas.len() == 4) else {
+                return false;
+            };
+            let lost: Vec<&Value> = replicas.iter().filter(|replica| replica["is_alive"] == false).collect();
+            lost.len() == 1 && self.shell(&format!("broker forget controlled --id {} --yes", lost[0]["id"])).code == 0
+        })
+        .await;
+    }
+
+    pub fn lose_disk(&mut self, node: usize) -> TestResult<()> {
+        self.processes[node].take().ok_or("the node is not running")?.kill()?;
+        Ok(fs::remove_dir_all(self.disk(node))?)
+    }
+
+    /// Waits until `bodies` are all in the topic. A message becomes readable shortly after its send has returned.
+    #[track_caller]
+    pub fn assert_readable(&self, bodies: &BTreeSet<String>) {
+        let started = Instant::now();
+        loop {
+            let read = self.shell("read t");
+            let found: BTreeSet<&str> = read.stdout.lines().collect();
+            let missing: Vec<&String> = bodies.iter().filter(|body| !found.contains(body.as_str())).collect();
+            if missing.is_empty() {
+                return;
+            }
+            assert!(started.elapsed() < DEADLINE, "acknowledged messages are missing: {missing:?} {}", read.stderr);
+        }
+    }
+}
+
+/// A producer for each broker name, which records the bodies of its acknowledged messages.
+pub struct Load {
+    acknowledged: Arc<Mutex<BTreeSet<String>>>,
+    should_stop: Arc<AtomicBool>,
+    producers: Vec<JoinHandle<()>>,
+}
+
+impl Load {
+    /// Sends to the topic `t`, with the routes of the NameServer of `node`. `phase` makes the bodies differ from those
+    /// of an earlier load.
+    pub fn start(site: &Site, node: usize, phase: &'static str) -> Load {
+        let mut load = Load { acknowledged: Arc::default(), should_stop: Arc::default(), producers: Vec::new() };
+        for name in BROKER_NAMES {
+            let acknowledged = Arc::clone(&load.acknowledged);
+            let should_stop = Arc::clone(&load.should_stop);
+            let namesrv = site.namesrvs[node].clone();
+            let client = site.client();
+            load.producers.push(tokio::spawn(async move {
+                for number in (0_u64..).take_while(|_| !should_stop.load(Ordering::Relaxed)) {
+                    let body = format!("{name} {phase} {number}");
+                    let masters = client.route(&namesrv, "TBW102").await.unwrap_or_default();
+                    if let Some((_, master)) = masters.iter().find(|(broker, _)| broker == name)
+                        && client.send(master, "t", &body).await.is_ok()
+                    {
+                        acknowledged.lock().unwrap().insert(body);
+                    }
+                    // Leave the machine to the other tests.
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            }));
+        }
+        load
+    }
+
+    /// Waits until each broker name has acknowledged more messages, and returns all that were acknowledged.
+    pub async fn advance(&self) -> BTreeSet<String> {
+        let count = |name| self.acknowledged.lock().unwrap().iter().filter(|body| body.starts_with(name)).count();
+        for name in BROKER_NAMES {
+            let wanted = count(name) + 10;
+            until(&format!("{name} acknowledges messages"), || async { count(name) >= wanted }).await;
+        }
+        self.acknowledged.lock().unwrap().clone()
+    }
+
+    pub async fn stop(self) -> BTreeSet<String> {
+        self.should_stop.store(true, Ordering::Relaxed);
+        for producer in self.producers {
+            producer.await.unwrap();
+        }
+        self.acknowledged.lock().unwrap().clone()
+    }
+}
