@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use super::host::Host;
 use super::repository_path;
 use super::sandbox::Sandbox;
 use crate::grpc::client::ClientProcess;
@@ -25,6 +26,8 @@ pub enum Location {
     Host,
     /// In another container of the same network.
     Container,
+    /// In the network of a container or pod, which is given by the host's id of one of its processes.
+    Beside(u32),
 }
 
 /// How a client connects.
@@ -46,23 +49,52 @@ impl<'a> ClientSettings<'a> {
         ClientSettings { location: Location::Container, address, credentials: None }
     }
 
-    /// Returns a command that runs `java` at the client's location.
-    fn command(&self, sandbox: &Sandbox, java: Command) -> Command {
-        match self.location {
-            Location::Host => java,
-            Location::Container => {
-                let mut command = sandbox.network.connect("client").command(java.get_program());
-                command.args(java.get_args());
-                command
-            }
+    pub fn beside(pid: u32, address: &'a str) -> ClientSettings<'a> {
+        ClientSettings { location: Location::Beside(pid), address, credentials: None }
+    }
+}
+
+/// A real or simulated host on which clients can run.
+pub trait ClientHost {
+    fn new_directory(&self, purpose: &str) -> PathBuf;
+
+    /// Returns a command that runs `java` at `location`.
+    fn command(&self, location: Location, java: Command) -> Command;
+}
+
+impl ClientHost for Host {
+    fn new_directory(&self, purpose: &str) -> PathBuf {
+        Host::new_directory(self, purpose)
+    }
+
+    fn command(&self, location: Location, java: Command) -> Command {
+        match location {
+            Location::Host => self.client(1, &java),
+            Location::Beside(pid) => self.client(pid, &java),
+            Location::Container => panic!("a real host has no simulated network"),
         }
     }
 }
 
+impl ClientHost for Sandbox {
+    fn new_directory(&self, purpose: &str) -> PathBuf {
+        Sandbox::new_directory(self, purpose)
+    }
+
+    fn command(&self, location: Location, java: Command) -> Command {
+        if matches!(location, Location::Host) {
+            return java;
+        }
+        let mut command = self.network.connect("client").command(java.get_program());
+        command.args(java.get_args());
+        command
+    }
+}
+
 /// Sends a message with the gRPC client, and asserts that a consumer of `group` receives it.
-pub fn assert_grpc_round_trip(sandbox: &Sandbox, settings: ClientSettings, topic: &str, group: &str) {
-    let command = settings.command(sandbox, Language::Java.command().unwrap());
-    let home = sandbox.new_directory("grpc-client");
+pub fn assert_grpc_round_trip(host: &impl ClientHost, settings: ClientSettings, topic: &str, group: &str) {
+    let command = host.command(settings.location, Language::Java.command().unwrap());
+    let home = host.new_directory("grpc-client");
     let mut program = ClientProcess::start_in(&home, Language::Java, command, settings.address.to_owned());
     if let Some((user, password)) = settings.credentials {
         program = program.with_defaults(&[("user", user), ("secret", password)]);
@@ -80,8 +112,8 @@ pub fn assert_grpc_round_trip(sandbox: &Sandbox, settings: ClientSettings, topic
 }
 
 /// Sends messages with the remoting client, and asserts that it can consume them.
-pub fn assert_remoting_round_trip(sandbox: &Sandbox, settings: ClientSettings, topic: &str) {
-    let mut client = RemotingClient::start(sandbox, settings, topic);
+pub fn assert_remoting_round_trip(host: &impl ClientHost, settings: ClientSettings, topic: &str) {
+    let mut client = RemotingClient::start(host, settings, topic);
     client.await_acknowledgements(1);
     client.assert_nothing_is_lost();
 }
@@ -93,8 +125,8 @@ pub struct RemotingClient {
 }
 
 impl RemotingClient {
-    pub fn start(sandbox: &Sandbox, settings: ClientSettings, topic: &str) -> RemotingClient {
-        let home = sandbox.new_directory("remoting-client");
+    pub fn start(host: &impl ClientHost, settings: ClientSettings, topic: &str) -> RemotingClient {
+        let home = host.new_directory("remoting-client");
         let mut java = jvm(&toolchain::java().unwrap().client_5_5_0);
         java.arg(format!("-Duser.home={}", home.display()));
         java.arg(format!("-Dtls.enable={}", settings.credentials.is_some()));
@@ -105,7 +137,7 @@ impl RemotingClient {
         java.args(settings.credentials.into_iter().flat_map(|(user, password)| [user, password]));
         let log_file = home.join("output");
         let log = File::create(&log_file).unwrap();
-        let mut command = settings.command(sandbox, java);
+        let mut command = host.command(settings.location, java);
         command.stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
         RemotingClient { process: KillOnDrop(command.spawn().unwrap()), log_file }
     }
