@@ -339,13 +339,13 @@ fn server_exit_code(outcome: Outcome) -> ExitCode {
 
 /// Prints an error to stderr and returns `code` as the exit code.
 fn fail(error: &dyn Display, code: u8) -> ExitCode {
-    logs::print_stderr(&format!("error: {error}"));
+    logs::print_error(error);
     ExitCode::from(code)
 }
 
 fn report_config_errors(errors: &config::Errors) -> ExitCode {
     for error in &errors.0 {
-        logs::print_stderr(&format!("error: {error}"));
+        logs::print_error(error);
     }
     ExitCode::from(EXIT_CONFIG)
 }
@@ -355,13 +355,13 @@ fn check(file: Option<&Path>) -> ExitCode {
     match load_config(file, &container::host_env()) {
         Ok((config, warnings)) => {
             for warning in &warnings.0 {
-                logs::print_stderr(&format!("warning: {warning}"));
+                logs::print_warning(warning);
             }
             let mut problems: Vec<_> =
                 container::check_store_dirs(&config, &SystemDisk).iter().map(ToString::to_string).collect();
             problems.extend(tls_problem(&config));
             for problem in &problems {
-                eprintln!("error: {problem}");
+                logs::print_error(problem);
             }
             if problems.is_empty() { print(&config::summary(&config)) } else { ExitCode::from(EXIT_CONFIG) }
         }

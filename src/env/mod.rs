@@ -37,6 +37,7 @@ mod system_disk;
 mod systemd;
 mod tasks;
 mod tls;
+mod unit_sandbox;
 mod usage;
 mod write_access;
 
@@ -61,6 +62,7 @@ pub use server_status::{PublishedStatus, ServerProcess, StatusFile};
 pub use signals::ignores_hangup;
 pub use stream::{ReadHalf, Stream, WriteHalf, canonical_address};
 pub use system_disk::SystemDisk;
+pub(crate) use systemd::is_stderr_journal;
 pub use systemd::{Notification, notify_systemd, systemd_watchdog_timeout};
 pub use tasks::{
     Computation, ComputePool, ComputeQueue, EVENT_INTERVAL, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks,

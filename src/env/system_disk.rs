@@ -13,6 +13,7 @@ use std::time::UNIX_EPOCH;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
+use super::unit_sandbox::explain_read_error;
 
 /// A directory that listings omit. Every ext file system has one at its mount point, which may be any directory of a
 /// store. It must not be mistaken for a topic's directory, and only the root user may read or move it.
@@ -61,7 +62,7 @@ impl Disk for SystemDisk {
 
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let file = fs::File::open(path)?;
+        let file = fs::File::open(path).map_err(|error| explain_read_error(path, error))?;
         let len = file.metadata()?.len();
         if len > SMALL_FILE_BYTES_MAX {
             let message = format!(

@@ -1,4 +1,4 @@
-//! Notifications to systemd, for units with `Type=notify` (see sd_notify(3)).
+//! Notifications to systemd, for units with `Type=notify` (see sd_notify(3)), and detection of its journal.
 
 use std::io;
 use std::time::Duration;
@@ -45,4 +45,11 @@ pub fn notify_systemd(notifications: &[Notification]) -> io::Result<()> {
 #[must_use]
 pub fn systemd_watchdog_timeout() -> Option<Duration> {
     sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero())
+}
+
+/// Returns whether stderr is connected to the journal. `JOURNAL_STREAM` alone does not prove that, because a process
+/// with a redirected stderr inherits it too (see systemd.exec(5)).
+pub(crate) fn is_stderr_journal() -> bool {
+    let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
+    rustix::fs::fstat(io::stderr()).is_ok_and(|stderr| stream == format!("{}:{}", stderr.st_dev, stderr.st_ino))
 }

@@ -1,10 +1,13 @@
-//! Diagnosis of a data directory that this process cannot write, typically a volume that belongs to root.
+//! Diagnosis of a data directory that this process cannot write, typically because it belongs to root or because a
+//! systemd unit does not allow it.
 
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
+
+use super::unit_sandbox::{hidden_home, needs_read_write_path};
 
 /// Maximum number of entries that are checked in one directory.
 const ENTRIES_MAX: usize = 100;
@@ -25,17 +28,47 @@ pub fn with_write_access_hint(error: impl ToString, dirs: &[&Path]) -> String {
 /// Returns advice on how to make `dir` writable, or `None` if no problem is found.
 fn advice(dir: &Path) -> Option<String> {
     let dir = std::path::absolute(dir).ok()?;
-    let nearest_existing = dir.ancestors().find(|ancestor| ancestor.exists())?;
-    let (path, cause) = first_unwritable(nearest_existing, if nearest_existing == dir { DEPTH_MAX } else { 0 })?;
-    let (path, quoted_dir, user, group) = (path.display(), shell_quote(&dir), geteuid().as_raw(), getegid().as_raw());
-    if cause == Errno::ROFS {
-        return Some(format!("{path} is on a read-only file system: mount a writable volume at {}", dir.display()));
+    if let Some(home) = hidden_home(&dir) {
+        return Some(format!(
+            "the systemd unit hides {} with ProtectHome=yes: add ProtectHome=read-only and {} with `systemctl edit`",
+            home.display(),
+            read_write_setting(&dir)
+        ));
     }
+    let nearest_existing = dir.ancestors().find(|ancestor| ancestor.exists())?;
+    let dir_exists = nearest_existing == dir;
+    let user = geteuid().as_raw();
+    if !dir_exists && is_closed_dir(nearest_existing) {
+        let parent = shell_quote(nearest_existing);
+        return Some(format!("user {user} may not enter {parent}: allow that, for example with: chmod a+x {parent}"));
+    }
+    let (path, cause) = first_unwritable(nearest_existing, if dir_exists { DEPTH_MAX } else { 0 })?;
+    let shown = path.display();
     // The advised command changes the owner of only the data directory, never of a parent such as /var/lib.
-    let mkdir_prefix = if nearest_existing == dir { String::new() } else { format!("mkdir -p {quoted_dir} && ") };
-    Some(format!(
-        "user {user} may not write to {path}: as root, run: {mkdir_prefix}chown -R {user}:{group} {quoted_dir}"
-    ))
+    let quoted_dir = shell_quote(&dir);
+    let mkdir = if dir_exists { String::new() } else { format!("mkdir -p {quoted_dir} && ") };
+    let chown = format!("as root, run: {mkdir}chown -R {user}:{} {quoted_dir}", getegid().as_raw());
+    Some(if needs_read_write_path(&path) {
+        // An entry of `dir` may be a link to another volume, which a setting for `dir` would not cover.
+        let setting = read_write_setting(if dir_exists { &path } else { &dir });
+        let edit = format!("the systemd unit makes {shown} read-only: add {setting} with `systemctl edit`");
+        // systemd does not start a unit whose ReadWritePaths do not exist.
+        if dir_exists && cause == Errno::ROFS { edit } else { format!("{edit}, and {chown}") }
+    } else if cause == Errno::ROFS {
+        format!("{shown} is on a read-only file system: mount a writable volume at {}", dir.display())
+    } else {
+        format!("user {user} may not write to {shown}: {chown}")
+    })
+}
+
+/// Returns whether `path` is a directory that this process may not enter.
+fn is_closed_dir(path: &Path) -> bool {
+    path.is_dir() && accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS) == Err(Errno::ACCESS)
+}
+
+/// Returns the line of a systemd unit that makes `dir` writable. A unit has quotes like a shell, and expands `%`.
+fn read_write_setting(dir: &Path) -> String {
+    format!("ReadWritePaths={}", shell_quote(dir).replace('%', "%%"))
 }
 
 /// Checks `path` and the entries up to `depth` levels below it. Returns the first one that this process cannot write,

@@ -4,19 +4,22 @@
 //! If the log's destination blocks (for example a pipe whose reader has stalled), lines are dropped and their number is
 //! reported.
 
-use std::fmt::Write as _;
+use std::borrow::Cow;
+use std::fmt::{Display, Write as _};
 use std::io::{self, IsTerminal, Write};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
+use tracing::{Level, Metadata};
 use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::config::LogFile;
-use crate::env::{Output, RotatedFile};
+use crate::env::{Output, RotatedFile, is_stderr_journal, with_write_access_hint};
 
 /// The filter used when none is specified.
 const DEFAULT_FILTER: &str = "info";
@@ -104,14 +107,17 @@ fn start_outputs(
     let default = if on_terminal { TERMINAL_FILTER } else { DEFAULT_FILTER };
     let filter = filter.or(env_filter).filter(|filter| !filter.is_empty()).unwrap_or(default);
     let targets = parse_filter(filter)?;
-    let stderr = Output::start("stderr", io::stderr(), dropped_lines_notice)?;
+    let stderr = Output::start("stderr", io::stderr(), |lines| {
+        for_stderr(Level::WARN, &dropped_lines_notice(lines)).into_owned()
+    })?;
     let file = match file {
         None => copy,
         Some(LogFile { path, size, files }) => {
             let mut file = RotatedFile::new(path, *size, *files);
             if let Err(error) = file.open() {
                 let warning = format!("warning: the log file {} cannot be written ({error})", path.display());
-                stderr.write((crate::env::with_write_access_hint(warning, path.parent().as_slice()) + "\n").as_bytes());
+                let warning = with_write_access_hint(warning, path.parent().as_slice()) + "\n";
+                stderr.write(for_stderr(Level::WARN, &warning).as_bytes());
             }
             Some(Output::start_file("log", file, dropped_lines_notice)?)
         }
@@ -119,7 +125,7 @@ fn start_outputs(
     let logs_to_stderr = has_copy || file.is_none();
     let outputs = OUTPUTS.get_or_init(|| Outputs { file, stderr, logs_to_stderr });
     let event_layer = tracing_subscriber::fmt::layer()
-        .with_writer(move || EventWriter(outputs))
+        .with_writer(outputs)
         .with_ansi(on_terminal)
         // Turn off the subscriber's reports of its own errors. It writes them directly to stderr, which panics in the
         // thread that logs the event if stderr is closed.
@@ -145,12 +151,43 @@ fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
 
 /// Writes a line to stderr regardless of the log filter.
 pub fn print_stderr(line: &str) {
-    let line = format!("{line}\n");
+    write_stderr(Level::INFO, &format!("{line}\n"));
+}
+
+/// Writes an error to stderr regardless of the log filter.
+pub(crate) fn print_error(error: &dyn Display) {
+    write_stderr(Level::ERROR, &format!("error: {error}\n"));
+}
+
+/// Writes a warning to stderr regardless of the log filter.
+pub(crate) fn print_warning(warning: &dyn Display) {
+    write_stderr(Level::WARN, &format!("warning: {warning}\n"));
+}
+
+fn write_stderr(level: Level, line: &str) {
+    let line = for_stderr(level, line);
     match OUTPUTS.get() {
         Some(outputs) => outputs.stderr.write(line.as_bytes()),
         // Logging has not started, so nothing is being served yet and a blocking write is harmless.
         None => drop(io::stderr().write_all(line.as_bytes())),
     }
+}
+
+/// Returns `lines` as they are written to stderr, which is with their priority if stderr is the journal.
+fn for_stderr(level: Level, lines: &str) -> Cow<'_, str> {
+    static IS_JOURNAL: LazyLock<bool> = LazyLock::new(is_stderr_journal);
+    if *IS_JOURNAL { with_priority(level, lines).into() } else { lines.into() }
+}
+
+/// Prefixes each line with the syslog priority of `level`, which the journal reads and removes (see sd-daemon(3)).
+fn with_priority(level: Level, lines: &str) -> String {
+    let prefix = match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    };
+    lines.split_inclusive('\n').flat_map(|line| [prefix, line]).collect()
 }
 
 /// Writes complete lines to the log file, if there is one, regardless of the log filter.
@@ -175,13 +212,33 @@ struct Outputs {
     logs_to_stderr: bool,
 }
 
+impl MakeWriter<'_> for &'static Outputs {
+    type Writer = EventWriter;
+
+    fn make_writer(&self) -> EventWriter {
+        EventWriter { outputs: self, level: Level::INFO }
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> EventWriter {
+        EventWriter { outputs: self, level: *event.level() }
+    }
+}
+
 /// Writer for one log event, which arrives in a single `write` call.
-struct EventWriter(&'static Outputs);
+struct EventWriter {
+    outputs: &'static Outputs,
+    level: Level,
+}
 
 impl Write for EventWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let Outputs { file, stderr, logs_to_stderr } = self.0;
-        file.iter().chain(logs_to_stderr.then_some(stderr)).for_each(|output| output.write(line));
+        let Outputs { file, stderr, logs_to_stderr } = self.outputs;
+        if let Some(file) = file {
+            file.write(line);
+        }
+        if *logs_to_stderr {
+            stderr.write(for_stderr(self.level, &String::from_utf8_lossy(line)).as_bytes());
+        }
         Ok(line.len())
     }
 
@@ -214,9 +271,13 @@ fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use tracing::Level;
-
     use super::*;
+
+    #[test]
+    fn every_line_of_an_event_gets_its_priority() {
+        assert_eq!(with_priority(Level::ERROR, "panic\n<0>backtrace\n"), "<3>panic\n<3><0>backtrace\n");
+        assert_eq!(with_priority(Level::TRACE, "detail\n"), "<7>detail\n");
+    }
 
     #[test]
     fn a_filter_selects_events_by_level_and_target() {

@@ -216,7 +216,7 @@ fn failed_component_dir<'a>(config: &'a Config, error: &StartError) -> Option<&'
 }
 
 fn report_start_failure(error: &dyn std::fmt::Display) -> Outcome {
-    logs::print_stderr(&format!("error: {error}"));
+    logs::print_error(error);
     Outcome::NotStarted
 }
 
