@@ -1,6 +1,5 @@
 #!/bin/sh
 # Turns a Debian root into the image: creates the user, and installs the program and the entries of files.list.
-# The Dockerfile and the tests of the image both run this script.
 #
 # Usage: ROCKETMQ_HOME=DIRECTORY install.sh PROGRAM
 set -eu

@@ -1,115 +1,53 @@
-//! Runs the services of our compose files.
+//! Runs our compose files with Docker Compose.
 
-use std::collections::BTreeMap;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 
 use super::clients::{ClientSettings, RemotingClient, assert_grpc_round_trip};
-use super::container::{Container, ContainerSpec};
-use super::image::Image;
-use super::sandbox::{Sandbox, run_in_sandbox};
-use super::{items, master_addresses, repository_path, run, text};
-use crate::grpc::deployment::eventually;
-use crate::run::KillOnDrop;
+use super::docker::{await_started, block_direct_access, client_in, start_host, state};
+use super::host::Host;
+use super::{items, run, text};
 use crate::toolchain::is_installed;
 
-const SINGLE_NODE: &str = "deploy/docker/compose.yaml";
-const FAILOVER: &str = "deploy/docker/failover/compose.yaml";
+const SINGLE_NODE: &str = "docker compose -f /repo/deploy/docker/compose.yaml";
+const FAILOVER: &str = "docker compose -f /repo/deploy/docker/failover/compose.yaml";
 
-/// A compose file, with the named volumes that its services have used so far.
-struct Project {
-    directory: PathBuf,
-    services: Value,
-    volumes: BTreeMap<String, PathBuf>,
-}
-
-impl Project {
-    fn read(file: &str) -> Project {
-        let path = repository_path(file);
-        let mut contents: Value = serde_saphyr::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
-        let directory = path.parent().unwrap().to_owned();
-        Project { directory, services: contents["services"].take(), volumes: BTreeMap::new() }
-    }
-
-    /// Returns the source and the target of each mount of a service.
-    fn mounts(&self, service: &str) -> Vec<(String, String)> {
-        let split = |mount| text(mount).trim_end_matches(":ro").split_once(':').unwrap();
-        items(&self.services[service]["volumes"]).iter().map(split).map(|(from, to)| (from.into(), to.into())).collect()
-    }
-
-    /// Starts a service that is built from our Dockerfile, without publishing its ports.
-    fn start(&mut self, sandbox: &Sandbox, image: &Image, name: &str) -> Container {
-        let service = &self.services[name];
-        let build = self.directory.join(text(&service["build"]["context"])).join(text(&service["build"]["dockerfile"]));
-        assert_eq!(build.canonicalize().unwrap(), repository_path("deploy/docker/Dockerfile").canonicalize().unwrap());
-        let mut spec = ContainerSpec::new(name, &items(&service["command"]).iter().map(text).collect::<Vec<_>>());
-        spec.has_read_only_root = service["read_only"] == true;
-        for target in items(&service["tmpfs"]) {
-            let directory = sandbox.new_directory("tmpfs");
-            fs::set_permissions(&directory, Permissions::from_mode(0o1777)).unwrap();
-            spec = spec.mount(&directory, text(target));
-        }
-        for (source, target) in self.mounts(name) {
-            spec = if source.starts_with('.') {
-                spec.mount_read_only(&self.directory.join(source), &target)
-            } else {
-                spec.mount(self.volumes.entry(source).or_insert_with(|| image.new_volume(sandbox, &target)), &target)
-            };
-        }
-        Container::start(sandbox, image, spec)
-    }
-
-    fn publish_ports(&self, name: &str, container: &Container) {
-        for mapping in items(&self.services[name]["ports"]) {
-            let ports = text(mapping).strip_prefix("127.0.0.1:").expect("an open port is published beyond loopback");
-            let (host_port, container_port) = ports.split_once(':').unwrap();
-            container.endpoint.publish_port(host_port.parse().unwrap(), container_port.parse().unwrap());
+/// Returns the services of a compose file, after checking the ports and mounts of each.
+fn checked_services(host: &Host, compose: &str) -> Value {
+    let mut config: Value = serde_json::from_str(&host.exec(&format!("{compose} config --format json")).ok()).unwrap();
+    for service in config["services"].as_object().unwrap().values() {
+        assert!(items(&service["ports"]).iter().all(|port| port["host_ip"] == "127.0.0.1"), "{service}");
+        // Docker would silently create a missing source as an empty directory.
+        for mount in items(&service["volumes"]).iter().filter(|mount| mount["type"] == "bind") {
+            host.exec(&format!("ls {}", text(&mount["source"]))).ok();
         }
     }
-}
-
-#[test]
-fn the_compose_files_are_valid() {
-    if !is_installed("docker-compose", "version") {
-        return;
-    }
-    for file in [SINGLE_NODE, FAILOVER] {
-        run(Command::new("docker-compose").arg("-f").arg(repository_path(file)).args(["config", "--quiet"]));
-        // Check that the source of each bind mount exists, because Docker would silently create a missing one as an
-        // empty directory.
-        let project = Project::read(file);
-        for service in project.services.as_object().unwrap().keys() {
-            for (source, _) in project.mounts(service).iter().filter(|(source, _)| source.starts_with('.')) {
-                assert!(project.directory.join(source).exists(), "{file}: {source}");
-            }
-        }
-    }
+    config["services"].take()
 }
 
 #[test]
 fn a_single_node_serves_the_host_and_other_containers_at_once() {
-    run_in_sandbox(|sandbox| {
-        let (image, mut project) = (Image::build(sandbox), Project::read(SINGLE_NODE));
-        let mut node = project.start(sandbox, &image, "rocketmq");
-        project.publish_ports("rocketmq", &node);
-        node.await_healthy();
-        node.endpoint.block_direct_access_from_host();
+    let Some(host) = &start_host() else { return };
+    checked_services(host, SINGLE_NODE);
+    block_direct_access(host);
+    host.exec(&format!("{SINGLE_NODE} up --build --wait")).ok();
+    host.exec(&format!("{SINGLE_NODE} exec rocketmq mqcontainer send greetings Hello --timeout 1m")).ok();
+    host.exec("curl --fail --location http://127.0.0.1:5557/ui").ok();
+    host.exec(&format!("curl $({SINGLE_NODE} exec rocketmq hostname -i):5557")).expect(7, "Failed to connect");
 
-        let mut outside = RemotingClient::start(sandbox, ClientSettings::on_host("127.0.0.1:9876"), "orders");
-        let mut inside = RemotingClient::start(sandbox, ClientSettings::in_container("rocketmq:9876"), "orders");
-        outside.await_acknowledgements(1);
-        inside.await_acknowledgements(1);
-        outside.assert_nothing_is_lost();
-        inside.assert_nothing_is_lost();
-        assert_grpc_round_trip(sandbox, ClientSettings::on_host("127.0.0.1:8081"), "greetings", "readers");
+    let mut outside = RemotingClient::start(host, ClientSettings::on_host("127.0.0.1:9876"), "orders");
+    let mut inside = RemotingClient::start(host, client_in(host, "mqcontainer_default", "rocketmq:9876"), "orders");
+    outside.await_acknowledgements(1);
+    inside.await_acknowledgements(1);
+    outside.assert_nothing_is_lost();
+    inside.assert_nothing_is_lost();
+    assert_grpc_round_trip(host, ClientSettings::on_host("127.0.0.1:8081"), "events", "readers");
 
-        node.stop();
-        project.start(sandbox, &image, "rocketmq").await_exec("mqcontainer read greetings", "hello");
-    });
+    host.exec(&format!("{SINGLE_NODE} stop")).ok();
+    assert_eq!(state(host, "mqcontainer-rocketmq-1", "ExitCode"), "0");
+    host.exec(&format!("{SINGLE_NODE} rm --force; {SINGLE_NODE} up --wait")).ok();
+    host.await_exec(&format!("{SINGLE_NODE} exec rocketmq mqcontainer read greetings"), "Hello");
 }
 
 #[test]
@@ -117,55 +55,52 @@ fn three_nodes_fail_over_and_are_monitored() {
     if !is_installed("prometheus", "--version") {
         return;
     }
-    run_in_sandbox(|sandbox| {
-        let (image, mut project) = (Image::build(sandbox), Project::read(FAILOVER));
-        let names = ["node0", "node1", "node2"];
-        let mut nodes = names.map(|name| project.start(sandbox, &image, name));
-        let _prometheus = start_prometheus(sandbox, &project);
-        for (name, node) in names.iter().zip(&nodes) {
-            project.publish_ports(name, node);
-            node.await_healthy();
-            node.endpoint.block_direct_access_from_host();
-        }
-        nodes[0].exec("mqcontainer status --wait 5m && mqcontainer topic create orders --timeout 1m").ok();
-        await_query_result("count(mqcontainer_broker_up == 1)", "3");
+    let Some(host) = &start_host() else { return };
+    build_prometheus_image(host, text(&checked_services(host, FAILOVER)["prometheus"]["image"]));
+    block_direct_access(host);
+    // Grafana is left out, because the host reaches no registry and Debian has no package of it.
+    host.exec(&format!("{FAILOVER} up --build --wait node0 node1 node2 prometheus")).ok();
+    let master = master_of_healthy_cluster(host);
+    host.exec(&format!("{FAILOVER} exec node0 mqcontainer topic create orders --timeout 1m")).ok();
+    await_query(host, "count(mqcontainer_broker_up == 1) == 3");
+    host.await_exec("curl http://127.0.0.1:9090/api/v1/rules", "ReplicaBehind");
 
-        let namesrv = "127.0.0.1:9876;127.0.0.1:9877;127.0.0.1:9878";
-        let mut client = RemotingClient::start(sandbox, ClientSettings::on_host(namesrv), "orders");
-        client.await_acknowledgements(1);
-        let master = names.iter().position(|name| master_addresses(&nodes[0]) == [format!("{name}:10911")]).unwrap();
-        nodes[master].crash();
-        client.await_acknowledgements(1);
-        client.assert_nothing_is_lost();
-        await_query_result("count(up == 0)", "1");
-    });
+    let namesrv = "127.0.0.1:9876;127.0.0.1:9877;127.0.0.1:9878";
+    let mut client = RemotingClient::start(host, ClientSettings::on_host(namesrv), "orders");
+    client.await_acknowledgements(1);
+    host.exec(&format!("{FAILOVER} kill {master}")).ok();
+    client.await_acknowledgements(1);
+    client.assert_nothing_is_lost();
+    await_query(host, "count(up == 0) == 1");
+
+    host.exec(&format!("{FAILOVER} start {master}")).ok();
+    await_started(host, &format!("mqcontainer-failover-{master}-1"), "");
+    master_of_healthy_cluster(host);
+    let proxies = "127.0.0.1:8081;127.0.0.1:8082;127.0.0.1:8083";
+    assert_grpc_round_trip(host, ClientSettings::on_host(proxies), "events", "readers");
 }
 
-/// Starts this machine's Prometheus with the files that the compose file mounts into Prometheus's image.
-fn start_prometheus(sandbox: &Sandbox, project: &Project) -> KillOnDrop {
-    let directory = sandbox.new_directory("prometheus");
-    for (source, target) in project.mounts("prometheus") {
-        if let Some(name) = target.strip_prefix("/etc/prometheus/") {
-            fs::copy(project.directory.join(source), directory.join(name)).unwrap();
-        }
-    }
-    let mut prometheus = sandbox.network.connect("prometheus").command("prometheus");
-    prometheus.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
-    KillOnDrop(prometheus.current_dir(directory).stderr(Stdio::null()).spawn().unwrap())
+/// Waits until the three nodes are healthy, and returns the service that has the master.
+fn master_of_healthy_cluster(host: &Host) -> String {
+    let status = host.exec(&format!("{FAILOVER} exec node0 mqcontainer status --wait 5m --json")).ok();
+    let status: Value = serde_json::from_str(&status).unwrap();
+    let master = items(&status["brokers"]).iter().find(|broker| broker["id"] == 0).unwrap();
+    text(&master["address"]).strip_suffix(":10911").unwrap().to_owned()
 }
 
+/// Builds an image of this machine's Prometheus that uses the paths of the official image.
+fn build_prometheus_image(host: &Host, tag: &str) {
+    let dockerfile = r#"
+        FROM debian:bookworm-slim
+        COPY prometheus /usr/bin/
+        CMD ["prometheus", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus"]"#;
+    host.write("/shared/prometheus/Dockerfile", dockerfile);
+    run(Command::new("sh").args(["-c", "cp \"$(command -v prometheus)\" prometheus/"]).current_dir(host.shared()));
+    host.exec(&format!("docker build --tag {tag} /shared/prometheus")).ok();
+}
+
+/// Waits until a Prometheus query has a result.
 #[track_caller]
-fn await_query_result(query: &str, expected: &str) {
-    eventually(&format!("{query} to be {expected}"), || {
-        let mut curl = Command::new("curl");
-        curl.args([
-            "--noproxy",
-            "*",
-            "--data-urlencode",
-            &format!("query={query}"),
-            "http://prometheus:9090/api/v1/query",
-        ]);
-        let response: Value = serde_json::from_slice(&curl.output().unwrap().stdout).ok()?;
-        (response["data"]["result"][0]["value"][1] == expected).then_some(())
-    });
+fn await_query(host: &Host, query: &str) {
+    host.await_exec(&format!("curl --data-urlencode 'query={query}' http://127.0.0.1:9090/api/v1/query"), "\"value\"");
 }

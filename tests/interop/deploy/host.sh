@@ -191,7 +191,8 @@ boot() {
   exec 3>&-
   case "$kind" in
     plain) exec "${confined[@]}" tini -- sleep infinity ;;
-    docker) exec "${confined[@]}" tini -- dockerd ;;
+    # The group lets a firewall rule tell the connections of Docker from those of a client.
+    docker) exec "${confined[@]}" --regid docker --keep-groups tini -- dockerd ;;
     systemd)
       systemctl --root=/ mask docker.{service,socket} containerd.service systemd-{sysctl,binfmt,random-seed}.service \
         {getty,timers}.target sys-kernel-{config,debug,tracing}.mount

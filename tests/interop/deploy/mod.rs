@@ -1,12 +1,14 @@
-//! Tests of the files in `deploy/`. They need no container engine, Kubernetes or running systemd: each test reads the
-//! files as those tools would, and runs the resulting commands in Linux namespaces on top of a Debian root.
+//! Tests of the files in `deploy/`, on disposable hosts in Linux namespaces.
 //!
 //! ```text
 //!   quick_starts   the command lines of RocketMQ's official guides and chart, in our image
 //!   compose        our compose files
 //!   chart          our Helm chart, with `kubernetes` in the role of the cluster
-//!   package        the Debian package, the tarball and the systemd unit
+//!   package        the Debian package and the tarball
+//!   unit           the server's log and errors under the systemd unit
+//!   isolation      the test host itself
 //!
+//!   host, docker                                      the test host, and helpers for Docker on it
 //!   image, container, network, sandbox, debian_root   the stand-in for a container engine
 //!   clients                                           stock remoting and gRPC clients
 //! ```
@@ -16,6 +18,7 @@ mod clients;
 mod compose;
 mod container;
 mod debian_root;
+mod docker;
 mod host;
 mod image;
 mod isolation;
@@ -24,6 +27,7 @@ mod network;
 mod package;
 mod quick_starts;
 mod sandbox;
+mod unit;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
