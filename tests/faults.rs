@@ -11,6 +11,7 @@ mod faults {
     pub mod hostile;
     pub mod hosts;
     pub mod site_recovery;
+    pub mod site_trace;
     pub mod unusual_files;
 
     // Code that several of the suites above share.

@@ -70,6 +70,7 @@ mod interop {
     pub mod store_swap;
     pub mod timers;
     pub mod toolchain;
+    pub mod trace;
     pub mod transactions;
     pub mod upgrade;
     pub mod vanished_host;

@@ -17,6 +17,12 @@ const INDEX_RESULTS_MAX: usize = 32;
 /// A result of at least this many bytes also counts as truncated, because brokers limit the size of a response.
 const INDEX_RESULT_BYTES_MAX: usize = 1 << 20;
 
+/// The result of a query of one broker's key index.
+pub(super) struct IndexMatches {
+    pub messages: Vec<Message>,
+    pub may_be_truncated: bool,
+}
+
 impl AdminClient {
     pub(super) async fn min_offset(&self, broker: &Broker, topic: &str, queue: i32) -> Result<i64, Error> {
         let header = QueueRequest { topic, queue_id: QueueId(queue) };
@@ -57,8 +63,11 @@ impl AdminClient {
         let is_id = filter.id.is_some();
         let results = concurrently(brokers.iter().map(|broker| self.query_index(broker, topic, key, is_id)).collect());
         let mut errors = Vec::new();
-        let found: Option<Vec<Vec<Message>>> = split_off_errors(results.await, &mut errors).into_iter().collect();
-        let mut messages: Vec<Message> = found?.into_iter().flatten().collect();
+        let found = split_off_errors(results.await, &mut errors);
+        if found.iter().any(|matches| matches.may_be_truncated) {
+            return None;
+        }
+        let mut messages: Vec<Message> = found.into_iter().flat_map(|matches| matches.messages).collect();
         // The id may be an `offsetMsgId`, which is not indexed.
         if is_id && messages.is_empty() {
             messages.extend(self.read_by_offset_id(topic, key).await);
@@ -71,14 +80,14 @@ impl AdminClient {
     }
 
     /// Queries one broker's key index. `is_id` says that `key` is a unique message id (index type `U`) rather than a
-    /// message key (`K`). Returns `None` if the result may be truncated.
-    async fn query_index(
+    /// message key (`K`).
+    pub(super) async fn query_index(
         &self,
         broker: &Broker,
         topic: &str,
         key: &str,
         is_id: bool,
-    ) -> Result<Option<Vec<Message>>, Error> {
+    ) -> Result<IndexMatches, Error> {
         let header = QueryMessageRequest {
             topic,
             key,
@@ -92,12 +101,13 @@ impl AdminClient {
         let response = self.call(broker, command(request::QUERY_MESSAGE, |ext| header.encode(ext))).await;
         let records = none_if_rejected_with(response::QUERY_NOT_FOUND, response)?.unwrap_or_default().body.to_bytes();
         let messages = Message::decode_all(broker, &records)?;
-        Ok((messages.len() < INDEX_RESULTS_MAX && records.len() < INDEX_RESULT_BYTES_MAX).then_some(messages))
+        let may_be_truncated = messages.len() >= INDEX_RESULTS_MAX || records.len() >= INDEX_RESULT_BYTES_MAX;
+        Ok(IndexMatches { messages, may_be_truncated })
     }
 
     /// Reads the message that an `offsetMsgId` points to. The address in the id only selects among the registered
     /// brokers, so an id cannot direct the client to another host.
-    async fn read_by_offset_id(&self, topic: &str, id: &str) -> Vec<Message> {
+    pub(super) async fn read_by_offset_id(&self, topic: &str, id: &str) -> Vec<Message> {
         let Some((address, offset)) = message_id::decode(id) else { return Vec::new() };
         // A broker may be registered under a host name, so only the port is compared.
         let port = format!(":{}", address.port());

@@ -44,6 +44,7 @@ mod producer;
 mod reader;
 mod reset;
 mod topics;
+pub(crate) mod trace;
 mod users;
 mod write_permission;
 

@@ -14,7 +14,7 @@ use crate::protocol::headers::operations::PendingWorkFields;
 use crate::protocol::topic_name;
 
 /// The group under which a Java broker records how far it has checked its half messages.
-const TRANSACTION_CHECK_GROUP: &str = "CID_RMQ_SYS_TRANS";
+pub(super) const TRANSACTION_CHECK_GROUP: &str = "CID_RMQ_SYS_TRANS";
 
 /// The pending work of a topic or broker. A number is `None` if it is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

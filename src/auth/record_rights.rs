@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use super::scope::holds_messages_of_others;
 use super::{Action, Actions, Effect, ResourceKind, ResourcePattern, User};
-use crate::protocol::codes::request;
+use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 
 /// The header field. Java and 0.1.0 ignore it.
@@ -49,7 +49,7 @@ impl RecordActions {
         let (on_topic, on_group) = match command.code {
             END_TRANSACTION => (Action::Pub.into(), consume),
             RESUME_CHECK_HALF_MESSAGE => (Action::Update.into(), consume),
-            VIEW_MESSAGE_BY_ID => (Action::Get.into(), query),
+            VIEW_MESSAGE_BY_ID | own::TRACE_MESSAGE => (Action::Get.into(), query),
             CONSUMER_SEND_MSG_BACK | CONSUME_MESSAGE_DIRECTLY => (consume, consume),
             UPDATE_AND_CREATE_TOPIC if names_shared_topic() => (Action::Create.into(), Action::Create.into()),
             UPDATE_AND_CREATE_TOPIC_LIST => (Action::Create.into(), Action::Create.into()),

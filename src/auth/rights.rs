@@ -16,10 +16,12 @@ use crate::protocol::body::lite::LiteSubscriptions;
 use crate::protocol::body::lock::LockRequest;
 use crate::protocol::body::pop::BatchAckRequest;
 use crate::protocol::body::topic::TopicConfigList;
+use crate::protocol::codes::own;
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
 use crate::protocol::headers::{
-    HeaderError, client, group_admin, lite, offset, pop, pull, query, send, stats_admin, topic_admin, transaction,
+    HeaderError, client, group_admin, lite, offset, operations, pop, pull, query, send, stats_admin, topic_admin,
+    transaction,
 };
 use crate::protocol::pop::Source;
 use crate::protocol::requests::Port;
@@ -216,6 +218,9 @@ fn topic_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
         }
         QUERY_CONSUME_QUEUE => from_header!(command, stats_admin::ConsumeQueueRequest, |h| {
             [Some(topic(h.topic)), non_blank(h.consumer_group).map(group)].into_iter().flatten()
+        }),
+        own::TRACE_MESSAGE => from_header!(command, operations::TraceRequest, |h| {
+            [Some(topic(h.topic)), h.group.map(group)].into_iter().flatten()
         }),
         RESUME_CHECK_HALF_MESSAGE => from_header!(command, transaction::ResumeCheck, |h| [named_topic_or_all(h.topic)]),
         GET_PARENT_TOPIC_INFO | GET_LITE_TOPIC_INFO => {

@@ -55,6 +55,8 @@ pub mod own {
     pub const EXPLAIN_ACCESS: i32 = 990_401;
     /// Query for the connections and certificates of the process that hosts a broker (headers/operations.rs).
     pub const GET_PROCESS_STATUS: i32 = 990_402;
+    /// Query for the stored copies of a message and a group's progress with them (body/trace.rs).
+    pub const TRACE_MESSAGE: i32 = 990_410;
 }
 
 codes! {

@@ -43,3 +43,4 @@ pub mod sql92;
 pub mod sys_flag;
 pub mod timer;
 pub mod topic_name;
+pub mod trace_record;

@@ -240,6 +240,7 @@ table! {
         GET_MAX_OFFSET                           | SubOrGet      | Control | Ends;
         GET_MIN_OFFSET                           | SubOrGet      | Control | Ends;
         RESUME_CHECK_HALF_MESSAGE                | Update        | Control | Write;
+        own::TRACE_MESSAGE                       | Get           | Control | Nothing;
         QUERY_CONSUME_QUEUE                      | Get           | Control | Nothing;
 
         // Topics

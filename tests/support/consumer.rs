@@ -74,7 +74,12 @@ impl Consumer {
         let subscription =
             |topic: &&str| SubscriptionData { topic: topic.to_string(), sub_string: "*".into(), ..Default::default() };
         let subscription_data_set = topics.iter().map(subscription).collect();
-        let data = ConsumerData { group_name: self.group.into(), subscription_data_set, ..Default::default() };
+        self.heartbeat(client_id, ConsumerData { subscription_data_set, ..Default::default() }).await;
+    }
+
+    /// Sends a heartbeat that registers the group with these settings.
+    pub async fn heartbeat(&self, client_id: &str, data: ConsumerData) {
+        let data = ConsumerData { group_name: self.group.into(), ..data };
         let heartbeat =
             HeartbeatData { client_id: client_id.into(), consumer_data_set: vec![data], ..Default::default() };
         self.call(
@@ -107,10 +112,15 @@ impl Consumer {
 
     /// Moves a message to the group's dead letter topic.
     pub async fn send_to_dead_letter_queue(&self, message: &Received) {
+        self.send_back(message, -1).await;
+    }
+
+    /// Asks for a retry after a delay level.
+    pub async fn send_back(&self, message: &Received, delay_level: i32) {
         let fields = [
             ("group", self.group),
             ("offset", &message.commit_log_offset.to_string()),
-            ("delayLevel", "-1"),
+            ("delayLevel", &delay_level.to_string()),
             ("originTopic", &message.topic),
         ];
         self.request(request::CONSUMER_SEND_MSG_BACK, &fields).await;

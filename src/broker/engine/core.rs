@@ -241,6 +241,7 @@ impl Core {
             Event::DirectMessageRead { consumption, record } => consumption.forward(record, actions),
             Event::TransactionsRead(read_result) => transactions::handler::on_read_done(self, *read_result, actions),
             Event::RecallLookedUp { recall, status } => recall::on_lookup_done(self, recall, status, actions),
+            Event::TraceScanned(result) => actions.push(self.on_trace_scanned(*result)),
             Event::LiteRead(read_result) => lite::handler::on_read_result(self, *read_result, actions),
             Event::ReplyPushed { reply, response } => {
                 on_reply_pushed(&self.ha, &mut self.stats, &self.context, reply, response, actions)

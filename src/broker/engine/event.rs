@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::broker::admin::handler::trace::TraceScanResult;
 use crate::broker::metadata::snapshot::Differences;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
@@ -84,6 +85,8 @@ pub enum Event {
     },
     /// A store read of the queues of lite topics finished.
     LiteRead(Box<crate::broker::lite::LiteReadResult>),
+    /// The index search for a TRACE_MESSAGE request has finished.
+    TraceScanned(Box<TraceScanResult>),
     /// The push of a reply message to the requesting client finished.
     ReplyPushed {
         /// The reply.

@@ -13,7 +13,7 @@ use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::lite;
 use crate::protocol::properties::{self, key};
 
-pub(super) fn is_parent_topic(topic: &TopicConfig) -> bool {
+pub(in crate::broker) fn is_parent_topic(topic: &TopicConfig) -> bool {
     topic.attributes.get("message.type").is_some_and(|kind| kind == "LITE")
 }
 
@@ -23,7 +23,7 @@ pub(super) fn expiration_minutes(topic: &TopicConfig) -> i64 {
 }
 
 /// Returns the parent topic whose lite topics the group consumes, if any.
-pub(super) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
+pub(in crate::broker) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
     group.attributes.get("lite.bind.topic").map(String::as_str)
 }
 

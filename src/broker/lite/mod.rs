@@ -52,8 +52,9 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::broker::offsets::reset_order::RecentOffsetChanges;
+use crate::protocol::body::trace::Progress;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Moment, QueueId};
+use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::remoting::ConnectionId;
 use crate::store::{Append, LMQ_QUEUE_ID};
@@ -94,6 +95,22 @@ impl Lite {
             next_offset: lease.end,
         };
         Some([(LMQ_QUEUE_ID, in_flight)].into())
+    }
+
+    /// Returns a group's progress with a message of a lite topic, if the message is in the batch that is in flight.
+    pub(super) fn progress_in_lease(
+        &self,
+        context: &BrokerContext,
+        key: &TopicGroup,
+        offset: QueueOffset,
+    ) -> Option<Progress> {
+        let lease = self.leases.get(key).filter(|lease| (lease.consumer_offset()..lease.end).contains(&offset))?;
+        let remaining_millis = lease.expires_at()?.since(context.time.steady);
+        Some(match lease.unacked.iter().any(|message| message.offset == offset) {
+            false => Progress::AckDeferred,
+            true if remaining_millis > 0 => Progress::Invisible { until: context.time.wall.plus(remaining_millis).0 },
+            true => Progress::TimedOut,
+        })
     }
 
     /// Returns when the next poll or lease expires or the journal must be read. The deadline is immediate if a consumer

@@ -10,7 +10,7 @@ use crate::broker::engine::action::{Action, CleanupTarget};
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::replication::handler::admin::exchange_ha_info;
-use crate::protocol::codes::request;
+use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 
@@ -64,6 +64,10 @@ impl Core {
                     return Ok(response.into());
                 }
                 actions.push(Action::QueryAssignment { to, assignment });
+                Ok(Outcome::Deferred)
+            }
+            own::TRACE_MESSAGE => {
+                actions.push(self.trace_message(to, command)?);
                 Ok(Outcome::Deferred)
             }
             request::GET_BROKER_HA_STATUS => Ok(self.ha.ha_status(&self.context).into()),

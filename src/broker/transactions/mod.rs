@@ -58,6 +58,7 @@ use checkpoint::Checkpoints;
 pub use checkpoint::{CHECKPOINT_GROUP, CheckpointOffsets};
 pub use end_transaction::{Decision, EndRequest, Request};
 pub use reader::TransactionReadResult;
+pub(super) use reader::is_rolled_back;
 use recently_ended::{EndedTransaction, RecentlyEnded};
 use records::{Fingerprint, ParsedHalf, RecordBuilder};
 use replay::Replay;
@@ -379,6 +380,12 @@ impl Transactions {
             return None;
         }
         topic.map_or(Some(self.table.len()), |topic| self.table.metrics.open_count(topic))
+    }
+
+    /// Returns whether the half message at this queue offset is open, or `None` if this broker does not know.
+    #[must_use]
+    pub fn is_open(&self, half_offset: QueueOffset) -> Option<bool> {
+        (self.role == TransactionRole::Master && self.replay.is_none()).then(|| self.table.get(half_offset).is_some())
     }
 
     /// Resets the counters of a deleted topic.

@@ -173,6 +173,15 @@ fn load_half(
     }))
 }
 
+/// Returns whether a transaction was rolled back after it had been given up. It may block.
+pub(in crate::broker) fn is_rolled_back(
+    view: &View,
+    given_up: &RecordView<'_>,
+    real_topic: &str,
+) -> Result<bool, ReadError> {
+    Ok(look_up_outcome(view, given_up, real_topic)? == TransactionOutcome::RolledBack)
+}
+
 /// Looks up the outcome of a half message's transaction in the key index.
 fn look_up_outcome(view: &View, half: &RecordView<'_>, real_topic: &str) -> Result<TransactionOutcome, ReadError> {
     let Some(id) = half.property(key::UNIQ_KEY) else { return Ok(TransactionOutcome::Unknown) };

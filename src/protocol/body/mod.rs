@@ -26,6 +26,7 @@ pub mod static_topic;
 pub mod stats;
 pub mod timer;
 pub mod topic;
+pub(crate) mod trace;
 
 use serde::{Deserialize, Serialize};
 

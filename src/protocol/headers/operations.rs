@@ -19,6 +19,18 @@ header! {
 }
 
 header! {
+    /// 990410 TRACE_MESSAGE, which finds the stored copies of messages.
+    TraceRequest<'a> = "TraceRequest" {
+        /// The topic to which the messages were sent.
+        topic: &'a str => "topic",
+        /// A key or id of the messages.
+        key: &'a str => "key",
+        /// The group whose progress, retries and dead letters are reported, instead of timers and transactions.
+        group: Option<&'a str> => "group",
+    }
+}
+
+header! {
     /// Response to 990402 GET_PROCESS_STATUS, which describes the process that hosts a broker.
     ProcessStatus = "ProcessStatus" {
         /// The open connections of all ports, incoming and outgoing.

@@ -28,6 +28,7 @@ mod status;
 mod support_bundle;
 mod top;
 mod topic;
+mod trace;
 mod user;
 mod values;
 
@@ -50,6 +51,9 @@ pub enum Command {
     /// Print the messages of a topic, without joining a group or moving an offset
     #[command(after_help = read::EXAMPLES)]
     Read(ClusterCommand<read::Arguments>),
+    /// Show where a message is stored and what each consumer group has done with it
+    #[command(after_help = trace::EXAMPLES)]
+    Trace(ClusterCommand<trace::Arguments>),
     /// List, show, create, update and delete topics
     Topic(ClusterCommand<topic::Arguments>),
     /// List, show, create, update, reset and delete consumer groups
@@ -139,6 +143,7 @@ pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Er
     match command {
         Command::Send(command) => command.run(context, send::run),
         Command::Read(command) => command.run(context, read::run),
+        Command::Trace(command) => command.run(context, trace::run),
         Command::Topic(command) => command.run(context, topic::run),
         Command::Group(command) => command.run(context, group::run),
         Command::Dlq(command) => command.run(context, dlq::run),

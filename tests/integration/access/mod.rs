@@ -26,4 +26,5 @@ mod setup;
 mod stored_messages;
 mod stored_users;
 mod tls;
+mod trace;
 pub mod user_admin;

@@ -12,6 +12,7 @@ mod messages;
 mod mqadmin;
 mod top;
 mod topics;
+mod trace;
 mod users;
 
 use serde_json::Value;

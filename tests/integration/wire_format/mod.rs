@@ -12,3 +12,4 @@ mod golden;
 mod headers;
 mod hostile;
 mod tolerance;
+mod trace_records;

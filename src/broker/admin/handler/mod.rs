@@ -9,3 +9,4 @@ mod pending_work;
 pub mod query_message;
 pub(crate) mod runtime_info;
 pub mod stats;
+pub mod trace;

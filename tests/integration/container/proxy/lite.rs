@@ -7,7 +7,7 @@ use super::*;
 
 /// Starts a cluster in which `TOPIC` is a parent of lite topics and `GROUP` is bound to it. A lite topic can have only
 /// one subscriber at a time, and a client's subscription quota is 2.
-async fn lite_cluster(broker_count: usize, proxy_settings: &str) -> Cluster {
+pub(super) async fn lite_cluster(broker_count: usize, proxy_settings: &str) -> Cluster {
     let cluster = Cluster::start(broker_count, "", &format!("{NO_MINIMUM_TIMEOUTS}{proxy_settings}")).await;
     cluster.create_topic(TOPIC, "LITE", 1, READ_WRITE).await;
     let attributes =
@@ -16,7 +16,7 @@ async fn lite_cluster(broker_count: usize, proxy_settings: &str) -> Cluster {
     cluster
 }
 
-fn subscription(lite_topics: &[&str]) -> SyncLiteSubscriptionRequest {
+pub(super) fn subscription(lite_topics: &[&str]) -> SyncLiteSubscriptionRequest {
     let lite_topic_set = lite_topics.iter().map(|name| (*name).to_owned()).collect();
     SyncLiteSubscriptionRequest {
         topic: Some(TOPIC.into()),
@@ -26,7 +26,7 @@ fn subscription(lite_topics: &[&str]) -> SyncLiteSubscriptionRequest {
     }
 }
 
-fn lite_message(lite_topic: &str, body: &str) -> Message {
+pub(super) fn lite_message(lite_topic: &str, body: &str) -> Message {
     message_with(body, |system| system.lite_topic = Some(lite_topic.into()))
 }
 

@@ -15,6 +15,7 @@ mod producing;
 mod restarts;
 mod routes;
 mod standard_services;
+mod trace_command;
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;

@@ -1,0 +1,58 @@
+//! The rights that message traces need.
+
+use mqcontainer::protocol::codes::own;
+use mqcontainer::protocol::topic_name;
+use serde_json::{Value, json};
+
+use super::proxy_cluster::{CLOSED, Cluster, FOREIGN_TOPIC, command};
+use crate::container::proxy::client::*;
+use crate::container::proxy::{GROUP, TOPIC};
+use crate::support::TestClient;
+use crate::support::shell::{Exited, Shell};
+
+fn run_as(cluster: &Cluster, user: &str, line: &str) -> Exited {
+    Shell::new(&cluster.running.namesrv).run(&format!("{line} --access-key {user} --secret-key secret-of-{user}"))
+}
+
+async fn grant_get(cluster: &Cluster, resource: &str) {
+    cluster.put_policy_entry(0, "nobody", json!({ "resource": resource, "actions": ["Get"] })).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_the_user_may_not_see_is_unknown() {
+    let cluster = Cluster::with_users(&format!("{CLOSED}traceTopicEnable = true\n"), CLOSED).await;
+    let client = cluster.proxy.client("admin").await;
+    client.send(message("m")).await;
+    let received = client.next_message(&simple_poll(HOUR)).await;
+    let give_up = dead_letter_request(system_properties(&received).receipt_handle());
+    client.call_for_code("ForwardMessageToDeadLetterQueue", &give_up).await;
+
+    let trace = || run_as(&cluster, "nobody", &format!("trace {TOPIC} --id m --json"));
+    let state = |stdout: String| serde_json::from_str::<Value>(&stdout).unwrap()["groups"][GROUP]["state"].clone();
+    assert_eq!(trace().expect(4, "NO_PERMISSION"), "");
+    grant_get(&cluster, &format!("Topic:{TOPIC}")).await;
+    assert_eq!(state(trace().expect(4, "NO_PERMISSION")), "unknown");
+    grant_get(&cluster, &format!("Group:{GROUP}")).await;
+    assert_eq!(state(trace().expect(4, "needs Get on %DLQ%billing")), "unknown");
+    grant_get(&cluster, &format!("Topic:%DLQ%{GROUP}")).await;
+    assert_eq!(state(trace().expect(0, "trace records were not read")), "dead_letter");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_finds_the_timers_of_its_own_topics_only() {
+    let cluster = Cluster::with_users(CLOSED, CLOSED).await;
+    for topic in [FOREIGN_TOPIC, TOPIC] {
+        run_as(&cluster, "admin", &format!("send {topic} private-body --key k --delay 1h")).ok();
+    }
+    grant_get(&cluster, &format!("Topic:{TOPIC}")).await;
+    let shown = run_as(&cluster, "nobody", &format!("trace {TOPIC} --key k")).ok();
+    assert_eq!(shown.matches("scheduled").count(), 1, "{shown}");
+
+    // The prefix admits a request that names the timer topic, so only the stored messages can decide.
+    grant_get(&cluster, "Topic:rmq_*").await;
+    let request = command(own::TRACE_MESSAGE, &[("topic", topic_name::WHEEL_TIMER), ("key", "k")], &Value::Null);
+    let client = TestClient::new().signing_as("nobody", "secret-of-nobody");
+    let body = client.call(&cluster.brokers[0], request).await.unwrap().body.to_bytes();
+    let body = String::from_utf8_lossy(&body);
+    assert!(body.contains(TOPIC) && !body.contains(FOREIGN_TOPIC) && !body.contains("private-body"), "{body}");
+}

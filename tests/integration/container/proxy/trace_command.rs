@@ -1,0 +1,122 @@
+//! `mqcontainer trace` for the messages of gRPC clients: POP, lite topics, recalls and transactions.
+
+use mqcontainer::proxy::api::*;
+use serde_json::json;
+
+use super::client::*;
+use super::*;
+use crate::support::shell::Shell;
+
+impl Cluster {
+    fn trace(&self, id: &str) -> Value {
+        Shell::new(&self.running.namesrv).json(&format!("trace {TOPIC} --id {id}"))
+    }
+
+    #[track_caller]
+    pub(super) fn trace_when(&self, id: &str, is_ready: impl Fn(&Value) -> bool) -> Value {
+        Shell::new(&self.running.namesrv).json_when(&format!("trace {TOPIC} --id {id}"), is_ready)
+    }
+
+    fn group_state(&self, id: &str) -> Value {
+        self.trace(id)["groups"][GROUP]["state"].clone()
+    }
+}
+
+pub(super) fn half_message(id: &str) -> Message {
+    message_with(id, |system| system.message_type = MessageType::Transaction.into())
+}
+
+pub(super) async fn end(client: &Client, sent: &SendResultEntry, resolution: TransactionResolution) {
+    let request = end_transaction_request(&sent.message_id, &sent.transaction_id, resolution);
+    assert_eq!(client.call_for_code("EndTransaction", &request).await, Code::Ok);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn popped_messages_are_in_flight_acknowledged_retried_or_dead_letters() {
+    for settings in ["", "enableRetryTopicV2 = true"] {
+        let cluster = Cluster::start(1, settings, NO_MINIMUM_TIMEOUTS).await;
+        cluster.create_topic(TOPIC, "NORMAL", 1, READ_WRITE).await;
+        let client = cluster.client("c").await;
+        client.send(message("bad")).await;
+        client.send(message("good")).await;
+        let bad = client.next_message(&simple_poll(HOUR)).await;
+        assert_eq!(["bad", "good"].map(|id| cluster.group_state(id)), ["in_flight", "waiting"]);
+        client.ack(&client.next_message(&simple_poll(HOUR)).await).await;
+        assert_eq!(["bad", "good"].map(|id| cluster.group_state(id)), ["in_flight", "passed"]);
+
+        let nack = change_invisible_request(system_properties(&bad).receipt_handle(), 0);
+        assert_eq!(client.call_for_code("ChangeInvisibleDuration", &nack).await, Code::Ok);
+        let trace = cluster.trace_when("bad", |trace| trace["groups"][GROUP]["state"] != "in_flight");
+        assert_eq!(trace["groups"][GROUP]["state"], "retrying");
+        let retry = client.next_message(&simple_poll(HOUR)).await;
+        assert_eq!(cluster.trace("bad")["groups"][GROUP]["detail"], "retry 1 is popped and not acknowledged");
+        let give_up = dead_letter_request(system_properties(&retry).receipt_handle());
+        assert_eq!(client.call_for_code("ForwardMessageToDeadLetterQueue", &give_up).await, Code::Ok);
+        assert_eq!(cluster.group_state("bad"), "dead_letter");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_filter_of_a_grpc_consumer_is_applied() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let client = cluster.client("c").await;
+    client.send(message("untagged")).await;
+    client.send(message_with("tagged", |system| system.tag = Some("paid".into()))).await;
+    client.next_message(&filtered_poll(FilterType::Tag, "paid")).await;
+    cluster.trace_when("untagged", |trace| trace["groups"][GROUP]["state"] == "filtered_out");
+    assert_eq!(cluster.group_state("tagged"), "in_flight");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lite_group_is_traced_in_the_queue_of_its_lite_topic() {
+    let cluster = lite::lite_cluster(1, "").await;
+    let client = cluster.client("c").await;
+    for (name, id) in [("other", "elsewhere"), ("chat", "first"), ("chat", "second")] {
+        client.send(lite::lite_message(name, id)).await;
+    }
+    let states = || ["elsewhere", "first", "second"].map(|id| cluster.group_state(id));
+    assert_eq!(states(), ["waiting"; 3]);
+    assert_eq!(client.call_for_code("SyncLiteSubscription", &lite::subscription(&["chat"])).await, Code::Ok);
+    let first = client.next_message(&simple_poll(HOUR)).await;
+    assert_eq!(states(), ["waiting", "in_flight", "waiting"]);
+    client.ack(&first).await;
+    assert_eq!(states(), ["waiting", "passed", "waiting"]);
+    client.next_message(&simple_poll(100)).await;
+    let trace = cluster.trace_when("second", |trace| trace["groups"][GROUP]["state"] == "retrying");
+    assert_eq!(trace["lite_topic"], "chat");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timer_is_scheduled_until_it_is_recalled() {
+    let cluster = Cluster::start(1, "recallMessageEnable = true", "").await;
+    cluster.create_topic(TOPIC, "DELAY", 1, READ_WRITE).await;
+    let client = cluster.client("c").await;
+    let due = now().plus(HOUR);
+    let sent = client.send(message_with("m", |system| system.delivery_timestamp = Some(due.into()))).await;
+    let trace = cluster.trace("m");
+    assert_eq!([&trace["state"], &trace["until"]], [&json!("scheduled"), &json!(due.0)]);
+    let recall = RecallMessageRequest { topic: Some(TOPIC.into()), recall_handle: sent.recall_handle };
+    assert_eq!(client.call_for_code("RecallMessage", &recall).await, Code::Ok);
+    assert_eq!(cluster.trace("m")["state"], "recalled");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_and_abandoned_transactions_are_committed_or_rolled_back() {
+    let impatient = "transactionTimeOut = 100\ntransactionCheckInterval = 100\ntransactionCheckMax = 2";
+    for (settings, undecided) in [("", "uncommitted"), (impatient, "abandoned")] {
+        let cluster = Cluster::start(1, settings, "").await;
+        cluster.create_topic(TOPIC, "TRANSACTION", 1, READ_WRITE).await;
+        let client = cluster.client("c").await;
+        for (outcome, resolution) in
+            [("committed", TransactionResolution::Commit), ("rolled_back", TransactionResolution::Rollback)]
+        {
+            let sent = client.send(half_message(outcome)).await;
+            cluster.trace_when(outcome, |trace| {
+                assert_ne!(trace["state"], "rolled_back");
+                trace["state"] == undecided
+            });
+            end(&client, &sent, resolution).await;
+            assert_eq!(cluster.trace(outcome)["state"], outcome);
+        }
+    }
+}
