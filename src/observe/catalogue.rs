@@ -343,6 +343,9 @@ families! {
         "Calls that wait for messages.";
     PROXY_LEASES = "mqcontainer_proxy_leases" Gauge Process []
         "Messages delivered to push consumers and not yet acknowledged.";
+    PROXY_TRACE_RECORDS = "mqcontainer_proxy_trace_records_total" Counter Process ["result"]
+        "Trace records that a broker stored (written), that found the queue full (dropped), or whose send failed \
+         (failed). Only with trace.enabled.";
     PROXY_BYTES = "mqcontainer_proxy_held_bytes" Gauge Process ["kind"]
         "Bytes of gRPC requests in flight (request) and of responses that clients have not read yet (response).";
     CONTROLLER_ROLE = "role" Gauge Process ["address", "group", "peer_id"]

@@ -44,6 +44,7 @@ mod remoting;
 mod routes;
 mod service;
 mod session;
+mod traces;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -104,6 +105,8 @@ struct Shared {
     /// Decodes the large heartbeats of remoting clients.
     compute_queue: ComputeQueue,
     metrics: metrics::CallMetrics,
+    /// `None` unless `trace.enabled` is set.
+    traces: Option<traces::TraceQueue>,
 }
 
 impl Proxy {
@@ -139,6 +142,7 @@ impl Proxy {
             Arc::new(routes::Routes::new(&options.namesrv_addrs, container_name_servers, &namesrv_client, &env.clock));
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
         let access = Arc::new(access::Access::start(options, container_access, &routes, &new_client(), &env).await?);
+        let (traces, trace_writer) = options.writes_traces.then(|| traces::channel(recorder)).unzip();
         let shared = Arc::new(Shared {
             options: options.clone(),
             env: env.clone(),
@@ -160,6 +164,7 @@ impl Proxy {
             ),
             compute_queue: ComputeQueue::new(env.tasks.compute_pool()),
             metrics: metrics::CallMetrics::new(recorder.clone()),
+            traces,
             proxy_name: Arc::clone(&proxy_name),
         });
         let remoting =
@@ -170,6 +175,9 @@ impl Proxy {
         shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), listener.into_socket()));
         shared.spawn(TaskKind::Proxy, session::run_maintenance(Arc::clone(&shared)));
         shared.spawn(TaskKind::Proxy, placement::watch_absent_brokers(Arc::clone(&shared)));
+        if let Some(writer) = trace_writer {
+            shared.spawn(TaskKind::Proxy, writer.run(Arc::clone(&shared)));
+        }
         Ok(Proxy { shared, outgoing_tasks, remoting })
     }
 

@@ -2,7 +2,11 @@
 
 use serde_json::Value;
 
-use crate::run::ClientProgram;
+use crate::grpc::client::ClientProcess;
+use crate::grpc::deployment::{AccessSettings, Deployment, Layout};
+use crate::grpc::language::Language;
+use crate::grpc::scenarios::ScenarioContext;
+use crate::run::{ClientProgram, jvm};
 use crate::server::{Broker, Server};
 use crate::support::shell::Shell;
 use crate::toolchain::{self, Java};
@@ -31,6 +35,35 @@ fn messages_are_traced_on_a_java_broker_as_far_as_it_shows_them() {
     let open = shell.run("trace t --key UNKNOW").expect(4, "could not be determined");
     assert!(open.contains("open or rolled back"), "{open}");
     assert!(shell.ok("trace t --key good").contains("does not say whether a POP consumer has acknowledged it"));
+}
+
+#[test]
+fn java_s_mqadmin_reads_the_records_that_the_proxy_writes_for_a_grpc_client() {
+    let (Some(java), Some(command)) = (toolchain::java(), Language::Java.command()) else { return };
+    let settings = AccessSettings {
+        broker_config: "traceTopicEnable=true".to_owned(),
+        proxy_config: "trace.enabled = true".to_owned(),
+        admin: None,
+    };
+    let deployment = Deployment::start_with(Layout::Colocated, settings).unwrap();
+    let program = ClientProcess::start(Language::Java, command, &deployment);
+    let context = ScenarioContext::new(&deployment, &program, "traced");
+    let producer = context.producer("TRANSACTION");
+    producer.send("commit", &[("transaction", "commit")]);
+    let id = &context.consumer("simple", "readers", &[]).consume(1)[0]["id"];
+    let server = deployment.proxy();
+    Shell::new(&server.namesrv).json_when(&format!("trace {} --id {id}", context.name), |trace| {
+        has_record(trace, "EndTransaction", "state", "COMMIT_MESSAGE")
+            && has_record(trace, "SubAfter", "is_success", true)
+    });
+
+    let mut mqadmin = jvm(&java.client_5_5_0);
+    mqadmin.arg(format!("-Duser.home={}", server.directory().display())).env_remove("ROCKETMQ_HOME");
+    mqadmin.args(["AdminCommands", &format!("queryMsgTraceById -n {} -i {id}", server.namesrv)]);
+    let printed = ClientProgram::start(mqadmin, &server).expect_success(&[&server]);
+    let count = |words: [&str; 3]| printed.lines().filter(|line| words.iter().all(|word| line.contains(word))).count();
+    assert_eq!(count(["Pub", "Java-traced", "success"]), 1, "{printed}");
+    assert_eq!(count(["Sub", "Java-traced-readers", "success"]), 2, "{printed}");
 }
 
 fn has_record(trace: &Value, kind: &str, field: &str, value: impl Into<Value>) -> bool {

@@ -324,6 +324,10 @@ pub struct Proxy {
     /// `topics.broker_absence_timeout`: how long a broker group may lack a writable master. After that, the Proxy
     /// reassigns its FIFO message groups and lite topics to other queues.
     pub broker_absence: Duration,
+    /// `trace.enabled`: whether the Proxy writes trace records for gRPC clients.
+    pub writes_traces: bool,
+    /// `trace.topic`.
+    pub trace_topic: String,
     /// `enableTopicMessageTypeCheck`.
     pub checks_message_type: bool,
     /// `enableMessageBodyEmptyCheck`.
@@ -422,6 +426,8 @@ impl Proxy {
             repeats_port: values.bool("useEndpointPortFromRequest"),
             creates_topics: values.bool("topics.auto_create"),
             broker_absence: values.duration("topics.broker_absence_timeout"),
+            writes_traces: values.bool("trace.enabled"),
+            trace_topic: values.text("trace.topic").to_owned(),
             checks_message_type: values.bool("enableTopicMessageTypeCheck"),
             refuses_empty_body: values.bool("enableMessageBodyEmptyCheck"),
             body_bytes: values.number("maxMessageSize"),

@@ -117,6 +117,8 @@ pub(super) const KEYS: &[Key] = &[
         "When a broker has no writable master, how long sends to its message groups and lite topics are rejected \
          before they are routed to other queues. 0 reroutes them immediately, as Java does.",
     ),
+    Key::new("trace.enabled", Kind::Bool, "false", "Write trace records for the messages of gRPC clients."),
+    Key::new("trace.topic", Kind::Name, "RMQ_SYS_TRACE_TOPIC", "The topic for trace records, which must exist."),
     Key::new(
         "enableTopicMessageTypeCheck",
         Kind::Bool,

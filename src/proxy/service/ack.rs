@@ -32,7 +32,11 @@ pub(in crate::proxy) async fn acknowledge(
         let ack = async {
             let delivery = take_delivery(caller, topic, group, &entry.receipt_handle, entry.lite_topic()).await?;
             delivery.receipt.check_not_expired(shared.wall_now())?;
-            delivery.acknowledge(shared).await
+            delivery.acknowledge(shared).await?;
+            if let Some(tracer) = shared.tracer(topic) {
+                tracer.consumed(&delivery, &entry.message_id);
+            }
+            Ok::<_, Error>(())
         };
         entries.push(api::AckMessageResultEntry {
             status: Some(ack.await.map_or_else(|error| error.status(), |()| Code::Ok.into())),
@@ -54,12 +58,13 @@ pub(in crate::proxy) async fn change_invisible_duration(
         let millis = checked_invisible_millis(shared, request.invisible_duration, Duration::ZERO)?;
         let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
         delivery.receipt.check_not_expired(shared.wall_now())?;
-        delivery
-            .change_visibility(
-                shared,
-                VisibilityChange { invisible_millis: millis, suspend: request.suspend(), is_by_proxy: false },
-            )
-            .await
+        let change = VisibilityChange { invisible_millis: millis, suspend: request.suspend(), is_by_proxy: false };
+        let receipt = delivery.change_visibility(shared, change).await?;
+        // A push consumer reports a failure with this call, whereas a simple consumer may only need more time.
+        if let Some(tracer) = shared.tracer(topic).filter(|_| delivery.receipt.is_auto_renewed && !change.suspend) {
+            tracer.failed(&delivery, &request.message_id);
+        }
+        Ok::<_, Error>(receipt)
     };
     // Clients adopt the receipt handle in the response regardless of its status, so a failure returns the old handle.
     let (status, receipt_handle) = match change.await {
@@ -77,6 +82,9 @@ pub(in crate::proxy) async fn forward_to_dead_letter_queue(
     let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
     delivery.check_offset_belongs_to_topic(caller.shared()).await?;
     delivery.dead_letter(caller.shared(), &request.message_id).await?;
+    if let Some(tracer) = caller.shared().tracer(topic) {
+        tracer.failed(&delivery, &request.message_id);
+    }
     Ok(api::ForwardMessageToDeadLetterQueueResponse::default())
 }
 

@@ -420,6 +420,8 @@ impl<'a> ReceivePoll<'a> {
         };
         if outcome.is_err() {
             self.release_messages(encoded_deliveries).await;
+        } else if let Some(tracer) = shared.tracer(&self.topic.name) {
+            encoded_deliveries.iter().for_each(|(record, delivery)| tracer.delivered(record, delivery));
         }
         outcome
     }

@@ -147,8 +147,12 @@ async fn send_to_broker(
     let (min_timeout, max_timeout) = SEND_TIMEOUT_RANGE;
     // Leave a sixteenth of the client's remaining time as a margin, so that the Proxy times out first.
     let timeout = caller.time_left().map_or(max_timeout, |left| (left - left / 16).clamp(min_timeout, max_timeout));
+    let tracer = shared.tracer(topic);
     let response = shared.brokers.send(&caller.requester, master, request, timeout).await?;
     let response_header = SendResponse::decode(&response.ext).map_err(Error::malformed_response)?;
+    if let Some(tracer) = tracer {
+        tracer.sent(message, master, response_header.msg_id, shared.wall_now());
+    }
     let mut entry = SendResultEntry {
         offset: response_header.queue_offset.0,
         recall_handle: response_header.recall_handle.unwrap_or_default().to_owned(),
@@ -193,6 +197,9 @@ pub(in crate::proxy) async fn end_transaction(
         .brokers
         .request(&caller.requester, &master, command(request::END_TRANSACTION, |ext| header.encode(ext)))
         .await?;
+    if let Some(tracer) = shared.tracer(topic) {
+        tracer.transaction_ended(&header, &master);
+    }
     Ok(api::EndTransactionResponse::default())
 }
 
@@ -219,6 +226,9 @@ pub(in crate::proxy) async fn recall(
         .request(&caller.requester, &broker_queues.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext)))
         .await?;
     let message_id = RecallResponse::decode(&response.ext).map_err(Error::malformed_response)?.msg_id.to_owned();
+    if let Some(tracer) = shared.tracer(topic) {
+        tracer.recalled(&message_id);
+    }
     Ok(api::RecallMessageResponse { status: None, message_id })
 }
 

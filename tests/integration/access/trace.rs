@@ -2,13 +2,14 @@
 
 use mqcontainer::protocol::codes::own;
 use mqcontainer::protocol::topic_name;
+use mqcontainer::proxy::api::{Code, SendMessageRequest};
 use serde_json::{Value, json};
 
-use super::proxy_cluster::{CLOSED, Cluster, FOREIGN_TOPIC, command};
+use super::proxy_cluster::{ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, command};
 use crate::container::proxy::client::*;
 use crate::container::proxy::{GROUP, TOPIC};
-use crate::support::TestClient;
 use crate::support::shell::{Exited, Shell};
+use crate::support::{TestClient, until};
 
 fn run_as(cluster: &Cluster, user: &str, line: &str) -> Exited {
     Shell::new(&cluster.running.namesrv).run(&format!("{line} --access-key {user} --secret-key secret-of-{user}"))
@@ -55,4 +56,19 @@ async fn a_user_finds_the_timers_of_its_own_topics_only() {
     let body = client.call(&cluster.brokers[0], request).await.unwrap().body.to_bytes();
     let body = String::from_utf8_lossy(&body);
     assert!(body.contains(TOPIC) && !body.contains(FOREIGN_TOPIC) && !body.contains("private-body"), "{body}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_proxy_records_only_allowed_calls_and_its_clients_need_no_further_right() {
+    let proxy_keys = format!("{CLOSED}trace.enabled = true\n");
+    let cluster = Cluster::with_users(&format!("{CLOSED}traceTopicEnable = true\n"), &proxy_keys).await;
+    let remote = cluster.remote_proxy(&format!("{proxy_keys}{ADMIN_CREDENTIALS_CONFIG}")).await;
+    let records = || run_as(&cluster, "admin", &format!("read {}", topic_name::TRACE)).ok();
+    for (proxy, id) in [(&cluster.proxy, "local"), (&remote, "remote")] {
+        let refused = SendMessageRequest { messages: vec![message("refused")] };
+        assert_eq!(proxy.client("nobody").await.call_for_code("SendMessage", &refused).await, Code::Unauthorized);
+        proxy.client("sender").await.send(message(id)).await;
+        until("the send is recorded", || async { records().contains(id) }).await;
+    }
+    assert!(!records().contains("refused"));
 }

@@ -124,6 +124,7 @@ impl Client {
 
     pub async fn ack(&self, message: &Message) -> Code {
         let mut request = ack(&[system_properties(message).receipt_handle()]);
+        request.entries[0].message_id.clone_from(&system_properties(message).message_id);
         request.entries[0].lite_topic.clone_from(&system_properties(message).lite_topic);
         self.call_for_code("AckMessage", &request).await
     }

@@ -16,6 +16,7 @@ mod restarts;
 mod routes;
 mod standard_services;
 mod trace_command;
+mod trace_records;
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
