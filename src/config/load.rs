@@ -25,7 +25,7 @@ use super::rules::{
     warn_broker, warn_unreachable_brokers, wildcard_address_error, wildcard_address_keys,
 };
 use super::values::{Entry, Value, Values};
-use super::{access, controller, memory_limit, proxy, secrets, security, time_zone, tls};
+use super::{access, controller, memory_limit, proxy, secrets, security, security_directory, time_zone, tls};
 
 /// The key of a `[[broker]]` table that names a `.conf` file. The path is relative to the file that contains the key.
 pub(super) const INCLUDE: &str = "include";
@@ -184,6 +184,7 @@ pub(super) fn build(
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<Config> {
+    let document = &security_directory::expand(document, host_env, &mut diagnostics.warnings);
     let defaults = document.defaults.as_ref().map_or_else(Vec::new, |table| table.entries.clone());
     let process = build_process_config(file_start, document, host_env, diagnostics);
     let security = security::build(document.security.as_ref(), file_start, host_env, diagnostics);

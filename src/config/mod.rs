@@ -47,6 +47,7 @@ mod resolve;
 mod rules;
 mod secrets;
 mod security;
+pub(crate) mod security_directory;
 mod summary;
 mod system_properties;
 mod time_zone;

@@ -64,7 +64,7 @@ fn check_credentials(values: &Values, errors: &mut Errors) {
     ];
     let mut report =
         |key: &str, message: String| errors.push(Error::Contradiction { place: values.location(key), what: message });
-    for (index, (name_key, password_key)) in NAME_AND_PASSWORD_KEYS.into_iter().enumerate() {
+    for (name_key, password_key) in NAME_AND_PASSWORD_KEYS {
         let name = values.text(name_key);
         match (name.is_empty(), values.secret(password_key)) {
             (true, None) => continue,
@@ -77,11 +77,18 @@ fn check_credentials(values: &Values, errors: &mut Errors) {
         if !name.chars().all(|c| c.is_ascii_graphic() && !":/,".contains(c)) {
             report(name_key, format!("{name_key} must be printable ASCII without spaces, colons, slashes or commas"));
         }
-        if let Some((other, _)) =
-            NAME_AND_PASSWORD_KEYS[..index].iter().find(|(other, _)| !name.is_empty() && values.text(other) == name)
-        {
-            report(name_key, format!("{name_key} is the same as {other}: choose another name"));
+    }
+    let http_user = values.text("http.user");
+    for other in ["access_key", "alternate_access_key"] {
+        if !http_user.is_empty() && values.text(other) == http_user {
+            report("http.user", format!("http.user is the same as {other}: choose another name"));
         }
+    }
+    if http_user.is_empty() && values.secret("http.alternate_password").is_some() {
+        report("http.alternate_password", "http.alternate_password without http.user: set both".to_owned());
+    }
+    if values.is_set("stage") && !values.is_set("directory") {
+        report("stage", "stage without directory: name the directory that `mqcontainer secure` wrote".to_owned());
     }
     if values.text("access_key").is_empty() && !values.text("alternate_access_key").is_empty() {
         report("alternate_access_key", "alternate_access_key without access_key: set the main pair first".to_owned());

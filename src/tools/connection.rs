@@ -1,7 +1,9 @@
 //! The options with which a command connects to a cluster. Each setting comes from its flag, else from the environment,
 //! else from the connection file. The timeout has only a flag, and host name verification has no environment variable.
 
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -10,6 +12,7 @@ use super::durations::parse_duration;
 use crate::admin::AdminClient;
 use crate::auth::yaml::{Node, YamlError};
 use crate::auth::{Credentials, Secret};
+use crate::config::security_directory::{CA_CERTIFICATE_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER};
 use crate::config::{HostEnv, decode_yaml_text};
 use crate::remoting::{TlsClient, TlsClientOptions, TlsIdentity, Transport};
 
@@ -49,8 +52,8 @@ pub struct AccessOptions {
     /// MQCONTAINER_SECRET_KEY]
     #[arg(long, global = true, value_name = "PASSWORD", help_heading = HEADING)]
     secret_key: Option<Secret>,
-    /// YAML file with connection settings, such as mqadmin's tools.yml [env: MQCONTAINER_CONNECTION]
-    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    /// The directory of `mqcontainer secure`, or a YAML file such as mqadmin's tools.yml [env: MQCONTAINER_CONNECTION]
+    #[arg(long, global = true, value_name = "PATH", help_heading = HEADING)]
     connection: Option<PathBuf>,
     /// Use TLS; without --tls-ca, any server is accepted [env: MQCONTAINER_TLS=true]
     #[arg(long, global = true, help_heading = HEADING)]
@@ -88,7 +91,32 @@ struct ConnectionFile {
 
 const TLS_KEYS: [&str; 6] = ["tls", "tlsCa", "tlsCert", "tlsKey", "tlsKeyPassword", "tlsVerifyHostName"];
 
+fn unreadable(path: &Path, reason: impl Display) -> InvalidConnectionSettings {
+    InvalidConnectionSettings(format!("cannot read {}: {reason}", path.display()))
+}
+
 impl ConnectionFile {
+    fn load(path: &Path, host: &HostEnv) -> Result<ConnectionFile, InvalidConnectionSettings> {
+        match (host.read)(path) {
+            Ok(content) => ConnectionFile::parse(&decode_yaml_text(&content)).map_err(|error| unreadable(path, error)),
+            Err(error) if error.kind() == ErrorKind::IsADirectory => ConnectionFile::from_directory(path, host),
+            Err(error) => Err(unreadable(path, error)),
+        }
+    }
+
+    /// Reads the directory of `mqcontainer secure`. Its `tools.yml` is not used, because the path in that file is wrong
+    /// in a copy of the directory.
+    fn from_directory(dir: &Path, host: &HostEnv) -> Result<ConnectionFile, InvalidConnectionSettings> {
+        let path = dir.join(CONTAINER_SECRET_FILE);
+        let secret = (host.read)(&path).map_err(|error| unreadable(&path, error))?;
+        Ok(ConnectionFile {
+            access_key: Some(CONTAINER_USER.to_owned()),
+            secret_key: Some(String::from_utf8_lossy(&secret).trim().to_owned()),
+            tls_ca: Some(dir.join(CA_CERTIFICATE_FILE)),
+            ..ConnectionFile::default()
+        })
+    }
+
     fn parse(content: &str) -> Result<ConnectionFile, YamlError> {
         let file = Node::parse(content)?;
         // Ignoring a misspelled TLS key would silently switch off encryption or verification.
@@ -164,11 +192,7 @@ impl AccessOptions {
     pub(super) fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
         let env_var = |name: &str| env_var(host, name);
         let file = match self.connection.clone().or_else(|| env_var("MQCONTAINER_CONNECTION").map(PathBuf::from)) {
-            Some(path) => {
-                let invalid = |reason| InvalidConnectionSettings(format!("cannot read {}: {reason}", path.display()));
-                let content = (host.read)(&path).map_err(|error| invalid(error.to_string()))?;
-                ConnectionFile::parse(&decode_yaml_text(&content)).map_err(|error| invalid(error.to_string()))?
-            }
+            Some(path) => ConnectionFile::load(&path, host)?,
             None => ConnectionFile::default(),
         };
         let tls = self.tls_client(host, &file)?;

@@ -21,11 +21,8 @@ impl Caller {
     /// users.
     pub(super) fn identify(command: &Command, table: &AccessTable, container_credentials: &[Credentials]) -> Caller {
         let Ok(signature) = Signature::from_command(command) else { return Caller::Anonymous };
-        let container =
-            container_credentials.iter().find(|credentials| credentials.access_key == signature.access_key());
-        if let Some(credentials) =
-            container.filter(|credentials| signature.verify(Some(&credentials.secret_key)).is_ok())
-        {
+        let mut named = container_credentials.iter().filter(|it| it.access_key == signature.access_key());
+        if let Some(credentials) = named.find(|it| signature.verify(Some(&it.secret_key)).is_ok()) {
             return Caller::Super(credentials.clone());
         }
         match table.authenticate(&signature) {

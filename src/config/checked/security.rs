@@ -2,7 +2,7 @@
 
 use super::access::BrokerAccess;
 use super::container::LogFile;
-use crate::auth::{AddressList, Credentials};
+use crate::auth::{AddressList, Credentials, Secret};
 use crate::config::values::Values;
 
 /// `[security]`: the container's credentials, and access to the ports that belong to no broker. The default has no
@@ -13,7 +13,7 @@ pub struct Security {
     /// `access_key` and `secret_key`. They must be set if any port other than HTTP requires credentials.
     pub credentials: Option<Credentials>,
     /// `alternate_access_key` and `alternate_secret_key`: accepted like `credentials`, but never sent.
-    /// `alternate_access_key` must differ from `access_key`.
+    /// Both pairs may have the same access key.
     pub alternate_credentials: Option<Credentials>,
     /// `namesrv`: the embedded NameServer's port.
     pub namesrv: PortAccess,
@@ -32,6 +32,8 @@ pub struct Security {
     pub http: PortAccess,
     /// `http.user` and `http.password`: valid only on the HTTP endpoint.
     pub http_user: Option<Credentials>,
+    /// `http.user` and `http.alternate_password`: accepted like `http_user`.
+    pub alternate_http_user: Option<Credentials>,
     /// `trusted_proxies`: the peers that may act on behalf of a client when access control is on. They may report the
     /// client's address in a header of HAProxy's PROXY protocol, or forward the client's identity.
     pub trusted_proxies: AddressList,
@@ -53,6 +55,11 @@ impl Security {
     /// Returns the credentials that identify a container of this cluster: the current pair, then the alternate one.
     pub fn accepted_credentials(&self) -> impl Iterator<Item = &Credentials> {
         self.credentials.iter().chain(&self.alternate_credentials)
+    }
+
+    /// Returns the secrets of the accepted credentials that have this access key.
+    pub(crate) fn accepted_secrets(&self, access_key: &str) -> impl Iterator<Item = &Secret> {
+        self.accepted_credentials().filter(move |it| it.access_key == access_key).map(|it| &it.secret_key)
     }
 
     /// Returns the credentials with which a broker or the Proxy signs its requests to brokers: the sender's
@@ -98,6 +105,7 @@ impl Security {
             raft: port("raft.require_credentials", "raft.unsigned_addresses"),
             http: port("http.require_credentials", "http.unsigned_addresses"),
             http_user: credentials("http.user", "http.password"),
+            alternate_http_user: credentials("http.user", "http.alternate_password"),
             trusted_proxies: values.networks("trusted_proxies"),
             audit: values.optional_path("audit.file").map(|path| LogFile {
                 path,

@@ -12,6 +12,19 @@ const fn require_credentials_key(name: &'static str, doc: &'static str) -> Key {
 }
 
 pub(super) const KEYS: &[Key] = &[
+    Key::with_derived_default(
+        "directory",
+        Kind::Path,
+        "none",
+        "The directory that `mqcontainer secure` wrote. It supplies the credentials and certificates, and makes every \
+         port require credentials and TLS. Keys that you set yourself take precedence.",
+    ),
+    Key::new(
+        "stage",
+        Kind::Words(&["prepare", "servers", "complete"]),
+        "complete",
+        "How much directory switches on. To close a running cluster, take all containers through the stages in order.",
+    ),
     Key::new(
         "access_key",
         Kind::Text,
@@ -25,7 +38,7 @@ pub(super) const KEYS: &[Key] = &[
         Kind::Text,
         "",
         "The name in a second pair of credentials, which is accepted but never sent. It allows rotation without \
-         downtime.",
+         downtime, and may be the same as access_key.",
     ),
     Key::new("alternate_secret_key", Kind::Secret, "", "The secret of alternate_access_key."),
     Key::new(
@@ -82,6 +95,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new("http.user", Kind::Text, "", "A user for HTTP only, such as Prometheus. It has no rights on other ports."),
     Key::new("http.password", Kind::Secret, "", "The password of http.user."),
+    Key::new("http.alternate_password", Kind::Secret, "", "A second password of http.user, for use during a rotation."),
     Key::new(
         "trusted_proxies",
         Kind::Networks,

@@ -32,7 +32,7 @@ pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &
     let mut is_known_user = false;
     let mut is_valid = false;
     // Compare every password, so that the response time does not show which names exist.
-    for credentials in security.accepted_credentials().chain(&security.http_user) {
+    for credentials in security.accepted_credentials().chain(&security.http_user).chain(&security.alternate_http_user) {
         let name_matches = credentials.access_key == user;
         is_known_user |= name_matches;
         is_valid |= name_matches & (credentials.secret_key == password);

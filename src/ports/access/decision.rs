@@ -106,6 +106,6 @@ pub(super) fn verify_container_signature(
     security: &Security,
     signature: &Signature<'_>,
 ) -> Option<Result<(), AuthenticationError>> {
-    let credentials = security.accepted_credentials().find(|it| it.access_key == signature.access_key())?;
-    Some(signature.verify(Some(&credentials.secret_key)))
+    let mut results = security.accepted_secrets(signature.access_key()).map(|secret| signature.verify(Some(secret)));
+    Some(results.next()?.or_else(|error| results.find(Result::is_ok).unwrap_or(Err(error))))
 }

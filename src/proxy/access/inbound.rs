@@ -130,7 +130,7 @@ impl Access {
     }
 
     /// Determines the sender by finding the secret that verifies the signature. If the request's access key belongs to
-    /// the container's credentials, only their secret is tried. Otherwise the secret of every user with that name is
+    /// the container's credentials, only their secrets are tried. Otherwise the secret of every user with that name is
     /// tried.
     fn identify(
         &self,
@@ -143,19 +143,17 @@ impl Access {
             Err(error) => return Identity { source, name: None, secret: Err(error), has_container_credentials: false },
         };
         let name = signature.access_key();
-        let container_credentials =
-            self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
-        let secret = match container_credentials {
-            Some(credentials) => find_secret(&signature, std::iter::once(credentials.secret_key.clone())),
-            None => {
-                let all_users = self.proxy_acl_v1_users().into_iter().chain(self.users_of_all_brokers(remote_user));
-                find_secret(&signature, all_users.filter_map(|users| users.secret(name).cloned()))
-            }
+        let names_container = self.security.accepted_secrets(name).next().is_some();
+        let secret = if names_container {
+            find_secret(&signature, self.security.accepted_secrets(name).cloned())
+        } else {
+            let all_users = self.proxy_acl_v1_users().into_iter().chain(self.users_of_all_brokers(remote_user));
+            find_secret(&signature, all_users.filter_map(|users| users.secret(name).cloned()))
         };
         Identity {
             source,
             name: Some(name.into()),
-            has_container_credentials: container_credentials.is_some() && secret.is_ok(),
+            has_container_credentials: names_container && secret.is_ok(),
             secret,
         }
     }

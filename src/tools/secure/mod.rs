@@ -12,25 +12,17 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::config::security_directory::{
+    ADMIN_FILE, CA_CERTIFICATE_FILE, CA_KEY_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER, HTTP_PASSWORD_FILE, HTTP_USER,
+    SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE,
+};
 use crate::env::{Disk, SystemDisk, SystemEntropy, create_private_dir, create_private_file};
 use certificates::Authority;
 
-/// The user name (access key) with which an mqcontainer process signs its own requests.
-const CONTAINER_USER: &str = "container";
 /// The super user that each broker creates.
 const ADMIN_USER: &str = "admin";
-/// The user of the HTTP endpoint.
-const HTTP_USER: &str = "monitor";
-
-// The names of the files that the command creates.
-const CONTAINER_SECRET_FILE: &str = "container.secret";
+/// The file with the container's credentials for Java's `mqadmin`.
 const TOOLS_FILE: &str = "tools.yml";
-const ADMIN_FILE: &str = "admin.json";
-const HTTP_PASSWORD_FILE: &str = "monitor.password";
-const CA_CERTIFICATE_FILE: &str = "ca.crt";
-const CA_KEY_FILE: &str = "ca.key";
-const SERVER_CERTIFICATE_FILE: &str = "server.crt";
-const SERVER_KEY_FILE: &str = "server.key";
 
 /// The number of random bytes in a secret.
 const SECRET_BYTES: usize = 24;
@@ -40,12 +32,15 @@ const SECRET_BYTES: usize = 24;
 /// Files that already exist are kept. To renew the certificate, delete server.crt and server.key and run the command
 /// again.
 ///
-/// A renewal needs ca.key and the same --host options, so check both before you delete anything.
+/// A renewal needs the authority's key and the same --host options, so check both before you delete anything.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Directory for the files, which only their owner may read
     #[arg(long, value_name = "DIR", default_value = "secrets")]
     dir: PathBuf,
+    /// File for the key of the certificate authority, which no server needs [default: DIR/ca.key]
+    #[arg(long, value_name = "FILE")]
+    ca_key: Option<PathBuf>,
     /// Host names and IP addresses for the certificate, besides localhost and this machine's address
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     host: Vec<String>,
@@ -73,7 +68,10 @@ pub enum Error {
         /// The name of the other file.
         missing: &'static str,
     },
-    /// The CA certificate and key in the directory were not created together by this command, so it cannot issue a
+    /// The CA certificate exists, but its key is not where the command expects it.
+    #[error("{} does not exist: name the key of {CA_CERTIFICATE_FILE} with --ca-key", .0.display())]
+    MissingAuthorityKey(PathBuf),
+    /// The CA certificate and key were not created together by this command, so it cannot issue a
     /// certificate with them.
     #[error(
         "{CA_CERTIFICATE_FILE} and {CA_KEY_FILE} were not created together by this command: issue the certificate yourself"
@@ -93,8 +91,8 @@ pub enum Error {
     Certificate(#[from] rcgen::Error),
 }
 
-/// A file to create: its name and content.
-type NewFile = (&'static str, String);
+/// A file to create: its path and content.
+type NewFile = (PathBuf, String);
 
 /// Creates the missing files, reports each to `log`, and returns the instructions for the user. `now` is the time since
 /// the Unix epoch.
@@ -118,18 +116,23 @@ pub fn run(
             "kept {SERVER_CERTIFICATE_FILE}; for other hosts or a new expiry date, delete it and {SERVER_KEY_FILE} first"
         ));
     } else {
-        let authority = load_or_generate_authority(&dir, now, &mut files)?;
+        let key_path = arguments.ca_key.clone().unwrap_or_else(|| dir.join(CA_KEY_FILE));
+        let key_path = std::path::absolute(&key_path).map_err(file_error(&key_path))?;
+        let authority = load_or_generate_authority(&dir, key_path, now, &mut files)?;
         log(&format!("the new certificate names only these hosts (see --host): {}", hosts.join(", ")));
         let (certificate, key) = authority.issue(hosts, now, arguments.days)?;
-        files.extend([(SERVER_KEY_FILE, key), (SERVER_CERTIFICATE_FILE, certificate)]);
+        files.extend([(dir.join(SERVER_KEY_FILE), key), (dir.join(SERVER_CERTIFICATE_FILE), certificate)]);
     }
     create_private_dir(&dir).map_err(file_error(&dir))?;
-    for (name, content) in files {
-        let path = dir.join(name);
+    for (path, content) in files {
         create_private_file(&path, content.as_bytes()).map_err(file_error(&path))?;
+        let parent = path.parent().unwrap_or(&dir);
+        SystemDisk.sync_dir(parent).map_err(file_error(parent))?;
         log(&format!("created {}", path.display()));
     }
-    SystemDisk.sync_dir(&dir).map_err(file_error(&dir))?;
+    if SystemDisk.exists(&dir.join(CA_KEY_FILE)) {
+        log(&format!("move {CA_KEY_FILE} out of the directory before you copy it to a server; see --ca-key"));
+    }
     Ok(instructions)
 }
 
@@ -143,7 +146,7 @@ fn new_credentials(dir: &Path) -> Result<Vec<NewFile>, Error> {
         }
         (true, true) => {
             let secret = random_secret()?;
-            files.push((CONTAINER_SECRET_FILE, format!("{secret}\n")));
+            files.push((dir.join(CONTAINER_SECRET_FILE), format!("{secret}\n")));
             secret
         }
         (false, _) => read_text(&dir.join(CONTAINER_SECRET_FILE))?.trim().to_owned(),
@@ -152,28 +155,41 @@ fn new_credentials(dir: &Path) -> Result<Vec<NewFile>, Error> {
         // A JSON string is also a YAML string. Without quotes, YAML could read the secret as a number.
         let [secret, ca_path] =
             [container_secret, dir.join(CA_CERTIFICATE_FILE).display().to_string()].map(serde_json::Value::from);
-        files.push((TOOLS_FILE, format!("accessKey: {CONTAINER_USER}\nsecretKey: {secret}\ntlsCa: {ca_path}\n")));
+        files.push((
+            dir.join(TOOLS_FILE),
+            format!("accessKey: {CONTAINER_USER}\nsecretKey: {secret}\ntlsCa: {ca_path}\n"),
+        ));
     }
     if is_missing(ADMIN_FILE) {
         files.push((
-            ADMIN_FILE,
+            dir.join(ADMIN_FILE),
             format!("{}\n", serde_json::json!({ "username": ADMIN_USER, "password": random_secret()? })),
         ));
     }
     if is_missing(HTTP_PASSWORD_FILE) {
-        files.push((HTTP_PASSWORD_FILE, format!("{}\n", random_secret()?)));
+        files.push((dir.join(HTTP_PASSWORD_FILE), format!("{}\n", random_secret()?)));
     }
     Ok(files)
 }
 
-/// Loads the certificate authority in `dir`, or generates one and adds it to `files`.
-fn load_or_generate_authority(dir: &Path, now: Duration, files: &mut Vec<NewFile>) -> Result<Authority, Error> {
-    if both_files_exist(dir, [CA_CERTIFICATE_FILE, CA_KEY_FILE])? {
-        return Authority::load(&read_text(&dir.join(CA_CERTIFICATE_FILE))?, &read_text(&dir.join(CA_KEY_FILE))?);
+/// Loads the certificate authority whose certificate is in `dir`, or generates one and adds it to `files`.
+fn load_or_generate_authority(
+    dir: &Path,
+    key_path: PathBuf,
+    now: Duration,
+    files: &mut Vec<NewFile>,
+) -> Result<Authority, Error> {
+    let certificate_path = dir.join(CA_CERTIFICATE_FILE);
+    match (SystemDisk.exists(&certificate_path), SystemDisk.exists(&key_path)) {
+        (true, true) => Authority::load(&read_text(&certificate_path)?, &read_text(&key_path)?),
+        (true, false) => Err(Error::MissingAuthorityKey(key_path)),
+        (false, true) => Err(Error::Incomplete { present: key_path, missing: CA_CERTIFICATE_FILE }),
+        (false, false) => {
+            let (authority, certificate, key) = Authority::generate(now)?;
+            files.extend([(key_path, key), (certificate_path, certificate)]);
+            Ok(authority)
+        }
     }
-    let (authority, certificate, key) = Authority::generate(now)?;
-    files.extend([(CA_KEY_FILE, key), (CA_CERTIFICATE_FILE, certificate)]);
-    Ok(authority)
 }
 
 /// Returns whether both files exist. It is an error if only one does.

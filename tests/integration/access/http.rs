@@ -79,3 +79,16 @@ async fn a_listed_address_needs_no_password() -> TestResult<()> {
     running.stop().await;
     Ok(())
 }
+
+#[tokio::test]
+async fn both_passwords_work_during_a_rotation() -> TestResult<()> {
+    let running =
+        start("http.alternate_password = \"next\"\nalternate_access_key = \"node\"\nalternate_secret_key = \"other\"")
+            .await?;
+    for accepted in ["monitor:pass:word", "monitor:next", "node:node-secret", "node:other"] {
+        assert!(get(&running, "/metrics", &basic(accepted)).await?.starts_with("HTTP/1.0 200"), "{accepted}");
+    }
+    assert!(get(&running, "/metrics", &basic("node:next")).await?.starts_with("HTTP/1.0 401"));
+    running.stop().await;
+    Ok(())
+}

@@ -21,18 +21,6 @@ use crate::support::{
 /// The topic that exists from the start.
 const TOPIC: &str = "orders";
 
-/// Returns the settings printed by `mqcontainer secure` that are in place after a step of the procedure.
-fn settings_after(step: u32, printed: &str) -> String {
-    let step_of = |line: &str| match line.split(' ').next() {
-        Some("require_credentials" | "enable" | "ha.enable") => 4,
-        Some("authenticationEnabled" | "authorizationEnabled") => 5,
-        Some("server.mode" | "ha.mode" | "http.mode") => 6,
-        _ => 2,
-    };
-    let lines = printed.lines().take_while(|line| !line.starts_with("[proxy]"));
-    lines.filter(|line| step_of(line) <= step).collect::<Vec<_>>().join("\n")
-}
-
 struct Cluster {
     containers: Vec<TestContainer>,
     /// The broker tables of each container.
@@ -72,13 +60,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Restarts one container at a time with the settings of `step`, while the other must keep accepting messages.
-    async fn apply_step(&mut self, step: u32, printed: &str, client: &TestClient) -> TestResult<()> {
+    /// Restarts one container at a time in a new `stage`, while the other must keep accepting messages.
+    async fn enter_stage(&mut self, stage: &str, printed: &str, client: &TestClient) -> TestResult<()> {
         for number in 0..2 {
             let dir = self.containers.remove(number).stop().await;
             client.send(&self.masters[1 - number], TOPIC, "during a restart").await?;
-            self.start_container(number, dir, &settings_after(step, printed)).await?;
-            self.check_new_topic(&format!("step-{step}-container-{number}"), client).await;
+            self.start_container(number, dir, &format!("{printed}stage = {stage:?}")).await?;
+            self.check_new_topic(&format!("{stage}-container-{number}"), client).await;
         }
         Ok(())
     }
@@ -110,7 +98,7 @@ async fn a_cluster_serves_and_replicates_at_every_step_from_open_to_closed() -> 
 
     let dir = TempDir::new()?;
     let (printed, _) = run(dir.path(), &["secure"])?;
-    cluster.apply_step(2, &printed, &anonymous).await?;
+    cluster.enter_stage("prepare", &printed, &anonymous).await?;
 
     // Step 3 gives the client a user and TLS.
     let secret = fs::read_to_string(dir.path().join("secrets/container.secret"))?;
@@ -124,8 +112,8 @@ async fn a_cluster_serves_and_replicates_at_every_step_from_open_to_closed() -> 
     tls.trusted = Some(dir.path().join("secrets/ca.crt"));
     let app = test_client(Some(&tls)).signing_as("app", "app-secret");
 
-    for step in 4..=6 {
-        cluster.apply_step(step, &printed, &app).await?;
+    for stage in ["servers", "complete"] {
+        cluster.enter_stage(stage, &printed, &app).await?;
     }
     for broker in cluster.masters.iter().chain([&cluster.slave]) {
         assert!(!responds(broker, None).await, "{broker} accepts plaintext");

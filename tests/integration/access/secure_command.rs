@@ -7,6 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command as Program, Output};
 
+use mqcontainer::config::Config;
+use mqcontainer::container::host_env;
+use mqcontainer::env::TlsMode;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
@@ -61,8 +64,7 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
     let (dir, [admin, namesrv, broker, grpc]) = (temporary.path(), [(); 4].map(|()| free_port()));
     let tables = format!("{}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = 0\n", broker_table("a", broker));
     let open_config = configuration(dir, admin, namesrv, &tables);
-    let (printed, mut output) = run(dir, &["secure"])?;
-    assert!(printed.contains("http.mode = \"enforcing\""), "{printed}");
+    let (printed, mut output) = run(dir, &["secure", "--ca-key", "ca.key"])?;
     let closed_config = merge(&open_config, &printed)?;
     // Only `check` sees the address 0.0.0.0; the container below listens on loopback.
     let warnings = |config: &str| {
@@ -75,6 +77,9 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
     assert_eq!(warnings(&open_config)?.1.matches("run `mqcontainer secure`").count(), 2);
     let (summary, remaining_warnings) = warnings(&closed_config)?;
     assert_eq!(remaining_warnings, "");
+    fs::copy(dir.join("ca.key"), dir.join("secrets/ca.key"))?;
+    assert!(warnings(&closed_config)?.1.contains("contains ca.key"));
+    fs::remove_file(dir.join("secrets/ca.key"))?;
 
     fs::write(dir.join("container.toml"), closed_config)?;
     let process = Process::start(program(dir, &["--log", "trace"]).stderr(File::create(dir.join("log"))?))?;
@@ -110,7 +115,7 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
     };
     fails_with("status", "may require TLS");
     fails_with("status --connection secrets/tools.yml --access-key admin", "must be given together");
-    run(dir, &["topic", "create", "kept", "--connection", "secrets/tools.yml"])?;
+    run(dir, &["topic", "create", "kept", "--connection", "secrets"])?;
     let as_admin = format!("--tls --access-key admin --secret-key {}", user["password"]);
     fails_with(&format!("topic delete kept --yes {as_admin}"), "nothing was deleted");
     run(dir, &["topic", "delete", "kept", "--yes", "--connection", "secrets/tools.yml"])?;
@@ -147,10 +152,45 @@ fn existing_files_are_kept_and_a_deleted_certificate_is_renewed() -> TestResult<
     fs::copy(other.path().join("secrets/ca.key"), dir.join("secrets/ca.key"))?;
     fails_with(&["secure"], "were not created together");
     fs::write(dir.join("secrets/ca.key"), &first["ca.key"])?;
-    let (_, log) = run(dir, &["secure", "--host", "mq.example.com"])?;
+    fs::rename(dir.join("secrets/ca.key"), dir.join("ca.key"))?;
+    fails_with(&["secure"], "with --ca-key");
+    let (_, log) = run(dir, &["secure", "--host", "mq.example.com", "--ca-key", "ca.key"])?;
+    fs::rename(dir.join("ca.key"), dir.join("secrets/ca.key"))?;
     assert!(log.contains("localhost, mq.example.com"), "{log}");
     let renewed = read_files(dir)?;
     let changed: Vec<&String> = first.keys().filter(|name| first[*name] != renewed[*name]).collect();
     assert_eq!(changed, ["server.crt", "server.key"]);
+    Ok(())
+}
+
+#[test]
+fn the_directory_implies_the_settings_of_its_stage_unless_the_file_sets_them() -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    let (printed, _) = run(dir.path(), &["secure", "--ca-key", "ca.key"])?;
+    let load =
+        |name: &str, text: &str| Config::load(Path::new(name), text.as_bytes(), &host_env()).map(|loaded| loaded.0);
+    let with =
+        |lines: &str| load("c.toml", &format!("[namesrv]\n[proxy]\n{}{printed}{lines}", broker_table("a", 10_911)));
+    for (stage, closes_servers, closes_all) in
+        [("prepare", false, false), ("servers", true, false), ("complete", true, true)]
+    {
+        let Config { security, tls, proxy, brokers, .. } = with(&format!("stage = {stage:?}"))?;
+        let servers =
+            [security.raft.requires_credentials, tls.is_enabled, tls.is_ha_enabled, proxy.unwrap().access.authorizes];
+        assert_eq!(servers, [closes_servers; 4], "{stage}");
+        assert_eq!([tls.mode, tls.ha_mode, tls.http_mode].map(|mode| mode == TlsMode::Enforcing), [closes_all; 3]);
+        assert_eq!(brokers[0].access.authorizes, closes_all);
+    }
+    assert_eq!(with("[tls]\nhttp.mode = \"permissive\"")?.tls.http_mode, TlsMode::Permissive);
+    assert!(with("stage = \"done\"").is_err());
+    for invalid in ["stage = \"complete\"", "directory = \"missing\"", "directory = \"\"", "directory = 1"] {
+        assert!(load("c.toml", &format!("[namesrv]\n[security]\n{invalid}")).is_err(), "{invalid}");
+    }
+
+    let secrets = dir.path().join("secrets");
+    fs::write(secrets.join("monitor.alternate"), "next\n")?;
+    let java = load("broker.conf", &format!("brokerName=a\nsecurity.directory={}\n", secrets.display()))?;
+    assert!(java.brokers[0].access.authorizes && java.tls.mode == TlsMode::Enforcing && java.proxy.is_none());
+    assert_eq!(java.security.alternate_http_user.unwrap().secret_key.expose(), "next");
     Ok(())
 }
