@@ -10,12 +10,14 @@ use super::client::{command, concurrently, decode_body, malformed_response_error
 use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Applied, Broker, Change, Error, Partial, ReplicaGroup, Scope};
 use crate::auth::Secret;
-use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
+use crate::protocol::body::access::{AclInfo, ExtendedUserInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::access::{
-    AclRequest, DeleteAclRequest, ExplainRequest, ExplainResponse, ListAclsRequest, ListUsersRequest, UserRequest,
+    AclRequest, DeleteAclRequest, ExplainRequest, ExplainResponse, ListAclsRequest, ListUsersRequest,
+    OldPasswordSupport, UserRequest,
 };
+use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
 /// A header field in the response that lists users. It is present if the broker supports the replication of users.
@@ -31,6 +33,9 @@ pub struct User {
     pub is_super: bool,
     /// Whether the user may make requests.
     pub is_enabled: bool,
+    /// When the previous password stops working, in milliseconds since the Unix epoch, if it is still accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_password_expires_at: Option<i64>,
     /// The entries of the user's policies, sorted.
     pub entries: Vec<AclEntry>,
     /// The masters and slaves that have the user in this form.
@@ -83,6 +88,8 @@ pub(super) struct UsersOnBroker {
     broker: Broker,
     /// Whether the broker supports the replication of users.
     supports_sync: bool,
+    /// Whether the broker can keep a replaced password valid.
+    keeps_old_passwords: bool,
     pub(super) users: BTreeMap<String, (User, Option<Secret>)>,
 }
 
@@ -114,6 +121,7 @@ impl User {
             name: info.username.clone(),
             is_super: equals(&info.user_type, "Super"),
             is_enabled: !equals(&info.user_status, "disable"),
+            old_password_expires_at: None,
             entries: sorted(entries),
             brokers: Vec::new(),
         }
@@ -134,6 +142,10 @@ impl Target {
                 && settings.is_enabled.is_none_or(|is_enabled| is_enabled == user.is_enabled)
                 && (settings.password.is_none() || settings.password == self.password)
         })
+    }
+
+    fn old_password_expiry(&self) -> Option<Millis> {
+        self.user.as_ref()?.old_password_expires_at.map(Millis)
     }
 
     fn entries_for(&self, policy: &str, resource: &str) -> Vec<&AclEntry> {
@@ -158,12 +170,17 @@ pub(super) fn broker_label(broker: &Broker) -> String {
 }
 
 pub(super) fn user_command(code: i32, username: &str, settings: &UserSettings) -> Command {
-    let info = UserInfo {
+    user_command_with_expiry(code, username, settings, None)
+}
+
+fn user_command_with_expiry(code: i32, username: &str, settings: &UserSettings, expiry: Option<Millis>) -> Command {
+    let user = UserInfo {
         password: settings.password.as_ref().map(|password| password.expose().to_owned()),
         user_status: settings.is_enabled.map(|is_enabled| if is_enabled { "enable" } else { "disable" }.to_owned()),
         user_type: settings.is_super.map(|is_super| if is_super { "Super" } else { "Normal" }.to_owned()),
         username: username.to_owned(),
     };
+    let info = ExtendedUserInfo { user, old_password: None, old_password_expires_at: expiry.map(|time| time.0) };
     Command { body: json::to_java(&info).into(), ..command(code, |ext| UserRequest { username }.encode(ext)) }
 }
 
@@ -261,16 +278,17 @@ impl AdminClient {
         let acls: BTreeMap<String, Vec<PolicyInfo>> =
             decode_list::<AclInfo>(broker, &acls)?.into_iter().map(|acl| (acl.subject, acl.policies)).collect();
         let mut users = BTreeMap::new();
-        for info in decode_list::<UserInfo>(broker, &user_list)? {
+        for ExtendedUserInfo { user: info, old_password_expires_at, .. } in decode_list(broker, &user_list)? {
             // Keep only the exact name, because the broker's filter also matches names that merely contain it.
             if name.is_none_or(|name| name == info.username) {
                 let user = User::new(&info, acls.get(&format!("User:{}", info.username)).map_or(&[], Vec::as_slice));
-                users.insert(info.username, (user, info.password.map(Secret::new)));
+                users.insert(info.username, (User { old_password_expires_at, ..user }, info.password.map(Secret::new)));
             }
         }
         Ok(UsersOnBroker {
             broker: broker.clone(),
             supports_sync: user_list.ext.get(SUPPORTS_SYNC_FIELD).is_some(),
+            keeps_old_passwords: OldPasswordSupport::decode(&user_list.ext).is_ok_and(|it| it.is_supported),
             users,
         })
     }
@@ -374,6 +392,53 @@ impl AdminClient {
             Some(_) => Ok(Change::Updated),
         };
         Ok(self.apply(name, targets, &user_command(request::AUTH_UPDATE_USER, name, settings), plan).await)
+    }
+
+    /// Like [`AdminClient::update_user`], but keeps the replaced password valid until `expiry`. Without a new password,
+    /// it moves the expiry of the old password that the user already has, and a past time ends that password.
+    /// [Some brokers](AdminClient::brokers_without_old_passwords) refuse a replaced password at once.
+    ///
+    /// # Errors
+    /// As for `update_user`. It also fails if there is no password to keep, or if the change would displace an old
+    /// password that is still valid. Nothing is changed then.
+    pub async fn update_user_keeping_password(
+        &self,
+        name: &str,
+        settings: &UserSettings,
+        expiry: Millis,
+        scope: &Scope,
+    ) -> Result<Partial<Vec<Applied>>, Error> {
+        let targets = self.targets_for_existing_user(name, scope).await?;
+        let gets_new_password = |target: &Target| settings.password.is_some() && settings.password != target.password;
+        let has_old_password = |target: &Target| target.old_password_expiry().is_some();
+        if targets.value.iter().any(|target| has_old_password(target) && gets_new_password(target)) {
+            return Err(Error::Invalid(format!(
+                "user {name} already has an old password, and only one is kept; revoke it or wait until it expires"
+            )));
+        }
+        if expiry > self.now() && !targets.value.iter().any(|it| has_old_password(it) || gets_new_password(it)) {
+            return Err(Error::Invalid(format!("user {name} has no old password to keep; give it a new password")));
+        }
+        // A broker hides the new password from a caller who has just replaced its own, but the expiry shows the change.
+        let other_settings = UserSettings { password: None, ..settings.clone() };
+        let plan = |target: &Target| match target.old_password_expiry() {
+            _ if target.user.is_none() => Err(target.missing_user_error(name)),
+            Some(current) if current == expiry && target.has_settings(&other_settings) => Ok(Change::Unchanged),
+            None if target.has_settings(settings) => Ok(Change::Unchanged),
+            _ => Ok(Change::Updated),
+        };
+        let request = user_command_with_expiry(request::AUTH_UPDATE_USER, name, settings, Some(expiry));
+        Ok(self.apply(name, targets, &request, plan).await)
+    }
+
+    /// Returns the responding masters and slaves in `scope` that cannot keep an old password of the user `name`, because
+    /// they run Java or 0.1.0.
+    ///
+    /// # Errors
+    /// The scope is invalid, or no broker responds.
+    pub async fn brokers_without_old_passwords(&self, name: &str, scope: &Scope) -> Result<Vec<String>, Error> {
+        let brokers = self.fetch_users_in_scope(Some(name), scope).await?.value;
+        Ok(brokers.iter().filter(|it| !it.keeps_old_passwords).map(|it| broker_label(&it.broker)).collect())
     }
 
     /// Deletes a user with its policies.
@@ -482,6 +547,7 @@ mod tests {
             let member = |&(id, supports_sync): &(i64, bool)| UsersOnBroker {
                 broker: Broker { cluster: "c".into(), name: "a".into(), id, address: String::new() },
                 supports_sync,
+                keeps_old_passwords: supports_sync,
                 users: BTreeMap::new(),
             };
             let members: Vec<_> = members.iter().map(member).collect();

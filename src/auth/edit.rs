@@ -8,9 +8,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AccessTable, AddressError, AddressList, ParseError, PolicyEntry, PolicyType, ResourcePattern, User};
+use super::{
+    AccessTable, AddressError, AddressList, OldPassword, ParseError, PolicyEntry, PolicyType, ResourcePattern, User,
+};
 use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use crate::protocol::codes::response;
+use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
 /// Maximum number of users of a broker.
@@ -25,7 +28,10 @@ pub const NAME_BYTES_MAX: usize = 512;
 pub const SECRET_BYTES_MAX: usize = 1_024;
 /// Maximum size of all users and policies as JSON, so that the table fits into one response or record.
 pub const TABLE_BYTES_MAX: usize = 3 << 20;
+/// Maximum number of days for which a replaced password stays valid.
+const OLD_PASSWORD_DAYS_MAX: usize = 366;
 
+const MILLIS_PER_DAY: u64 = 86_400_000;
 const FORMAT_VERSION: u32 = 1;
 
 /// The reason why a change is rejected. Where Java has the same error, the text is Java's.
@@ -55,6 +61,9 @@ pub enum EditError {
     /// A normal user tried to change or delete a super user.
     #[error("The super user can only be update by super user")]
     MayNotChangeSuperUser,
+    /// A replaced password is to stay valid until a time that has passed.
+    #[error("the old password would already have expired; choose a longer time, or check the clocks")]
+    ExpiryInThePast,
     /// The request has no policy entries, or an entry has no actions.
     #[error("The {0} is empty.")]
     Empty(&'static str),
@@ -156,6 +165,44 @@ impl AccessTable {
             (false, false, true) => Err(EditError::MayNotGrantSuper),
             _ => self.put(user),
         }
+    }
+
+    /// Like [`AccessTable::update_user`], but keeps the replaced password valid until `expires_at`. If the password does
+    /// not change, the time applies to the old password that the user already has, and a past time removes that one.
+    ///
+    /// # Errors
+    /// As for `update_user`, or the time is out of range.
+    pub fn update_user_keeping_password(
+        &mut self,
+        info: &UserInfo,
+        is_caller_super: bool,
+        expires_at: Millis,
+        now: Millis,
+    ) -> Result<(), EditError> {
+        let days = expires_at.0.saturating_sub(now.0).max(0).unsigned_abs().div_ceil(MILLIS_PER_DAY);
+        check_limit(days.try_into().unwrap_or(usize::MAX), OLD_PASSWORD_DAYS_MAX, "days for an old password")?;
+        let mut edited = self.clone();
+        edited.update_user(info, is_caller_super)?;
+        let before = self.user(&info.username).ok_or(EditError::UnknownUser)?;
+        let is_replaced = edited.user(&info.username).is_some_and(|after| after.secret != before.secret);
+        let kept = match (is_replaced, expires_at > now) {
+            (true, true) => Some(before.secret.clone()),
+            (true, false) => return Err(EditError::ExpiryInThePast),
+            (false, true) => before.old_password.as_ref().map(|old| old.secret.clone()),
+            (false, false) => None,
+        };
+        edited.set_old_password(&info.username, kept.map(|secret| OldPassword { secret, expires_at }))?;
+        *self = edited;
+        Ok(())
+    }
+
+    /// Sets or removes the old password of a user.
+    ///
+    /// # Errors
+    /// The user does not exist, or a limit is reached.
+    pub fn set_old_password(&mut self, name: &str, old_password: Option<OldPassword>) -> Result<(), EditError> {
+        let user = self.user(name).ok_or(EditError::UnknownUser)?;
+        if user.old_password == old_password { Ok(()) } else { self.put(User { old_password, ..user.clone() }) }
     }
 
     /// Deletes a user and its policies (3003). An unknown name is not an error.
@@ -267,7 +314,7 @@ impl AccessTable {
         Ok(())
     }
 
-    /// Returns the table as JSON. **It contains the passwords.** Equal tables give equal bytes.
+    /// Returns the table as JSON. **It contains the current passwords.** Equal tables give equal bytes.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         json::to_java(&TableFile { version: FORMAT_VERSION, users: self.users().map(UserRecord::new).collect() })
@@ -298,11 +345,13 @@ impl AccessTable {
 
 /// Returns the number of bytes that the user takes up in the table's JSON. The type and the status always count as
 /// their longest values, `Normal` and `disable`, so that demoting or disabling a user cannot exceed the size limit.
-/// One byte is added for the comma between users.
+/// One byte is added for the comma between users. An old password counts too, because it is replicated.
 fn json_bytes(user: &User) -> usize {
     let mut record = UserRecord::new(user);
     (record.user.user_status, record.user.user_type) = (Some("disable".to_owned()), Some("Normal".to_owned()));
-    json::to_java(&record).len() + 1
+    json::to_java(&record).len()
+        + 1
+        + user.old_password.as_ref().map_or(0, |old| json::to_java(&old.secret.expose()).len())
 }
 
 fn check_limit(count: usize, limit: usize, what: &'static str) -> Result<(), EditError> {
@@ -325,7 +374,8 @@ fn new_user(info: &UserInfo) -> Result<User, EditError> {
         return Err(ParseError::new("the username", name, "a name without control characters").into());
     }
     let secret = non_blank(info.password.as_deref()).ok_or(EditError::BlankPassword)?.into();
-    let mut user = User { name: name.into(), secret, is_super: false, is_enabled: true, entries: Vec::new() };
+    let mut user =
+        User { name: name.into(), secret, old_password: None, is_super: false, is_enabled: true, entries: Vec::new() };
     apply_user_info(info, &mut user)?;
     Ok(user)
 }
@@ -334,7 +384,10 @@ fn new_user(info: &UserInfo) -> Result<User, EditError> {
 fn apply_user_info(info: &UserInfo, user: &mut User) -> Result<(), EditError> {
     if let Some(password) = non_blank(info.password.as_deref()) {
         check_limit(password.len(), SECRET_BYTES_MAX, "bytes per password")?;
-        user.secret = password.into();
+        let replaced = std::mem::replace(&mut user.secret, password.into());
+        if replaced != user.secret {
+            user.old_password = None;
+        }
     }
     match non_blank(info.user_type.as_deref()) {
         None => {}

@@ -50,7 +50,7 @@ pub use refusal::{mark_record_refusal, record_refusal_reason, refuses_credential
 pub use resource::{Action, Actions, ParseError, Resource, ResourceKind, ResourcePattern, Right};
 pub use rights::{Rights, RightsError, required_rights};
 pub use scope::{RecordScope, Selection, possible_group_topic_pairs, require_topic_match};
-pub use secret::{Credentials, Secret};
+pub use secret::{Credentials, OldPassword, Secret};
 pub use shared::SharedAccessTable;
 pub use signature::{ACCESS_KEY_FIELD, AuthenticationError, CODE_FIELD, SIGNATURE_FIELD, Signature};
 pub use table::{AccessTable, Refusal, User, Verdict};

@@ -205,7 +205,7 @@ mod tests {
         #[test]
         fn the_attached_rules_decide_like_the_policies(entries in prop::collection::vec(entry(), 0..24)) {
             let secret = Secret::from("secret");
-            let user = User { name: "u".into(), secret, is_super: false, is_enabled: true, entries };
+            let user = User { name: "u".into(), secret, old_password: None, is_super: false, is_enabled: true, entries };
             let source = IpAddr::from([10, 0, 0, 1]);
             let mut command = Command { code: request::VIEW_MESSAGE_BY_ID, ..Command::default() };
             let actions = RecordActions::for_request(&command).unwrap();

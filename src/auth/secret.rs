@@ -7,6 +7,8 @@ use hmac::{Hmac, KeyInit};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 
+use crate::protocol::ids::Millis;
+
 /// A password or secret key. It has no `Display` or `Serialize`, its `Debug` output is redacted, and it is compared in
 /// constant time.
 #[derive(Clone)]
@@ -63,6 +65,16 @@ impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("<redacted>")
     }
+}
+
+/// A replaced password that clients may still use for a while.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldPassword {
+    /// The password.
+    pub secret: Secret,
+    /// When the owner of the table removes it. Checks do not read the clock: the removal is a change of the table, so it
+    /// also ends the polls and registrations that rely on the password.
+    pub expires_at: Millis,
 }
 
 /// A user's name and secret key, with which [`Credentials::sign`] signs requests.

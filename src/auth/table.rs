@@ -7,8 +7,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::policy::deciding_entry;
-use super::{Actions, AuthenticationError, Effect, PolicyEntry, PolicyType, Resource, Right, Secret, Signature};
-use crate::protocol::body::access::{AclInfo, PolicyInfo, UserInfo};
+use super::{
+    Actions, AuthenticationError, Effect, OldPassword, PolicyEntry, PolicyType, Resource, Right, Secret, Signature,
+};
+use crate::protocol::body::access::{AclInfo, ExtendedUserInfo, PolicyInfo, UserInfo};
 
 /// Users and their policies. Cloning the table does not copy the `User` values, so it is cheap enough to do for each
 /// change.
@@ -27,6 +29,8 @@ pub struct User {
     pub name: Arc<str>,
     /// The password, which clients use as their secret key.
     pub secret: Secret,
+    /// The previous password, while it is still accepted.
+    pub old_password: Option<OldPassword>,
     /// Whether the user may do everything, regardless of policies.
     pub is_super: bool,
     /// Whether the user may make requests.
@@ -93,6 +97,17 @@ impl fmt::Display for Refusal<'_> {
 }
 
 impl User {
+    /// Returns the password, followed by the old one if that is still accepted.
+    pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
+        std::iter::once(&self.secret).chain(self.old_password.as_ref().map(|old| &old.secret))
+    }
+
+    /// Returns whether `secret` is one of [`User::secrets`].
+    #[must_use]
+    pub fn accepts(&self, secret: &Secret) -> bool {
+        self.secrets().any(|accepted| accepted == secret)
+    }
+
     /// Decides whether this user, from the address `source`, may do one of the actions with the resource.
     #[must_use]
     pub fn decide(&self, resource: &Resource<'_>, actions: impl Into<Actions>, source: IpAddr) -> Verdict<'_> {
@@ -125,6 +140,15 @@ impl User {
             user_status: Some(if self.is_enabled { "enable" } else { "disable" }.to_owned()),
             user_type: Some(if self.is_super { "Super" } else { "Normal" }.to_owned()),
             username: self.name.to_string(),
+        }
+    }
+
+    /// Like [`User::to_info`], with the expiry of the old password, but never with that password itself.
+    pub(crate) fn to_extended_info(&self, with_password: bool) -> ExtendedUserInfo {
+        ExtendedUserInfo {
+            user: self.to_info(with_password),
+            old_password: None,
+            old_password_expires_at: self.old_password.as_ref().map(|old| old.expires_at.0),
         }
     }
 
@@ -163,7 +187,7 @@ impl AccessTable {
         self.users.is_empty()
     }
 
-    /// Returns the enabled user who made the signature.
+    /// Returns the enabled user who made the signature with its current password.
     ///
     /// # Errors
     /// The user is unknown or disabled, or the signature is wrong. All three cases take the same time, so
@@ -172,6 +196,22 @@ impl AccessTable {
         let user = self.user(signature.access_key());
         signature.verify(user.map(|user| &user.secret))?;
         user.filter(|user| user.is_enabled).ok_or(AuthenticationError::DisabledUser)
+    }
+
+    /// Like [`AccessTable::authenticate`], but also accepts the old password. Returns the password that was used, too.
+    ///
+    /// # Errors
+    /// As for `authenticate`. The time of a failure does not reveal whether there is an old password.
+    pub fn authenticate_with_any_password(
+        &self,
+        signature: &Signature<'_>,
+    ) -> Result<(&User, &Secret), AuthenticationError> {
+        self.authenticate(signature).map(|user| (user, &user.secret)).or_else(|error| {
+            let user = self.user(signature.access_key());
+            let old_secret = user.and_then(|user| Some(&user.old_password.as_ref()?.secret));
+            signature.verify(old_secret).map_err(|_| error)?;
+            user.filter(|user| user.is_enabled).zip(old_secret).ok_or(AuthenticationError::DisabledUser)
+        })
     }
 
     /// Decides whether a user, from the address `source`, may do one of the actions with the resource.
@@ -188,10 +228,10 @@ impl AccessTable {
 
     /// Returns the users whose names contain `filter` (AUTH_LIST_USER). Only super users may receive the passwords.
     #[must_use]
-    pub fn list_users(&self, filter: &str, with_passwords: bool) -> Vec<UserInfo> {
+    pub fn list_users(&self, filter: &str, with_passwords: bool) -> Vec<ExtendedUserInfo> {
         self.users()
             .filter(|user| matches_filter(&user.name, filter))
-            .map(|user| user.to_info(with_passwords))
+            .map(|user| user.to_extended_info(with_passwords))
             .collect()
     }
 

@@ -11,8 +11,8 @@ pub(super) enum Caller {
     Super(Credentials),
     /// An enabled normal user.
     Normal,
-    /// The request has no valid signature. This occurs only if the broker does not require authentication for the
-    /// request. Otherwise, such a request is rejected before its caller is identified.
+    /// The request has no valid signature, which occurs only if the broker does not require authentication for it, or it
+    /// is signed with an old password. An old password therefore never reveals the new one.
     Anonymous,
 }
 

@@ -13,7 +13,7 @@ use super::caller::Caller;
 use super::user_set::{ExplicitValues, UserSet};
 use crate::auth::{AccessTable, Credentials, EditError, NAME_BYTES_MAX};
 use crate::broker::error::Error;
-use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
+use crate::protocol::body::access::{AclInfo, ExtendedUserInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest};
@@ -45,7 +45,12 @@ pub(super) fn apply(
         }
         request::AUTH_UPDATE_USER => {
             let info = user_info(command)?;
-            edited_table.update_user(&info, may_manage_super_users)?;
+            match decode_body::<ExtendedUserInfo>(command)?.old_password_expires_at.map(Millis) {
+                Some(expiry) => {
+                    edited_table.update_user_keeping_password(&info, may_manage_super_users, expiry, now)?
+                }
+                None => edited_table.update_user(&info, may_manage_super_users)?,
+            }
             (info.username.clone(), Some(ExplicitValues::Fields(info)))
         }
         request::AUTH_DELETE_USER => {

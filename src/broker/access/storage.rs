@@ -16,7 +16,7 @@ use super::user_set::UserSet;
 use crate::auth::{AccessTable, SharedAccessTable};
 use crate::broker::error::Error;
 use crate::config::Broker;
-use crate::env::{Disk, PoolShare};
+use crate::env::{Clock, Disk, PoolShare};
 use crate::protocol::ids::Millis;
 
 /// The user set at one moment. It has no `Debug` because it holds passwords.
@@ -42,6 +42,7 @@ struct State {
     is_saved: bool,
     /// Set when the broker stops. No write may follow, because a restarted broker may already be using the file.
     is_closed: bool,
+    clock: Arc<dyn Clock>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// The table that requests are checked against. It is derived from the user set.
@@ -101,8 +102,9 @@ impl Storage {
         config: &Broker,
         (disk, io_share): (Arc<dyn Disk>, PoolShare),
         table: SharedAccessTable,
-        now: Millis,
+        clock: Arc<dyn Clock>,
     ) -> Result<Storage, LoadError> {
+        let now = Millis(clock.now_millis());
         let dir = config.store.config_dir();
         let loaded = file::load(&*disk, &dir)?;
         let started_empty = loaded.is_none();
@@ -110,9 +112,10 @@ impl Storage {
         let (stored, is_intact) = loaded.unwrap_or((Content::default(), true));
         let mut content = stored.clone();
         add_configured_users(&mut content.user_set, config, &*disk, now)?;
+        content.user_set.remove_expired_passwords(now);
         let (sender, snapshots) = watch::channel(Arc::default());
         let is_saved = is_intact && content == stored;
-        let mut state = State { content, is_saved, is_closed: false, disk, dir, table, snapshots: sender };
+        let mut state = State { content, is_saved, is_closed: false, clock, disk, dir, table, snapshots: sender };
         state.publish();
         // A full disk must not prevent the start. The failure is logged, and the write is retried.
         let _save_result = state.save();
@@ -132,6 +135,7 @@ impl Storage {
 
     /// Applies a change, puts it into effect and saves it. Returns the result of `change` and the snapshot that is on
     /// disk. The change stays in effect even if the write fails, so that a disk failure cannot block a revocation.
+    /// Expired passwords are removed afterwards, so that a merge cannot bring one back.
     pub(super) async fn update<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut Content, &AccessTable) -> T + Send + 'static,
@@ -140,6 +144,7 @@ impl Storage {
             let (before, table) = (state.content.clone(), state.table.get());
             let result = change(&mut state.content, &table);
             state.content.user_set.forget_oldest_deletions();
+            state.content.user_set.remove_expired_passwords(Millis(state.clock.now_millis()));
             if state.content != before {
                 state.is_saved = false;
                 state.publish();

@@ -13,6 +13,9 @@
 //! A user from the configuration (a seed) is stamped with the negative of its creation time. It therefore loses against
 //! every real change, including a deletion, and against an earlier seed.
 //!
+//! An old password has no stamp, but belongs to the change that replaced it. Any later change of the password therefore
+//! ends it, even on a replica of 0.1.0, which does not store it. Each replica removes it when it expires.
+//!
 //! The user set keeps each user encoded, and its clones share these records. A change therefore decodes and encodes
 //! only the user that it concerns.
 
@@ -23,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::auth::{AccessTable, EditError, User};
+use crate::auth::{AccessTable, EditError, OldPassword, User};
 use crate::protocol::body::access::{PolicyInfo, UserInfo};
 use crate::protocol::ids::Millis;
 
@@ -85,6 +88,8 @@ struct UserRecord {
 #[serde(rename_all = "camelCase")]
 struct UserFields {
     password: Stamped<Option<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    old_password: Option<OldPasswordRecord>,
     user_type: Stamped<Option<String>>,
     user_status: Stamped<Option<String>>,
     /// The policy entries, keyed by policy type and resource (see `entries_by_key`). `None` is a deletion.
@@ -94,7 +99,37 @@ struct UserFields {
     cleared: Option<Stamp>,
 }
 
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct OldPasswordRecord {
+    expires_at: i64,
+    value: String,
+}
+
 impl UserFields {
+    fn set_passwords(&mut self, at: Stamp, password: Option<String>, old: Option<&OldPassword>) {
+        let old = old.map(|old| OldPasswordRecord { expires_at: old.expires_at.0, value: old.secret.expose().into() });
+        if self.old_password != old {
+            // The smallest step wins against the other copies of this password, but not against a later password that
+            // this replica has missed.
+            self.password.at = Stamp(self.password.at.0.saturating_add(1));
+            self.old_password = old;
+        }
+        self.password.set_if_changed(at, password);
+    }
+
+    fn merge_passwords(&mut self, password: &Stamped<Option<String>>, old: Option<OldPasswordRecord>) {
+        if self.password == *password {
+            // A replica of 0.1.0 returns the same change without its old password.
+            self.old_password = self.old_password.take().max(old);
+            return;
+        }
+        self.password.merge(password.clone());
+        if self.password == *password {
+            self.old_password = old;
+        }
+    }
+
     /// Records that all policies were deleted at `at`, if given, and drops the entries older than the latest such
     /// deletion.
     fn clear_entries_before(&mut self, at: Option<Stamp>) {
@@ -129,7 +164,7 @@ impl UserRecord {
             self.overridden = Some(other.newest_stamp());
         }
         let (Some(fields), Some(other)) = (&mut self.user, other.user) else { return };
-        fields.password.merge(other.password);
+        fields.merge_passwords(&other.password, other.old_password);
         fields.user_type.merge(other.user_type);
         fields.user_status.merge(other.user_status);
         for (key, entry) in other.entries.into_iter().filter(|(_, entry)| entry.at >= self.since) {
@@ -153,6 +188,7 @@ struct EncodedRecord {
     json: Box<[u8]>,
     since: Stamp,
     newest_stamp: Stamp,
+    old_password_expires_at: Option<Millis>,
     /// The stamp and the approximate size of each deletion that the record remembers.
     tombstones: Box<[(Stamp, usize)]>,
     /// A table with only this user, which is empty if the user is deleted. It is built on first use.
@@ -173,6 +209,10 @@ impl EncodedRecord {
             json: to_json(record).into(),
             since: record.since,
             newest_stamp: record.newest_stamp(),
+            old_password_expires_at: record
+                .user
+                .as_ref()
+                .and_then(|it| Some(Millis(it.old_password.as_ref()?.expires_at))),
             tombstones,
             table: OnceLock::new(),
         })
@@ -198,7 +238,11 @@ impl EncodedRecord {
             let mut entries: Vec<_> = fields.entries.into_values().collect();
             entries.sort_by_key(|entry| entry.at);
             let policies: Vec<_> = entries.into_iter().filter_map(|entry| entry.value).collect();
-            table.import(&info, &policies).map(|()| table)
+            table.import(&info, &policies)?;
+            let old = fields
+                .old_password
+                .map(|old| OldPassword { secret: old.value.into(), expires_at: Millis(old.expires_at) });
+            table.set_old_password(name, old).map(|()| table)
         };
         self.table.get_or_init(build).as_ref().map_err(EditError::clone)
     }
@@ -251,12 +295,13 @@ impl UserSet {
         let unset = || Stamped { at, value: None };
         let fields = record.user.get_or_insert_with(|| UserFields {
             password: unset(),
+            old_password: None,
             user_type: unset(),
             user_status: unset(),
             entries: BTreeMap::new(),
             cleared: None,
         });
-        fields.password.set_if_changed(at, password);
+        fields.set_passwords(at, password, user.old_password.as_ref());
         fields.user_type.set_if_changed(at, user_type);
         fields.user_status.set_if_changed(at, user_status);
         let mut new_entries = entries_by_key(user);
@@ -320,6 +365,22 @@ impl UserSet {
         let mut changes = self.clone();
         changes.0.retain(|name, record| earlier.0.get(name) != Some(&*record));
         changes
+    }
+
+    /// Returns when the next old password expires.
+    pub(super) fn next_password_expiry(&self) -> Option<Millis> {
+        self.0.values().filter_map(|record| record.old_password_expires_at).min()
+    }
+
+    /// Removes the old passwords that have expired. This changes no stamp, so all replicas reach the same state.
+    pub(super) fn remove_expired_passwords(&mut self, now: Millis) {
+        for (name, encoded) in &mut self.0 {
+            if encoded.old_password_expires_at.is_some_and(|expiry| expiry <= now) {
+                let mut record = encoded.decode();
+                record.user = record.user.map(|fields| UserFields { old_password: None, ..fields });
+                *encoded = EncodedRecord::new(name, &record);
+            }
+        }
     }
 
     /// Forgets the oldest deletions until the remaining ones fit in `TOMBSTONE_BYTES_MAX`.
@@ -501,6 +562,26 @@ mod tests {
     }
 
     #[test]
+    fn an_old_password_lasts_as_long_as_the_change_that_replaced_it() {
+        let shared = with_user(&UserSet::default(), 10, &user("u", "old", &[]));
+        let old_password = Some(OldPassword { secret: "old".into(), expires_at: Millis(100) });
+        let mut rotated = with_user(&shared, 20, &User { old_password, ..user("u", "new", &[]) });
+        let on_earlier_release = with_user(&shared, 20, &user("u", "new", &[]));
+        assert!(merged(&rotated, &shared) == rotated && merged(&rotated, &on_earlier_release) == rotated);
+
+        let changed_again = with_user(&on_earlier_release, 30, &user("u", "newer", &[]));
+        assert!(merged(&rotated, &changed_again) == changed_again);
+        let revoked = with_user(&rotated, 40, &user("u", "new", &[]));
+        assert_eq!(merged(&rotated, &revoked).next_password_expiry(), None);
+        assert_eq!(describe_users(&merged(&revoked, &changed_again)), ["u:newer"]);
+
+        rotated.remove_expired_passwords(Millis(99));
+        assert_eq!(rotated.next_password_expiry(), Some(Millis(100)));
+        rotated.remove_expired_passwords(Millis(100));
+        assert!(rotated == on_earlier_release);
+    }
+
+    #[test]
     fn seed_loses_against_changes_and_earlier_seeds() {
         let seed =
             |now, password| with_user(&UserSet::default(), Stamp::seed(Millis(now)).0, &user("u", password, &[]));
@@ -558,7 +639,11 @@ mod tests {
                 match kind {
                     0 => replicas[own].delete(at, name),
                     1 | 2 => replicas[own] = merged(&replicas[own], &replicas[other]),
-                    _ => replicas[own].put(at, &user(name, &now.to_string(), &["a", "b", "c"][kind - 3..][..1])),
+                    _ => {
+                        let user = user(name, &now.to_string(), &["a", "b", "c"][kind - 3..][..1]);
+                        let old_password = (kind == 3).then(|| OldPassword { secret: "old".into(), expires_at: Millis(at.0) });
+                        replicas[own].put(at, &User { old_password, ..user });
+                    }
                 }
                 let changes = replicas[own].changes_since(&earlier);
                 let is_merge = matches!(kind, 1 | 2);

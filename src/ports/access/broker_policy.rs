@@ -20,7 +20,7 @@ use crate::env::{Entropy, Env};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ids::BrokerIdentity;
-use crate::protocol::requests::Port;
+use crate::protocol::requests::{Permission, Port};
 
 /// The name under which the Proxy of this container appears in a broker's audit records.
 const PROXY_ACCESS_KEY: &str = "(proxy)";
@@ -39,13 +39,15 @@ pub enum Rules {
 }
 
 impl Rules {
-    /// Returns the secret of an enabled ACL 2.0 user or of an ACL 1.0 account.
+    /// Returns the accepted secrets of an enabled ACL 2.0 user or of an ACL 1.0 account.
     #[must_use]
-    pub fn secret(&self, name: &str) -> Option<Secret> {
+    pub fn secrets(&self, name: &str) -> Vec<Secret> {
         match self {
-            Rules::Disabled | Rules::Loading => None,
-            Rules::AclV2(table) => table.user(name).filter(|user| user.is_enabled).map(|user| user.secret.clone()),
-            Rules::AclV1(acl) => acl.secret(name).cloned(),
+            Rules::Disabled | Rules::Loading => Vec::new(),
+            Rules::AclV2(table) => {
+                table.user(name).into_iter().filter(|user| user.is_enabled).flat_map(User::secrets).cloned().collect()
+            }
+            Rules::AclV1(acl) => Vec::from_iter(acl.secret(name).cloned()),
         }
     }
 
@@ -216,8 +218,8 @@ impl BrokerPolicy {
             // The request names the container's access key but has a wrong signature. It is not checked against the
             // stored users, because a user with that name must not be mistaken for the container.
             (Rules::AclV2(_), Some(Err(error))) => self.decide_unauthenticated(error, command),
-            (Rules::AclV2(table), None) => match signature.and_then(|signature| table.authenticate(&signature)) {
-                Ok(user) => self.authorize(user, command, source),
+            (Rules::AclV2(table), None) => match signature.and_then(|it| table.authenticate_with_any_password(&it)) {
+                Ok((user, secret)) => self.authorize(user, secret, command, source),
                 Err(error) => self.decide_unauthenticated(error, command),
             },
             (Rules::Loading | Rules::Disabled, _) => {
@@ -245,9 +247,22 @@ impl BrokerPolicy {
         Err(error.into())
     }
 
-    fn authorize<'a>(&'a self, user: &User, command: &'a Command, source: IpAddr) -> Result<Allowed<'a>, Box<Denial>> {
-        let caller =
-            Caller::User { name: Arc::clone(&user.name), secret: user.secret.clone(), is_super: user.is_super };
+    fn authorize<'a>(
+        &'a self,
+        user: &User,
+        secret: &Secret,
+        command: &'a Command,
+        source: IpAddr,
+    ) -> Result<Allowed<'a>, Box<Denial>> {
+        // With these requests, the holder of an old password could keep its access after the expiry.
+        let updates_cluster =
+            || Port::Broker.policy(command.code).is_some_and(|it| it.permission == Permission::ClusterUpdate);
+        if user.old_password.is_some() && *secret != user.secret && updates_cluster() {
+            let remark =
+                format!("User:{} has signed with its old password, but this request needs the new one", user.name);
+            return Err(Denial::new(DenialCause::Unauthorized, remark));
+        }
+        let caller = Caller::User { name: Arc::clone(&user.name), secret: secret.clone(), is_super: user.is_super };
         if user.is_super || !self.requires_authorization(command.code) {
             return Ok(caller.into());
         }
@@ -290,8 +305,8 @@ impl BrokerPolicy {
             // A caller that was authenticated as a super user must still be one.
             (Caller::User { name, secret, is_super }, Rules::AclV2(table)) => table
                 .user(name)
-                .is_some_and(|user| user.is_enabled && user.secret == *secret && (user.is_super || !is_super)),
-            (Caller::User { name, secret, .. }, _) => rules.secret(name).as_ref() == Some(secret),
+                .is_some_and(|user| user.is_enabled && user.accepts(secret) && (user.is_super || !is_super)),
+            (Caller::User { name, secret, .. }, _) => rules.secrets(name).contains(secret),
             (Caller::WhitelistedAddress { account }, Rules::AclV1(acl)) => {
                 acl.is_whitelisted(account.as_deref(), source)
             }

@@ -47,7 +47,7 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
         Rules::Loading => {
             return error_response(response::SYSTEM_BUSY, "the broker has not loaded its users yet".to_owned());
         }
-        Rules::AclV2(_) if !broker.config().authorizes && rules.secret(user).is_some() => {
+        Rules::AclV2(_) if !broker.config().authorizes && !rules.secrets(user).is_empty() => {
             (true, "authorizationEnabled is false, so every enabled user may do everything".to_owned())
         }
         Rules::AclV2(table) => {

@@ -72,9 +72,11 @@ impl ServerPolicy {
     fn authenticate_user(&self, signature: &Signature<'_>) -> Result<Caller, AuthenticationError> {
         let name = signature.access_key();
         let guards = self.guards.snapshot();
-        let mut secrets: Vec<Secret> =
-            guards.iter().filter_map(|guard| guard.broker_policy()?.rules().secret(name)).collect();
-        secrets.dedup();
+        let brokers = guards.iter().filter_map(|guard| guard.broker_policy());
+        let mut secrets_by_broker: Vec<_> =
+            brokers.map(|broker| broker.rules().secrets(name)).filter(|it| !it.is_empty()).collect();
+        secrets_by_broker.dedup();
+        let secrets: Vec<Secret> = secrets_by_broker.concat();
         if secrets.is_empty() {
             // Fails after as much time as a real check, to hide that the user does not exist.
             signature.verify(None)?;

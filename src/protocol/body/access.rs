@@ -32,6 +32,22 @@ impl fmt::Debug for UserInfo {
     }
 }
 
+/// A user with the fields that only mqcontainer has. Java and 0.1.0 ignore them.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ExtendedUserInfo {
+    /// Java's fields.
+    #[serde(flatten)]
+    pub user: UserInfo,
+    /// The previous password in plaintext. Only a Proxy asks for it, and an update cannot set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_password: Option<String>,
+    /// When the previous password stops working, in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_password_expires_at: Option<i64>,
+}
+
 /// The policies of a user. Java: `AclInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

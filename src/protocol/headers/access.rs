@@ -16,6 +16,22 @@ header! {
 }
 
 header! {
+    /// A field that the Proxy adds to 3004 AUTH_GET_USER. Java ignores it.
+    UserLookup = "UserLookup" {
+        /// Whether the response to a super user includes the previous password, if that is still accepted.
+        with_old_password: bool => "withOldPassword" or false,
+    }
+}
+
+header! {
+    /// A field that mqcontainer adds to the response to 3005 AUTH_LIST_USER.
+    OldPasswordSupport = "OldPasswordSupport" {
+        /// Whether the broker can keep a replaced password valid.
+        is_supported: bool => "keepsOldPasswords" or false,
+    }
+}
+
+header! {
     /// List users (3005 AUTH_LIST_USER).
     ListUsersRequest<'a> = "ListUsersRequestHeader" {
         /// Lists only the users whose name contains this text.

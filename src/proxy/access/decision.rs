@@ -8,8 +8,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::auth::{
-    AccessTable, AuthenticationError, PlainAcl, PlainRefusal, RecordActions, RecordRights, Right, Secret,
+    AccessTable, AuthenticationError, PlainAcl, PlainRefusal, RecordActions, RecordRights, Right, Secret, User,
 };
 use crate::config::{BrokerAccess, Whitelist};
 use crate::protocol::codes::request_name;
@@ -66,10 +68,11 @@ pub(super) enum Users {
 }
 
 impl Users {
-    pub fn secret(&self, name: &str) -> Option<&Secret> {
+    /// Returns the secrets that are accepted for a name.
+    pub fn secrets(&self, name: &str) -> SmallVec<[Secret; 2]> {
         match self {
-            Users::AclV2(table) => table.user(name).map(|user| &user.secret),
-            Users::AclV1(acl) => acl.secret(name),
+            Users::AclV2(table) => table.user(name).into_iter().flat_map(User::secrets).cloned().collect(),
+            Users::AclV1(acl) => acl.secret(name).into_iter().cloned().collect(),
         }
     }
 }
@@ -106,7 +109,7 @@ pub(super) fn record_rights(
         Users::AclV2(_) if !settings.authorizes || request.is_in(&settings.authorization_whitelist) => None,
         Users::AclV2(table) => match name.and_then(|name| table.user(name)) {
             // The authentication whitelist may have admitted the request without a valid signature.
-            Some(user) if user.is_enabled && identity.secret.as_ref() == Ok(&user.secret) => {
+            Some(user) if user.is_enabled && identity.secret.as_ref().is_ok_and(|secret| user.accepts(secret)) => {
                 RecordRights::of_user(user, actions, identity.source)
             }
             _ => Some(RecordRights::default()),
@@ -137,7 +140,7 @@ pub(super) fn decide(
         return Ok(());
     }
     let user = identity.name.as_deref().and_then(|name| table.user(name));
-    check_secret(identity, user.map(|user| &user.secret))?;
+    check_secret(identity, user.map(User::secrets))?;
     let user = user.filter(|user| user.is_enabled).ok_or(Denial::Unauthenticated(AuthenticationError::DisabledUser))?;
     user.authorize(rights, identity.source).map_err(|refusal| Denial::Unauthorized {
         remark: refusal.to_string(),
@@ -153,19 +156,20 @@ fn decide_plain(acl: &PlainAcl, identity: &Identity, rights: &[Right<'_>]) -> Re
         return Ok(());
     }
     let name = identity.name.as_deref().unwrap_or_default();
-    check_secret(identity, acl.secret(name))?;
+    check_secret(identity, acl.secret(name).map(std::iter::once))?;
     let Some(missing) = rights.iter().find(|right| !acl.permits(name, right)) else { return Ok(()) };
     let remark = PlainRefusal::MissingRight(missing.clone().into_owned()).to_string();
     Err(Denial::Unauthorized { reason: remark.clone(), remark, resource: Some(missing.resource.to_string()) })
 }
 
-/// Checks that the request was signed with `expected`, the secret that this broker has for the user name (`None` if it
-/// has no such user).
-fn check_secret(identity: &Identity, expected: Option<&Secret>) -> Result<(), Denial> {
-    Err(Denial::Unauthenticated(match (&identity.secret, expected) {
-        (Err(error), _) => *error,
-        (Ok(_), None) => AuthenticationError::UnknownUser,
-        (Ok(secret), Some(expected)) if secret == expected => return Ok(()),
-        (Ok(_), Some(_)) => AuthenticationError::WrongSignature,
-    }))
+/// Checks that the request was signed with one of `accepted`, the secrets that this broker has for the user name (`None`
+/// if it has no such user).
+fn check_secret<'s>(identity: &Identity, accepted: Option<impl Iterator<Item = &'s Secret>>) -> Result<(), Denial> {
+    let secret = identity.secret.as_ref().map_err(|error| Denial::Unauthenticated(*error))?;
+    let mut accepted = accepted.ok_or(Denial::Unauthenticated(AuthenticationError::UnknownUser))?;
+    if accepted.any(|it| it == secret) {
+        Ok(())
+    } else {
+        Err(Denial::Unauthenticated(AuthenticationError::WrongSignature))
+    }
 }

@@ -148,7 +148,7 @@ impl Access {
             find_secret(&signature, self.security.accepted_secrets(name).cloned())
         } else {
             let all_users = self.proxy_acl_v1_users().into_iter().chain(self.users_of_all_brokers(remote_user));
-            find_secret(&signature, all_users.filter_map(|users| users.secret(name).cloned()))
+            find_secret(&signature, all_users.flat_map(|users| users.secrets(name)))
         };
         Identity {
             source,

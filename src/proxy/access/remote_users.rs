@@ -14,12 +14,13 @@ use futures_util::future::join_all;
 use hashbrown::HashMap;
 
 use super::decision::Users;
-use crate::auth::AccessTable;
+use crate::auth::{AccessTable, OldPassword};
 use crate::env::Clock;
-use crate::protocol::body::access::{AclInfo, UserInfo};
+use crate::protocol::body::access::{AclInfo, ExtendedUserInfo};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::access::{AclRequest, UserRequest};
+use crate::protocol::headers::access::{AclRequest, UserLookup, UserRequest};
+use crate::protocol::ids::Millis;
 use crate::protocol::json;
 use crate::proxy::brokers::{SHORT_TIMEOUT, command};
 use crate::proxy::routes::Master;
@@ -69,6 +70,25 @@ struct Account {
     /// A table with this user alone, or an empty one if the broker has no such user. `None` if the lookup failed.
     table: Option<Arc<AccessTable>>,
     valid_until: Duration,
+    /// What replaces `table` when the user's old password expires, even if the broker does not respond then.
+    successor: Option<Successor>,
+}
+
+/// An account without its old password.
+struct Successor {
+    valid_from: Duration,
+    table: Arc<AccessTable>,
+}
+
+impl Successor {
+    /// Returns `None` if the user has no old password.
+    fn of(table: &AccessTable, name: &str, clock: &dyn Clock) -> Option<Successor> {
+        let expires_at = table.user(name)?.old_password.as_ref()?.expires_at;
+        let remaining_millis = expires_at.0.saturating_sub(clock.now_millis()).max(0).unsigned_abs();
+        let mut table = table.clone();
+        table.set_old_password(name, None).ok()?;
+        Some(Successor { valid_from: clock.monotonic() + Duration::from_millis(remaining_millis), table: table.into() })
+    }
 }
 
 impl RemoteUser {
@@ -98,7 +118,9 @@ impl RemoteUser {
 
 impl Account {
     fn users(&self, now: Duration) -> Option<Users> {
-        self.table.clone().filter(|_| now < self.valid_until).map(Users::AclV2)
+        let successor = self.successor.as_ref().filter(|successor| successor.valid_from <= now);
+        let table = successor.map(|successor| &successor.table).or(self.table.as_ref());
+        table.cloned().filter(|_| now < self.valid_until).map(Users::AclV2)
     }
 }
 
@@ -265,16 +287,20 @@ impl RemoteUsers {
         }
         let table = fetched.ok().map(Arc::new);
         let valid_until = now + if table.is_some() { ACCOUNT_MAX_AGE } else { RETRY_DELAY };
-        let account = Account { table: table.clone(), valid_until };
+        let successor = table.as_ref().and_then(|table| Successor::of(table, &user.name, &*self.clock));
+        let account = Account { table: table.clone(), valid_until, successor };
         let previous = locked(&user.accounts).insert(Arc::clone(&master.name), account);
         is_available.then(|| previous.is_none_or(|previous| previous.table != table))
     }
 
     async fn fetch(&self, name: &str, master: &Master, timeout: Duration) -> Result<AccessTable, LookupError> {
         let mut table = AccessTable::default();
-        let get_user = command(request::AUTH_GET_USER, |ext| UserRequest { username: name }.encode(ext));
-        let Some(info) = self.query::<UserInfo>(master, get_user, timeout).await? else { return Ok(table) };
-        if info.password.is_none() {
+        let get_user = command(request::AUTH_GET_USER, |ext| {
+            UserRequest { username: name }.encode(ext);
+            UserLookup { with_old_password: true }.encode(ext);
+        });
+        let Some(info) = self.query::<ExtendedUserInfo>(master, get_user, timeout).await? else { return Ok(table) };
+        if info.user.password.is_none() {
             return Err(LookupError::Rejected("the broker has not sent the user's password".to_owned()));
         }
         let mut acl = None;
@@ -283,7 +309,13 @@ impl RemoteUsers {
             let get_acl = command(request::AUTH_GET_ACL, |ext| AclRequest { subject: &subject }.encode(ext));
             acl = self.query::<AclInfo>(master, get_acl, timeout).await?;
         }
-        let imported = table.import(&info, &acl.unwrap_or_default().policies);
+        let old_password = info
+            .old_password
+            .zip(info.old_password_expires_at)
+            .map(|(text, expiry)| OldPassword { secret: text.into(), expires_at: Millis(expiry) });
+        let imported = table
+            .import(&info.user, &acl.unwrap_or_default().policies)
+            .and_then(|()| table.set_old_password(&info.user.username, old_password));
         imported.map(|()| table).map_err(|error| LookupError::Rejected(error.to_string()))
     }
 

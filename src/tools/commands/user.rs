@@ -5,6 +5,7 @@
 
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
@@ -13,12 +14,14 @@ use super::input::without_byte_order_mark;
 use super::output::Table;
 use super::topic::print_applied;
 use super::values::ScopeOptions;
-use super::{Error, Output, acl};
+use super::{Error, Output, acl, format};
 use crate::admin::{self, AdminClient, Applied, Partial, User, UserSettings};
 use crate::auth::{SECRET_BYTES_MAX, Secret};
 use crate::config::UTF8_BYTE_ORDER_MARK;
 use crate::env::{Disk, SystemDisk, SystemEntropy};
 use crate::protocol::codes::{request, response};
+use crate::protocol::ids::Millis;
+use crate::tools::durations::parse_duration;
 
 /// The number of random bytes in a generated password.
 const PASSWORD_BYTES: usize = 24;
@@ -81,13 +84,19 @@ struct Update {
     /// Generate a new password and print it
     #[arg(long, group = "change", conflicts_with = "password_file")]
     generate_password: bool,
+    /// Accept the old password for this long, such as 24h; without a new password, change the time that it has left
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, group = "change")]
+    keep_old_password: Option<Duration>,
+    /// Stop accepting the old password now
+    #[arg(long, group = "change", conflicts_with_all = ["keep_old_password", "password_file", "generate_password"])]
+    revoke_old_password: bool,
     /// Whether the user may do everything
     #[arg(long = "super", value_name = "BOOL", group = "change")]
     is_super: Option<bool>,
     /// Whether the user may make requests
     #[arg(long = "enabled", value_name = "BOOL", group = "change")]
     is_enabled: Option<bool>,
-    /// Do not ask for confirmation before replacing the password
+    /// Do not ask for confirmation before locking out the clients that use the old password
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -110,27 +119,42 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             let settings = UserSettings { password: Some(password), is_super: Some(is_super), is_enabled: None };
             print_change(&user, generated_password, admin.create_user(&user, &settings, &scope.into()).await?, out)
         }
-        Action::Update(update) => {
-            let Update { user, is_super, is_enabled, .. } = update;
-            let generated_password = update.generate_password.then(generate_password).transpose()?;
-            let password =
-                update.password_file.as_deref().map(read_password).transpose()?.or(generated_password.clone());
-            if password.is_some() {
-                out.confirm(update.yes, format_args!("lock out the clients that use the old password of {user}"))?;
-            }
-            let settings = UserSettings { password, is_super, is_enabled };
-            print_change(
-                &user,
-                generated_password,
-                admin.update_user(&user, &settings, &update.scope.into()).await?,
-                out,
-            )
-        }
+        Action::Update(arguments) => update(arguments, admin, out).await,
         Action::Delete { user, yes, scope } => {
             out.confirm(yes, format_args!("delete user {user} with its policies"))?;
             print_change(&user, None, admin.delete_user(&user, &scope.into()).await?, out)
         }
     }
+}
+
+async fn update(arguments: Update, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let Update { user, is_super, is_enabled, keep_old_password, revoke_old_password, yes, .. } = arguments;
+    let scope = arguments.scope.into();
+    let generated_password = arguments.generate_password.then(generate_password).transpose()?;
+    let password = arguments.password_file.as_deref().map(read_password).transpose()?.or(generated_password.clone());
+    let lock_out = format!("lock out the clients that use the old password of {user}");
+    if password.is_some() && keep_old_password.is_some() {
+        let brokers = admin.brokers_without_old_passwords(&user, &scope).await?.join(", ");
+        if !brokers.is_empty() {
+            out.note(format_args!("warning: Java and 0.1.0 brokers cannot keep an old password: {brokers}"));
+            out.confirm(yes, format_args!("{lock_out} on {brokers}"))?;
+        }
+    } else if password.is_some() || revoke_old_password {
+        out.confirm(yes, lock_out)?;
+    }
+    let from_now =
+        |time: Duration| Millis(admin.now().0.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
+    let kept_until = keep_old_password.map(from_now);
+    let settings = UserSettings { password, is_super, is_enabled };
+    let result = match kept_until.or(revoke_old_password.then_some(Millis(0))) {
+        Some(expiry) => admin.update_user_keeping_password(&user, &settings, expiry, &scope).await?,
+        None => admin.update_user(&user, &settings, &scope).await?,
+    };
+    print_change(&user, generated_password, result, out)?;
+    if let Some(expiry) = kept_until {
+        out.note(format_args!("The old password expires at {}.", format::time(expiry.0)));
+    }
+    Ok(())
 }
 
 /// Prints the result of a change. A generated password is printed if any broker has stored it or may have stored it.
@@ -204,6 +228,10 @@ pub(super) fn table(users: &[User]) -> Table {
     for user in users {
         let kind = if user.is_super { "super" } else { "normal" };
         let status = if user.is_enabled { "enabled" } else { "disabled" };
+        let status = match user.old_password_expires_at {
+            Some(expiry) => format!("{status}, old password until {}", format::time(expiry)),
+            None => status.to_owned(),
+        };
         table.row(&[&user.name, &kind, &status, &user.entries.len(), &acl::join_or(&user.brokers, "-")]);
     }
     table

@@ -23,7 +23,9 @@ use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
-use crate::protocol::headers::access::{AclRequest, ListAclsRequest, ListUsersRequest, UserRequest};
+use crate::protocol::headers::access::{
+    AclRequest, ListAclsRequest, ListUsersRequest, OldPasswordSupport, UserLookup, UserRequest,
+};
 use crate::protocol::ids::Millis;
 
 /// How long a request for a change waits for its `Destination` to be known, for example while a slave looks for its
@@ -53,7 +55,12 @@ impl UserService {
                     return Err(EditError::BlankName.into());
                 }
                 let with_password = Caller::identify(&command, table, container_credentials).is_super();
-                Ok(table.user(name).map_or_else(ok, |user| ok_json(&user.to_info(with_password))))
+                let Some(user) = table.user(name) else { return Ok(ok()) };
+                let mut info = user.to_extended_info(with_password);
+                if with_password && UserLookup::decode(&command.ext)?.with_old_password {
+                    info.old_password = user.old_password.as_ref().map(|old| old.secret.expose().to_owned());
+                }
+                Ok(ok_json(&info))
             }
             request::AUTH_GET_ACL => {
                 let user = table.user_of_subject(AclRequest::decode(&command.ext)?.subject)?;
@@ -70,6 +77,7 @@ impl UserService {
                 });
                 let mut response = pending_response.await?;
                 response.ext.set_text(SUPPORTS_SYNC_FIELD, "true");
+                OldPasswordSupport { is_supported: true }.encode(&mut response.ext);
                 Ok(response)
             }
             request::AUTH_LIST_ACL => {

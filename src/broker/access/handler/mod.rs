@@ -2,10 +2,12 @@
 //! other requests.
 //!
 //! - `admin.rs` responds to the admin requests for users and policies (codes 3001 to 3010).
+//! - `expiry.rs` removes old passwords when their time is over.
 //! - `role.rs` tracks the broker's role, and delays client requests to a new master until it has the latest users.
 //! - `master.rs` and `slave.rs` replicate users with `own::SYNC_USERS`, a request that only mqcontainer has.
 
 mod admin;
+mod expiry;
 mod master;
 mod role;
 mod slave;
@@ -28,7 +30,6 @@ use crate::env::mailbox::Sender;
 use crate::env::{Device, Env, PoolError, TaskKind};
 use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
-use crate::protocol::ids::Millis;
 use crate::remoting::{Client, Request};
 use role::RoleSession;
 pub(crate) use role::{RoleSources, group_view};
@@ -76,9 +77,11 @@ pub(crate) async fn load(
     let weight = 1;
     let share = env.pool.create_share(weight, POOL_JOBS_MAX);
     share.set_device(device);
-    let (config, table, now) = (Arc::clone(config), context.table.clone(), env.clock.now_millis());
+    let config = Arc::clone(config);
+    let table = context.table.clone();
+    let clock = Arc::clone(&env.clock);
     let io = (Arc::clone(&env.disk), share.clone());
-    share.run(move || Storage::load(&config, io, table, Millis(now))).await
+    share.run(move || Storage::load(&config, io, table, clock)).await
 }
 
 impl UserService {

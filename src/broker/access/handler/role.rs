@@ -102,6 +102,7 @@ impl UserService {
         tokio::select! {
             () = self.run_sessions() => {}
             () = self.retry_failed_writes() => {}
+            () = self.expire_old_passwords() => {}
             () = self.env.tasks.cancelled() => {}
         }
         self.session.send_replace(RoleSession { role: SyncRole::Stopped, ..RoleSession::default() });
