@@ -13,9 +13,9 @@ use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::ConsumerConnection;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::heartbeat::{MessageModel, SubscriptionData};
-use crate::protocol::body::progress::{ConsumeStats, OffsetWrapper};
+use crate::protocol::body::progress::{ConsumeStats, GroupProgress, OffsetWrapper, QueueProgress};
 use crate::protocol::body::topic::{ConsumeTimeSpan, TopicList};
-use crate::protocol::codes::{request, response};
+use crate::protocol::codes::{own, request, response};
 use crate::protocol::headers::client::ConsumerRunningInfoRequest;
 use crate::protocol::headers::group_admin::{ConsumeStatsRequest, GroupRequest};
 use crate::protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest};
@@ -45,6 +45,9 @@ pub struct Group {
     pub consumers: Vec<ClientConnection>,
     /// The queues of the group's topics and retry topics, sorted by topic, broker and id.
     pub queues: Vec<QueueLag>,
+    /// Whether the caller lacks the rights of an administrator, so that all fields cover only the topics that it may read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited_by_rights: bool,
 }
 
 /// The progress of a group in one queue.
@@ -89,6 +92,7 @@ struct GroupOnBroker<'a> {
     connected_consumers: Option<ConsumerConnection>,
     get_rate: f64,
     queues: Vec<QueueLag>,
+    is_limited_by_rights: bool,
 }
 
 /// Computes the lag in a queue. `committed` is `None` if the group has no offset there. As in the brokers' metrics, the
@@ -117,6 +121,7 @@ fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
         group.get_rate += part.get_rate;
         group.max_retries = group.max_retries.max(part.config.retry_max_times);
         group.queues.extend(part.queues);
+        group.is_limited_by_rights |= part.is_limited_by_rights;
         let Some(connected) = part.connected_consumers else { continue };
         group.is_broadcasting |= connected.message_model == MessageModel::Broadcasting;
         group
@@ -132,6 +137,11 @@ fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
     group.lag = group.queues.iter().map(|queue| queue.lag).sum();
     group.lag_millis = group.queues.iter().try_fold(0, |oldest, queue| Some(queue.lag_millis?.max(oldest)));
     group
+}
+
+/// Returns whether a broker has refused a request because the caller lacks a right on this group.
+fn is_refusal_of_group(error: &Error, group: &str) -> bool {
+    matches!(error, Error::Rejected { remark, .. } if remark.contains(&format!(" Group:{group} ")))
 }
 
 impl AdminClient {
@@ -155,15 +165,22 @@ impl AdminClient {
         Ok(Partial { value: groups.into_iter().map(|(name, parts)| merge(name, parts)).collect(), errors })
     }
 
-    /// Returns one group, and asks its consumers which queues they hold.
+    /// Returns one group, and asks its consumers which queues they hold. A caller with only the rights of a consumer
+    /// gets a [limited view](Group::is_limited_by_rights).
     ///
     /// # Errors
     /// No NameServer responds, or no reachable broker has the group.
     pub async fn group(&self, name: &str) -> Result<Partial<Group>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let query_broker = |broker| async move {
-            let Some(config) = self.group_config(broker, name).await? else { return Ok(None) };
-            self.fetch_group_on_broker(broker, config).await.map(Some)
+            match self.fetch_whole_group(broker, name).await {
+                Err(denial) if denial.is_denial() => match self.fetch_own_group(broker, name).await {
+                    // Java and 0.1.0 brokers lack that request, so only the first refusal names a right that helps.
+                    Err(error) if error.response_code().is_some() && !is_refusal_of_group(&error, name) => Err(denial),
+                    result => result,
+                },
+                result => result,
+            }
         };
         let results = concurrently(brokers.iter().map(query_broker).collect()).await;
         let parts: Vec<GroupOnBroker<'_>> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
@@ -202,7 +219,7 @@ impl AdminClient {
     /// Not every client library supports that request, so failures are not reported.
     async fn queue_holders(&self, group: &str, parts: &[GroupOnBroker<'_>]) -> BTreeMap<MessageQueue, String> {
         let mut consumers = BTreeMap::new();
-        for part in parts {
+        for part in parts.iter().filter(|part| !part.is_limited_by_rights) {
             let connections = part.connected_consumers.iter().flat_map(|connected| &connected.connection_set);
             consumers.extend(connections.map(|connection| (connection.client_id.as_str(), part.broker)));
         }
@@ -212,6 +229,29 @@ impl AdminClient {
             holders.extend(info.unwrap_or_default().mq_table.into_keys().map(|queue| (queue, (*id).to_owned())));
         }
         holders
+    }
+
+    async fn fetch_whole_group<'a>(&self, broker: &'a Broker, name: &str) -> Result<Option<GroupOnBroker<'a>>, Error> {
+        let Some(config) = self.group_config(broker, name).await? else { return Ok(None) };
+        self.fetch_group_on_broker(broker, config).await.map(Some)
+    }
+
+    /// Fetches what the rights of a consumer reveal of a group.
+    async fn fetch_own_group<'a>(&self, broker: &'a Broker, group: &str) -> Result<Option<GroupOnBroker<'a>>, Error> {
+        let query = command(own::GET_GROUP_PROGRESS, |ext| GroupRequest { group }.encode(ext));
+        let result = self.call_json::<GroupProgress>(broker, query).await;
+        let to_lag = |progress: &QueueProgress| {
+            let lag = queue_lag(&progress.queue, progress.consumer_offset, progress.min_offset, progress.max_offset);
+            QueueLag { lag_millis: lag.lag_millis.or(progress.lag_millis), ..lag }
+        };
+        Ok(none_if_rejected_with(response::SUBSCRIPTION_GROUP_NOT_EXIST, result)?.map(|progress| GroupOnBroker {
+            broker,
+            config: SubscriptionGroupConfig { retry_max_times: progress.retry_max_times, ..Default::default() },
+            connected_consumers: progress.consumers,
+            get_rate: progress.consume_tps,
+            queues: progress.queues.iter().map(to_lag).collect(),
+            is_limited_by_rights: true,
+        }))
     }
 
     async fn fetch_group_on_broker<'a>(
@@ -239,7 +279,14 @@ impl AdminClient {
             let lags = self.topic_lag(broker, group, topic, &offsets).await;
             queues.extend(none_if_rejected_with(response::TOPIC_NOT_EXIST, lags)?.unwrap_or_default());
         }
-        Ok(GroupOnBroker { broker, config, connected_consumers, get_rate: stats.consume_tps, queues })
+        Ok(GroupOnBroker {
+            broker,
+            config,
+            connected_consumers,
+            get_rate: stats.consume_tps,
+            queues,
+            is_limited_by_rights: false,
+        })
     }
 
     /// Returns the topics in which a group has consumer offsets.

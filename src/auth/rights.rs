@@ -243,7 +243,7 @@ fn group_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
     let (topic, group) = (Resource::topic, Resource::group);
     Ok(match command.code {
         DELETE_SUBSCRIPTIONGROUP => from_header!(command, group_admin::DeleteGroupRequest, |h| [group(h.group_name)]),
-        GET_SUBSCRIPTIONGROUP_CONFIG | QUERY_TOPICS_BY_CONSUMER => {
+        GET_SUBSCRIPTIONGROUP_CONFIG | QUERY_TOPICS_BY_CONSUMER | own::GET_GROUP_PROGRESS => {
             from_header!(command, group_admin::GroupRequest, |h| [group(h.group)])
         }
         UPDATE_AND_GET_GROUP_FORBIDDEN => {

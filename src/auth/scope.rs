@@ -255,6 +255,17 @@ impl RecordScope {
         })
     }
 
+    /// Returns whether a caller with the right on `group` may learn that the group consumes `topic`. The name of a POP
+    /// retry topic contains that of its original topic, so it needs the right on that topic.
+    #[must_use]
+    pub fn allows_topic_of_group(&self, topic: &str, group: &str) -> bool {
+        let topic = Source::popped_topic(topic, group);
+        match topic.strip_prefix(topic_name::RETRY_PREFIX) {
+            Some(pull_group) => self.allows_group(pull_group),
+            None => self.allows_topic(lite::parent_or_self(topic)),
+        }
+    }
+
     /// Returns whether the caller has the right on a group.
     #[must_use]
     pub fn allows_group(&self, group: &str) -> bool {

@@ -57,6 +57,8 @@ pub mod own {
     pub const GET_PROCESS_STATUS: i32 = 990_402;
     /// Query for the stored copies of a message and a group's progress with them (body/trace.rs).
     pub const TRACE_MESSAGE: i32 = 990_410;
+    /// Query for a group's consumers and progress, limited to the topics that the caller may read (body/progress.rs).
+    pub const GET_GROUP_PROGRESS: i32 = 990_420;
 }
 
 codes! {

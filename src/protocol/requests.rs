@@ -272,6 +272,7 @@ table! {
         CLONE_GROUP_OFFSET                       | Update        | Control | Rewind;
         GET_SUBSCRIPTIONGROUP_CONFIG             | Get           | Control | Nothing;
         GET_CONSUME_STATS                        | Get           | Control | Nothing;
+        own::GET_GROUP_PROGRESS                  | SubOrGet      | Control | Nothing;
         GET_BROKER_CONSUME_STATS                 | ClusterGet    | Control | Nothing;
         QUERY_CONSUME_TIME_SPAN                  | Get           | Control | Nothing;
         QUERY_CORRECTION_OFFSET                  | Get           | Control | Nothing;

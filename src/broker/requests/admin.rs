@@ -15,7 +15,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 
 use super::Outcome;
-use crate::broker::admin::handler::{broker_config, consume_queue, runtime_info, stats};
+use crate::broker::admin::handler::{broker_config, consume_queue, group_progress, runtime_info, stats};
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::handler::{groups, topics};
 use crate::broker::pop;
@@ -122,6 +122,9 @@ impl Core {
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
             request::GET_CONSUME_STATS => {
                 stats::consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()
+            }
+            own::GET_GROUP_PROGRESS => {
+                group_progress::build_query(metadata, clients, consumer_state, stats, context, command)?.into()
             }
             request::GET_BROKER_CONSUME_STATS => {
                 stats::broker_consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()

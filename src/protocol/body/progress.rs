@@ -5,8 +5,33 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::MessageQueue;
+use super::connection::ConsumerConnection;
 use super::data_version::DataVersion;
 use crate::protocol::json::object_keys;
+
+/// The response to 990420 GET_GROUP_PROGRESS, which only mqcontainer has.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct GroupProgress {
+    pub(crate) retry_max_times: i32,
+    /// The connected consumers and their subscriptions, or `None` if there are none.
+    pub(crate) consumers: Option<ConsumerConnection>,
+    pub(crate) consume_tps: f64,
+    pub(crate) queues: Vec<QueueProgress>,
+}
+
+/// A group's position in one queue.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct QueueProgress {
+    pub(crate) queue: MessageQueue,
+    /// `None` if the group has committed no offset.
+    pub(crate) consumer_offset: Option<i64>,
+    pub(crate) min_offset: i64,
+    pub(crate) max_offset: i64,
+    /// The age of the oldest unconsumed message, if there is one.
+    pub(crate) lag_millis: Option<i64>,
+}
 
 /// Java: `ConsumeStats` (208 GET_CONSUME_STATS).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -100,6 +100,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         }
         Action::Show { group } => {
             let group = out.warn_and_take_value(admin.group(&group).await?);
+            if group.is_limited_by_rights {
+                out.note("note: this view is limited to the topics on which you have Sub or Get");
+            }
             out.show(&group, |out| print_group(&group, out))
         }
         Action::Create { group, max_retries, ordered, scope } => {

@@ -32,7 +32,7 @@ const RULES: &[(Rights, &[i32])] = &[
     (&[(TOPIC, "Sub"), (GROUP, "Sub")], &[11, 34, 36, 41, 42, 46, 309, 361, 400, 200_050, 200_051, 200_052, 200_053]),
     (&[(TOPIC, "Sub"), (GROUP, "Sub")], &[200_054, 200_070, 200_071, 200_151]),
     (&[(TOPIC, "Sub|Get")], &[12, 29, 30, 31]),
-    (&[(GROUP, "Sub|Get")], &[38]),
+    (&[(GROUP, "Sub|Get")], &[38, own::GET_GROUP_PROGRESS]),
     (&[(TOPIC, "Sub|Get"), (GROUP, "Sub|Get")], &[14]),
     (&[(TOPIC, "Sub|Update"), (GROUP, "Sub|Update")], &[15]),
     (&[(TOPIC, "Sub"), (GROUP, "Update")], &[401]),

@@ -10,8 +10,8 @@ use super::stats::store_time_at;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::protocol::body::MessageQueue;
-use crate::protocol::body::progress::{ConsumeStats, ConsumeStatsList, OffsetWrapper};
-use crate::protocol::ids::QueueId;
+use crate::protocol::body::progress::{ConsumeStats, ConsumeStatsList, OffsetWrapper, QueueProgress};
+use crate::protocol::ids::{Millis, QueueId};
 use crate::store::{ReadError, ReadMode, View};
 
 /// The topics to report for one group.
@@ -81,6 +81,35 @@ impl ConsumeStatsReader {
             body.consume_stats_list.push(BTreeMap::from([(group.to_string(), per_topic)]));
         }
         Ok(body)
+    }
+
+    /// Reads the queues of GET_GROUP_PROGRESS.
+    pub(super) fn read_queue_progress(
+        &self,
+        view: &View,
+        GroupTopics { group, topics }: &GroupTopics,
+        now: Millis,
+        read_mode: ReadMode,
+    ) -> Result<Vec<QueueProgress>, ReadError> {
+        let mut queues = Vec::new();
+        for ReportedTopic { topic, queue_count, .. } in topics {
+            for queue_id in 0..*queue_count {
+                let queue = MessageQueue { broker_name: self.broker_name.clone(), queue_id, topic: topic.to_string() };
+                let range = view.queue_range(topic, QueueId(queue_id));
+                let consumer_offset = self.offsets.get(topic, group, QueueId(queue_id)).map(|offset| offset.0);
+                let next_offset = consumer_offset.unwrap_or(0).max(range.min.0);
+                let lag_millis = store_time_at(view, &queue, next_offset, read_mode)?
+                    .map(|stored_at| now.since(Millis(stored_at)).max(0));
+                queues.push(QueueProgress {
+                    queue,
+                    consumer_offset,
+                    min_offset: range.min.0,
+                    max_offset: range.max.0,
+                    lag_millis,
+                });
+            }
+        }
+        Ok(queues)
     }
 
     fn read_topics(

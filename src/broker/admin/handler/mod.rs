@@ -5,6 +5,7 @@ pub(crate) mod broker_config;
 pub(crate) mod cleanup;
 pub mod consume_progress;
 pub mod consume_queue;
+pub mod group_progress;
 mod pending_work;
 pub mod query_message;
 pub(crate) mod runtime_info;

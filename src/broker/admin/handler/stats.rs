@@ -33,6 +33,7 @@ use crate::store::{ReadError, ReadMode, View};
 
 use super::consume_progress::{ConsumeStatsReader, GroupTopics, ReportedTopic};
 use super::consume_queue::ConsumeQueueQuery;
+use super::group_progress::GroupProgressQuery;
 use super::query_message::Query;
 use crate::broker::engine::request::ok_json;
 
@@ -45,6 +46,8 @@ pub enum StatsQuery {
     Group(ConsumeStatsReader, GroupTopics),
     /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
     AllGroups(ConsumeStatsReader, Vec<GroupTopics>),
+    /// GET_GROUP_PROGRESS.
+    GroupProgress(Box<GroupProgressQuery>),
     /// QUERY_CONSUME_TIME_SPAN.
     TimeSpan {
         /// The time of the request.
@@ -66,6 +69,7 @@ impl StatsQuery {
             StatsQuery::Topic(body, _) => body.offset_table.len(),
             StatsQuery::Group(_, group) => group.queue_count(),
             StatsQuery::AllGroups(_, groups) => groups.iter().map(|group| group.queue_count().max(1)).sum(),
+            StatsQuery::GroupProgress(query) => query.topics.queue_count(),
             StatsQuery::TimeSpan { queues, .. } => queues.len(),
             StatsQuery::ConsumeQueue(_) | StatsQuery::RuntimeInfo(_) => 1,
         }
@@ -89,6 +93,7 @@ impl StatsQuery {
             }
             StatsQuery::Group(reader, group) => Ok(ok_json(&reader.read_group(view, group, read_mode)?)),
             StatsQuery::AllGroups(reader, groups) => Ok(ok_json(&reader.read_all_groups(view, groups, read_mode)?)),
+            StatsQuery::GroupProgress(query) => query.run(view, read_mode),
             StatsQuery::TimeSpan { now, queues } => {
                 let span = |(queue, range, committed): &(MessageQueue, TopicOffset, QueueOffset)| {
                     time_span(view, *now, queue, *range, *committed, read_mode)
@@ -229,7 +234,7 @@ pub(crate) fn broker_consume_stats(
     Ok(Query::Stats(StatsQuery::AllGroups(ConsumeStatsReader::new(&consumer_state.offsets, context), groups.collect())))
 }
 
-fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queue_count: i32) -> ReportedTopic {
+pub(super) fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queue_count: i32) -> ReportedTopic {
     let consume_tps = tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
     ReportedTopic { topic, queue_count, consume_tps }
 }
@@ -263,17 +268,19 @@ pub(crate) fn broker_stats(stats: &Stats, command: &Command) -> Result<Command, 
 /// Handles GET_CONSUMER_CONNECTION_LIST.
 pub(crate) fn consumer_connection(clients: &Clients, command: &Command) -> Result<Command, Error> {
     let name = ConsumerGroupRequest::decode(&command.ext)?.consumer_group;
-    let group = clients
-        .consumers
-        .get(name)
+    let consumers = connected_consumers(clients, name)
         .ok_or_else(|| Error::ConsumerNotOnline { reason: format!("the consumer group[{name}] not online") })?;
-    Ok(ok_json(&ConsumerConnection {
+    Ok(ok_json(&consumers))
+}
+
+pub(super) fn connected_consumers(clients: &Clients, group: &str) -> Option<ConsumerConnection> {
+    clients.consumers.get(group).map(|group| ConsumerConnection {
         connection_set: connections(&group.members),
         consume_from_where: group.consume_from_where,
         consume_type: group.consume_type,
         message_model: group.message_model,
         subscription_table: group.subscriptions.clone(),
-    }))
+    })
 }
 
 /// Handles GET_PRODUCER_CONNECTION_LIST.
