@@ -101,11 +101,17 @@ impl AdminClient {
                 Err(error) => return vec![error],
             }
         }
+        // New users get their policies before a topic's route leads their clients to this broker. Changes of existing
+        // users stay last, because they may take away the caller's own rights.
+        let differences = steps.iter().map(|step| &step.difference);
+        let created_users = differences.filter(|it| it.key.kind == Kind::User && it.current.is_none());
+        let new_users: BTreeSet<String> = created_users.map(|it| it.key.name.clone()).collect();
         // Denials are added first and removed last, so that no user has more rights midway than before or after.
         steps.sort_by_key(|step| {
             let Difference { key, current, desired } = &step.difference;
             let denies = |side: &Option<_>| matches!(side, Some(Definition::Policy(policy)) if policy.denies());
-            (key.kind, !denies(desired), denies(current))
+            let is_for_new_user = key.kind.is_access_control() && new_users.contains(&key.name);
+            (!is_for_new_user, key.kind, !denies(desired), denies(current))
         });
         let mut errors = Vec::new();
         for same_kind in steps.chunk_by_mut(|one, other| one.difference.key.kind == other.difference.key.kind) {
