@@ -42,7 +42,7 @@ pub struct Proxy {
 
 impl Proxy {
     /// Returns a Proxy on free ports that has yet to be started, and its `[proxy]` table, which includes `keys`.
-    fn new(keys: &str) -> (Proxy, String) {
+    pub fn new(keys: &str) -> (Proxy, String) {
         let (grpc, remoting) = (free_port(), free_port());
         let table = format!(
             "[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n\

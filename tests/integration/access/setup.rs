@@ -12,6 +12,7 @@ use mqcontainer::remoting::{CallError, Client, Connection, Limits, Service, Tran
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::support::shell::{Exited, Shell};
 use crate::support::{
     DEADLINE, NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port, send_command, until,
 };
@@ -67,6 +68,11 @@ impl AccessFixture {
         let subject = format!("User:{name}");
         let acl = json!({"subject": subject, "policies": [{"entries": rights.iter().map(entry).collect::<Vec<_>>()}]});
         self.operator.call(request_with_body(request::AUTH_UPDATE_ACL, &[("subject", &subject)], &acl)).await.map(drop)
+    }
+
+    /// Runs a shell command as `user`.
+    pub fn shell(&self, user: &str, line: &str) -> Exited {
+        Shell::new(&self.running.namesrv).run(&format!("{line} --access-key {user} --secret-key {}", password(user)))
     }
 
     /// Returns the sum of the series of a metric that have all these labels.
