@@ -10,6 +10,7 @@ mod faults {
     pub mod crash;
     pub mod hostile;
     pub mod hosts;
+    pub mod site_changes;
     pub mod site_recovery;
     pub mod site_trace;
     pub mod unusual_files;

@@ -1,15 +1,20 @@
 //! A secured cluster of three nodes and a load on it, for the tests of the manual's procedures. Each node runs a
 //! NameServer, a Controller, a DLedger member and a replica in Controller mode. The first two nodes also run a master
 //! and its slave.
+//!
+//! The nodes are secured as in "Secure a new installation" in `docs/security/README.md`, whose step numbers the comments
+//! use. The site's directory stands for the administrator's machine.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use mqcontainer::protocol::codes::response;
+use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -17,7 +22,8 @@ use tokio::task::JoinHandle;
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell, run_with_config};
 use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, member_tables, until,
+    DEADLINE, NO_FAST_FAILURE, Refused, TestClient, TestResult, broker_table, configuration, free_port, member_tables,
+    until,
 };
 
 pub const BROKER_NAMES: [&str; 3] = ["controlled", "group", "pair"];
@@ -27,13 +33,11 @@ const PAIR_ROLES: [&str; 2] = [
     "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nslaveTimeout = 20000\n",
     "brokerRole = \"SLAVE\"\nbrokerId = 1\n",
 ];
-const ACCESS_CONTROL: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n\
-                              [security]\naccess_key = \"root\"\nsecret_key = \"root-secret\"\nrequire_credentials = true\n";
-const CREDENTIALS: &str = "--access-key root --secret-key root-secret";
 
 pub struct Site {
     dir: TempDir,
     pub namesrvs: Vec<String>,
+    pub admin_ports: [u16; 3],
     processes: [Option<Process>; 3],
 }
 
@@ -45,14 +49,19 @@ impl Site {
         let site = Site {
             dir: tempfile::tempdir()?,
             namesrvs: addresses(namesrv_ports).into(),
+            admin_ports: ports(),
             processes: Default::default(),
         };
+        // Step 1.
+        let mut secure = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+        secure.args(["secure", "--host", "127.0.0.1", "--ca-key", "ca.key"]).current_dir(site.dir.path());
+        Exited::run(&mut secure, b"").ok();
         let controllers = addresses(controller_ports);
         let peers: Vec<String> = (0..3).map(|node| format!("n{node}-{}", controllers[node])).collect();
         for (node, namesrv_port) in namesrv_ports.into_iter().enumerate() {
             let disk = site.disk(node);
             let mut tables = format!(
-                "{NO_FAST_FAILURE}{ACCESS_CONTROL}[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{node}\"\n\
+                "{NO_FAST_FAILURE}[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{node}\"\n\
                  controllerStorePath = {:?}\n{}enableControllerMode = true\ncontrollerAddr = {:?}\n\
                  allAckInSyncStateSet = true\n{}",
                 disk.join("controller"),
@@ -63,11 +72,47 @@ impl Site {
             if let Some(role) = PAIR_ROLES.get(node) {
                 tables += &(broker_table("pair", free_port()) + role);
             }
+            // Steps 2 to 7.
+            tables += &format!("[security]\ndirectory = {:?}\n", site.copy_secrets_to(node)?);
             let container = format!("[container]\nnamesrvAddr = {:?}", site.namesrvs.join(";"));
-            let text = configuration(&disk, free_port(), namesrv_port, &tables);
+            let text = configuration(&disk, site.admin_ports[node], namesrv_port, &tables);
             fs::write(site.config(node), text.replacen("[container]", &container, 1))?;
         }
         Ok(site)
+    }
+
+    /// Returns the administrator's copy of the directory that `mqcontainer secure` wrote.
+    pub fn secrets(&self) -> PathBuf {
+        self.dir.path().join("secrets")
+    }
+
+    /// Replaces a node's copy of the secrets, and returns its path.
+    pub fn copy_secrets_to(&self, node: usize) -> TestResult<PathBuf> {
+        let copy = self.dir.path().join(format!("secrets{node}"));
+        if copy.exists() {
+            fs::remove_dir_all(&copy)?;
+        }
+        fs::create_dir(&copy)?;
+        for entry in fs::read_dir(self.secrets())? {
+            let entry = entry?;
+            fs::copy(entry.path(), copy.join(entry.file_name()))?;
+        }
+        assert!(!copy.join("ca.key").exists());
+        Ok(copy)
+    }
+
+    /// Returns a client that uses TLS and does not sign.
+    pub fn anonymous_client(&self) -> TestClient {
+        let mut options = TlsClientOptions::default();
+        options.trusted = Some(self.secrets().join("ca.crt"));
+        TestClient::over(&Transport::with_tls(Limits::default(), Some(TlsClient::new(&options).unwrap())))
+    }
+
+    /// Creates a user who may use the topic `t` (steps 9 and 10), and returns its password.
+    pub fn create_application_user(&self, name: &str) -> String {
+        let created = self.json(&format!("user create {name}"));
+        self.shell(&format!("acl create {name} Topic:t Pub,Sub")).ok();
+        created["password"].as_str().unwrap().to_owned()
     }
 
     /// Returns the directory that holds all data of a node.
@@ -81,17 +126,26 @@ impl Site {
 
     /// Returns a client that signs as the super user.
     pub fn client(&self) -> TestClient {
-        TestClient::new().signing_as("root", "root-secret")
+        let secret = fs::read_to_string(self.secrets().join("container.secret")).unwrap();
+        self.anonymous_client().signing_as("container", secret.trim())
     }
 
     /// Runs a shell command as the super user.
     pub fn shell(&self, line: &str) -> Exited {
-        Shell::new(&self.namesrvs.join(";")).run(&format!("{line} {CREDENTIALS}"))
+        let mut command = Shell::new(&self.namesrvs.join(";")).command(line);
+        // Step 8.
+        Exited::run(command.env("MQCONTAINER_CONNECTION", self.secrets()), b"")
+    }
+
+    /// Runs a shell command with `--json`, which must succeed.
+    #[track_caller]
+    pub fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.shell(&format!("{line} --json")).ok()).unwrap()
     }
 
     #[track_caller]
     pub fn back_up(&self, node: usize) {
-        self.run(node, &format!("backup saved --timeout 60s --wait 60s {CREDENTIALS}"));
+        self.run(node, "backup saved --timeout 60s --wait 60s --connection secrets");
     }
 
     #[track_caller]
@@ -137,6 +191,13 @@ impl Site {
         .await;
     }
 
+    /// Stops a node gracefully, starts it again, and waits until all brokers are healthy.
+    pub fn restart(&mut self, node: usize) -> TestResult<()> {
+        self.processes[node].take().ok_or("the node is not running")?.stop()?;
+        self.start();
+        Ok(())
+    }
+
     pub fn lose_disk(&mut self, node: usize) -> TestResult<()> {
         self.processes[node].take().ok_or("the node is not running")?.kill()?;
         Ok(fs::remove_dir_all(self.disk(node))?)
@@ -160,6 +221,9 @@ impl Site {
 
 /// A producer for each broker name, which records the bodies of its acknowledged messages.
 pub struct Load {
+    names: &'static [&'static str],
+    /// The number of sends that a broker has refused because of their credentials.
+    refusals: Arc<AtomicUsize>,
     acknowledged: Arc<Mutex<BTreeSet<String>>>,
     should_stop: Arc<AtomicBool>,
     producers: Vec<JoinHandle<()>>,
@@ -169,20 +233,40 @@ impl Load {
     /// Sends to the topic `t`, with the routes of the NameServer of `node`. `phase` makes the bodies differ from those
     /// of an earlier load.
     pub fn start(site: &Site, node: usize, phase: &'static str) -> Load {
-        let mut load = Load { acknowledged: Arc::default(), should_stop: Arc::default(), producers: Vec::new() };
-        for name in BROKER_NAMES {
+        Load::start_with(&site.namesrvs[node], phase, &BROKER_NAMES, || site.client())
+    }
+
+    /// Like `start`, for these broker names and with the clients that `new_client` returns.
+    pub fn start_with(
+        namesrv: &str,
+        phase: &'static str,
+        names: &'static [&'static str],
+        new_client: impl Fn() -> TestClient,
+    ) -> Load {
+        let mut load = Load {
+            names,
+            refusals: Arc::default(),
+            acknowledged: Arc::default(),
+            should_stop: Arc::default(),
+            producers: Vec::new(),
+        };
+        for name in names {
+            let refusals = Arc::clone(&load.refusals);
             let acknowledged = Arc::clone(&load.acknowledged);
             let should_stop = Arc::clone(&load.should_stop);
-            let namesrv = site.namesrvs[node].clone();
-            let client = site.client();
+            let namesrv = namesrv.to_owned();
+            let client = new_client();
             load.producers.push(tokio::spawn(async move {
                 for number in (0_u64..).take_while(|_| !should_stop.load(Ordering::Relaxed)) {
                     let body = format!("{name} {phase} {number}");
-                    let masters = client.route(&namesrv, "TBW102").await.unwrap_or_default();
-                    if let Some((_, master)) = masters.iter().find(|(broker, _)| broker == name)
-                        && client.send(master, "t", &body).await.is_ok()
-                    {
-                        acknowledged.lock().unwrap().insert(body);
+                    if let Some(master) = writable_master(&client, &namesrv, name).await {
+                        match client.send(&master, "t", &body).await {
+                            Ok(_) => _ = acknowledged.lock().unwrap().insert(body),
+                            Err(error) if error.downcast_ref().is_some_and(is_refusal_of_credentials) => {
+                                refusals.fetch_add(1, Ordering::Relaxed);
+                            }
+                            Err(_) => {}
+                        }
                     }
                     // Leave the machine to the other tests.
                     tokio::time::sleep(Duration::from_millis(5)).await;
@@ -195,11 +279,15 @@ impl Load {
     /// Waits until each broker name has acknowledged more messages, and returns all that were acknowledged.
     pub async fn advance(&self) -> BTreeSet<String> {
         let count = |name| self.acknowledged.lock().unwrap().iter().filter(|body| body.starts_with(name)).count();
-        for name in BROKER_NAMES {
+        for &name in self.names {
             let wanted = count(name) + 10;
             until(&format!("{name} acknowledges messages"), || async { count(name) >= wanted }).await;
         }
         self.acknowledged.lock().unwrap().clone()
+    }
+
+    pub fn refusals(&self) -> usize {
+        self.refusals.load(Ordering::Relaxed)
     }
 
     pub async fn stop(self) -> BTreeSet<String> {
@@ -209,4 +297,17 @@ impl Load {
         }
         self.acknowledged.lock().unwrap().clone()
     }
+}
+
+fn is_refusal_of_credentials(refused: &Refused) -> bool {
+    refused.code == response::NO_PERMISSION
+        && ["check signature failed", "User:"].iter().any(|text| refused.remark.starts_with(text))
+}
+
+/// Returns the address of a broker name's master, if the route of the topic `t` allows sends to it.
+pub async fn writable_master(client: &TestClient, namesrv: &str, name: &str) -> Option<String> {
+    const WRITE: i32 = 2;
+    let route = client.route_data(namesrv, "t").await.ok()?;
+    route.queue_datas.iter().find(|queues| queues.broker_name == name && queues.perm & WRITE != 0)?;
+    route.broker_datas.iter().find(|broker| broker.broker_name == name)?.broker_addrs.get(&0).cloned()
 }
