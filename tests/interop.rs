@@ -32,6 +32,7 @@ mod interop {
         pub mod grpc;
         pub mod mixed_cluster;
         pub mod remoting_clients;
+        pub mod rolling_closure;
         pub mod users;
         pub mod verdicts;
     }
