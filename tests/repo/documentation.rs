@@ -367,6 +367,8 @@ fn create_example_files(root: &Path) {
     // `mqcontainer secure` generates the keys and certificates in `secrets/`.
     let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer")).arg("secure").current_dir(root).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+    fs::create_dir_all(root.join("etc/mqcontainer")).unwrap();
+    std::os::unix::fs::symlink(root.join("secrets"), root.join("etc/mqcontainer/secrets")).unwrap();
 }
 
 #[test]
