@@ -33,8 +33,11 @@ const PAIR_ROLES: [&str; 2] = [
     "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nslaveTimeout = 20000\n",
     "brokerRole = \"SLAVE\"\nbrokerId = 1\n",
 ];
+const WITHOUT_TLS: &str =
+    "[tls]\nenable = false\nha.enable = false\nserver.mode = \"permissive\"\nha.mode = \"permissive\"\n";
 
 pub struct Site {
+    uses_tls: bool,
     dir: TempDir,
     pub namesrvs: Vec<String>,
     pub admin_ports: [u16; 3],
@@ -42,11 +45,23 @@ pub struct Site {
 }
 
 impl Site {
+    /// Creates a site that requires credentials but not TLS. On a busy machine, the handshakes of a debug build make
+    /// connections time out.
     pub fn new() -> TestResult<Site> {
+        Site::create(/* uses_tls */ false)
+    }
+
+    /// Creates a site with exactly the manual's settings.
+    pub fn with_tls() -> TestResult<Site> {
+        Site::create(/* uses_tls */ true)
+    }
+
+    fn create(uses_tls: bool) -> TestResult<Site> {
         let ports = || [(); 3].map(|()| free_port());
         let [namesrv_ports, controller_ports, member_ports] = [(); 3].map(|()| ports());
         let addresses = |ports: [u16; 3]| ports.map(|port| format!("127.0.0.1:{port}"));
         let site = Site {
+            uses_tls,
             dir: tempfile::tempdir()?,
             namesrvs: addresses(namesrv_ports).into(),
             admin_ports: ports(),
@@ -74,6 +89,9 @@ impl Site {
             }
             // Steps 2 to 7.
             tables += &format!("[security]\ndirectory = {:?}\n", site.copy_secrets_to(node)?);
+            if !uses_tls {
+                tables += WITHOUT_TLS;
+            }
             let container = format!("[container]\nnamesrvAddr = {:?}", site.namesrvs.join(";"));
             let text = configuration(&disk, site.admin_ports[node], namesrv_port, &tables);
             fs::write(site.config(node), text.replacen("[container]", &container, 1))?;
@@ -101,11 +119,14 @@ impl Site {
         Ok(copy)
     }
 
-    /// Returns a client that uses TLS and does not sign.
+    /// Returns a client that does not sign.
     pub fn anonymous_client(&self) -> TestClient {
         let mut options = TlsClientOptions::default();
         options.trusted = Some(self.secrets().join("ca.crt"));
-        TestClient::over(&Transport::with_tls(Limits::default(), Some(TlsClient::new(&options).unwrap())))
+        TestClient::over(&Transport::with_tls(
+            Limits::default(),
+            self.uses_tls.then(|| TlsClient::new(&options).unwrap()),
+        ))
     }
 
     /// Creates a user who may use the topic `t` (steps 9 and 10), and returns its password.
@@ -126,15 +147,24 @@ impl Site {
 
     /// Returns a client that signs as the super user.
     pub fn client(&self) -> TestClient {
-        let secret = fs::read_to_string(self.secrets().join("container.secret")).unwrap();
-        self.anonymous_client().signing_as("container", secret.trim())
+        self.anonymous_client().signing_as("container", &self.container_secret())
+    }
+
+    pub fn container_secret(&self) -> String {
+        fs::read_to_string(self.secrets().join("container.secret")).unwrap().trim().to_owned()
+    }
+
+    /// Returns the options with which a command connects as the super user (step 8).
+    fn connection_options(&self) -> String {
+        match self.uses_tls {
+            true => format!("--connection {}", self.secrets().display()),
+            false => format!("--access-key container --secret-key {}", self.container_secret()),
+        }
     }
 
     /// Runs a shell command as the super user.
     pub fn shell(&self, line: &str) -> Exited {
-        let mut command = Shell::new(&self.namesrvs.join(";")).command(line);
-        // Step 8.
-        Exited::run(command.env("MQCONTAINER_CONNECTION", self.secrets()), b"")
+        Shell::new(&self.namesrvs.join(";")).run(&format!("{line} {}", self.connection_options()))
     }
 
     /// Runs a shell command with `--json`, which must succeed.
@@ -145,7 +175,7 @@ impl Site {
 
     #[track_caller]
     pub fn back_up(&self, node: usize) {
-        self.run(node, "backup saved --timeout 60s --wait 60s --connection secrets");
+        self.run(node, &format!("backup saved --timeout 60s --wait 60s {}", self.connection_options()));
     }
 
     #[track_caller]

@@ -1,4 +1,4 @@
-//! The procedures of `docs/operations/brokers.md` and `docs/security/rotation.md` on three secured nodes under load.
+//! The procedures of `docs/operations/brokers.md` and `docs/security` on three secured nodes under load.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -38,6 +38,25 @@ async fn send_timer(client: &TestClient, broker: &str, body: &'static str, delay
     let properties = format!("TIMER_DELIVER_MS\u{1}{due}\u{2}UNIQ_KEY\u{1}{body}\u{2}");
     let response = client.call(broker, send_command("t", Some(&properties), body.into())).await?;
     Ok(response.ext.get("recallHandle").ok_or("the response has no recall handle")?.to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ten_steps_secure_three_nodes() -> TestResult<()> {
+    let mut site = Site::with_tls()?;
+    site.start();
+    site.shell("topic create t --queues 1").ok();
+    let password = site.create_application_user("app");
+    let anonymous = site.anonymous_client();
+    let load = Load::start_with(&site.namesrvs[0], "load", &BROKER_NAMES, || anonymous.signing_as("app", &password));
+    load.advance().await;
+    for name in BROKER_NAMES {
+        let master = writable_master(&anonymous, &site.namesrvs[0], name).await.ok_or("no master")?;
+        let unsigned = anonymous.call_any_code(&master, send_command("t", None, "unsigned".into())).await?;
+        assert_eq!(unsigned.code, response::NO_PERMISSION, "{name}");
+        assert!(TestClient::new().signing_as("app", &password).send(&master, "t", "plaintext").await.is_err());
+    }
+    site.assert_readable(&load.stop().await);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
