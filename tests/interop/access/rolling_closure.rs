@@ -50,6 +50,7 @@ fn no_send_fails_under_the_conditions_of_the_manual() -> TestResult<()> {
     let mut command = jvm(&java.client_5_5_0);
     command.arg(format!("-Duser.home={}", dir.display()));
     command.args(["-Dtls.test.mode.enable=false", "-Dtls.client.authServer=true"]);
+    command.arg("-Dcom.rocketmq.remoting.client.connect.timeout=60000");
     command.arg(format!("-Dtls.client.trustCertPath={}/ca.crt", secrets.display())).args(["RollingClosure", &namesrvs]);
     let mut producers = ClientProgram::start(command, &Server::empty(dir, namesrvs.clone(), Vec::new()));
     // The commands can verify the certificate only when every container has it.
