@@ -47,7 +47,7 @@ pub struct AdminClient {
     namesrvs: Arc<[String]>,
     timeout: Duration,
     pub(super) clock: Arc<dyn Clock>,
-    _close_on_drop: Arc<CancelOnDrop>,
+    _close_on_drop: Option<Arc<CancelOnDrop>>,
 }
 
 /// Closes the connections when the last clone of the client is dropped.
@@ -80,8 +80,13 @@ impl AdminClient {
             namesrvs: parse_addresses(namesrv, NAMESRV_PORT).into(),
             timeout: DEFAULT_TIMEOUT,
             clock,
-            _close_on_drop: Arc::new(CancelOnDrop(tasks)),
+            _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
         }
+    }
+
+    /// Creates a client that uses the connections and credentials of `remoting`, and leaves them open when dropped.
+    pub(crate) fn over(remoting: Client, namesrvs: Vec<String>, clock: Arc<dyn Clock>) -> AdminClient {
+        AdminClient { remoting, namesrvs: namesrvs.into(), timeout: DEFAULT_TIMEOUT, clock, _close_on_drop: None }
     }
 
     /// Returns the transport limits that the client needs.

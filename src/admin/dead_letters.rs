@@ -67,6 +67,16 @@ pub struct DeadLetterQueue {
     pub last_stored_at: Option<i64>,
 }
 
+impl DeadLetterQueue {
+    /// Adds the dead letters that the same group has in another queue.
+    pub(super) fn include(&mut self, part: DeadLetterQueue) {
+        self.group = part.group;
+        self.messages += part.messages;
+        self.pending += part.pending;
+        self.last_stored_at = self.last_stored_at.max(part.last_stored_at);
+    }
+}
+
 /// How a group receives messages, which determines its retry topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsumeMode {
@@ -188,13 +198,7 @@ impl AdminClient {
         let results = concurrently(brokers.iter().map(query_broker).collect()).await;
         let mut sums: BTreeMap<String, DeadLetterQueue> = BTreeMap::new();
         for part in successes_or_error(results, &mut errors)?.into_iter().flatten().flatten() {
-            let sum = sums.entry(part.group.clone()).or_default();
-            *sum = DeadLetterQueue {
-                messages: sum.messages + part.messages,
-                pending: sum.pending + part.pending,
-                last_stored_at: sum.last_stored_at.max(part.last_stored_at),
-                ..part
-            };
+            sums.entry(part.group.clone()).or_default().include(part);
         }
         Ok(Partial { value: sums.into_values().collect(), errors })
     }

@@ -73,6 +73,9 @@ pub struct QueueLag {
     /// The consumer to which rebalancing has assigned the queue. Only [`AdminClient::group`] sets it. It is `None` for
     /// POP consumers, which share all queues.
     pub client_id: Option<String>,
+    /// The part of the lag that the broker has already delivered.
+    #[serde(skip)]
+    pub(crate) in_flight: i64,
 }
 
 /// What a consumer reports about itself (Java: `ConsumerRunningInfo`).
@@ -85,14 +88,20 @@ struct RunningInfo {
 }
 
 /// A group's state on one broker.
-struct GroupOnBroker<'a> {
+pub(super) struct GroupOnBroker<'a> {
     broker: &'a Broker,
     config: SubscriptionGroupConfig,
     /// The connected consumers and their subscriptions, or `None` if there are none.
     connected_consumers: Option<ConsumerConnection>,
     get_rate: f64,
-    queues: Vec<QueueLag>,
+    pub(super) queues: Vec<QueueLag>,
     is_limited_by_rights: bool,
+}
+
+impl GroupOnBroker<'_> {
+    pub(super) fn queue_and_consumer_count(&self) -> usize {
+        self.queues.len() + self.connected_consumers.as_ref().map_or(0, |connected| connected.connection_set.len())
+    }
 }
 
 /// Computes the lag in a queue. `committed` is `None` if the group has no offset there. As in the brokers' metrics, the
@@ -111,11 +120,12 @@ fn queue_lag(queue: &MessageQueue, committed: Option<i64>, min_offset: i64, max_
         lag_millis: (lag == 0).then_some(0),
         expired: min_offset.saturating_sub(consumer_offset).max(0),
         client_id: None,
+        in_flight: 0,
     }
 }
 
 /// Combines a group's state on the individual brokers into one `Group`.
-fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
+pub(super) fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
     let mut group = Group { name, ..Group::default() };
     for part in parts {
         group.get_rate += part.get_rate;
@@ -254,7 +264,7 @@ impl AdminClient {
         }))
     }
 
-    async fn fetch_group_on_broker<'a>(
+    pub(super) async fn fetch_group_on_broker<'a>(
         &self,
         broker: &'a Broker,
         config: SubscriptionGroupConfig,
@@ -374,6 +384,8 @@ impl AdminClient {
             };
             let mut lag = queue_lag(queue, committed, min_offset, offsets.broker_offset);
             if lag.lag > 0 {
+                lag.in_flight =
+                    offsets.pull_offset.saturating_sub(lag.consumer_offset.max(min_offset)).clamp(0, lag.lag);
                 let age = |stored_at| self.now().since(Millis(stored_at)).max(0);
                 lag.lag_millis = match spans.get(queue) {
                     // `delay_time` is the age of the message at the consumer offset. A Java broker reports a

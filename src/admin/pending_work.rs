@@ -33,8 +33,12 @@ pub struct PendingWork {
 
 impl PendingWork {
     pub(super) fn from_fields(fields: &ExtFields) -> PendingWork {
-        let PendingWorkFields { timers, delayed, transactions, in_flight } =
-            PendingWorkFields::decode(fields).unwrap_or_default();
+        PendingWork::new(PendingWorkFields::decode(fields).unwrap_or_default())
+    }
+
+    pub(crate) fn new(
+        PendingWorkFields { timers, delayed, transactions, in_flight }: PendingWorkFields,
+    ) -> PendingWork {
         PendingWork { timers, delayed, transactions, in_flight }
     }
 

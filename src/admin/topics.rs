@@ -204,7 +204,7 @@ fn queue_ranges(stats: &TopicStatsTable) -> Vec<QueueRange> {
     ranges.collect()
 }
 
-fn summarize_topic(name: String, brokers: Vec<TopicOnBroker>) -> Topic {
+pub(super) fn summarize_topic(name: String, brokers: Vec<TopicOnBroker>) -> Topic {
     let messages = brokers.iter().flat_map(|broker| &broker.queues).map(QueueRange::messages).sum();
     Topic { name, messages, brokers }
 }
@@ -311,7 +311,7 @@ impl AdminClient {
         self.call_json(broker, command(request::GET_TOPIC_CONFIG, |ext| TopicRequest { topic }.encode(ext))).await
     }
 
-    async fn describe_topic_on(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
+    pub(super) async fn describe_topic_on(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
         let response = self.call(broker, topic_stats_request(&config.topic_name)).await?;
         let stats: TopicStatsTable = decode_body(broker, &response)?;
         Ok(TopicOnBroker {

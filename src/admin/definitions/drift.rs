@@ -16,7 +16,8 @@ const PLACEMENT_FIELDS: [&str; 5] = ["queues", "write_queues", "readable", "writ
 /// A definition that is not the same on all brokers that need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Drift {
-    key: Key,
+    pub cluster: String,
+    pub key: Key,
     /// The brokers that have the definition, grouped by its form.
     holders: Vec<Vec<String>>,
     /// The fields in which the forms differ.
@@ -71,6 +72,7 @@ fn drift_of(key: &Key, members: &[&Snapshot]) -> Option<Drift> {
     let (first, _) = forms.first()?;
     let fields: BTreeSet<String> = forms.iter().flat_map(|(form, _)| drifting_fields(first, form)).collect();
     (!fields.is_empty() || !lacking.is_empty()).then(|| Drift {
+        cluster: members[0].broker.cluster.clone(),
         key: key.clone(),
         holders: forms.into_iter().map(|(_, brokers)| brokers).collect(),
         fields,

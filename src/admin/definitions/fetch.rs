@@ -81,10 +81,9 @@ impl AdminClient {
     }
 
     /// Compares the definitions of those `brokers` that belong to the same cluster.
-    pub(crate) async fn definition_drift(&self, brokers: &[&Broker]) -> Partial<Vec<Drift>> {
+    pub(crate) async fn definition_drift(&self, brokers: &[&Broker], kinds: &BTreeSet<Kind>) -> Partial<Vec<Drift>> {
         let has_peer = |broker: &Broker| brokers.iter().filter(|other| other.cluster == broker.cluster).count() > 1;
-        let kinds = Kind::ALL.into();
-        let queries = brokers.iter().filter(|broker| has_peer(broker)).map(|broker| self.snapshot(broker, &kinds));
+        let queries = brokers.iter().filter(|broker| has_peer(broker)).map(|broker| self.snapshot(broker, kinds));
         let mut errors = Vec::new();
         let snapshots = split_off_errors(concurrently(queries.collect()).await, &mut errors);
         Partial { value: find_drift(&snapshots), errors }

@@ -28,6 +28,7 @@ mod store_tables;
 
 pub(crate) use diff::{Difference, FieldChange};
 pub(crate) use document::Document;
+pub(crate) use drift::Drift;
 pub(crate) use fetch::ClusterDefinitions;
 pub(crate) use model::{Key, Kind};
 pub(crate) use plan::{Plan, PlanOptions, Step};

@@ -1,5 +1,6 @@
 //! The health of a cluster. This file asks the servers, and `rules` compares their reports with what should exist.
 
+mod drift;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,11 +10,12 @@ use serde::Serialize;
 use super::brokers::replica_groups;
 use super::client::{command, concurrently, decode_body};
 use super::controllers::configured_controllers;
-use super::{AdminClient, Broker, Error, PendingWork, ReplicaGroup, RuntimeInfo};
+use super::{AdminClient, Broker, Error, Partial, PendingWork, ReplicaGroup, RuntimeInfo};
 use crate::protocol::body::controller::ReplicasInfo;
 use crate::protocol::body::stats::HaRuntimeInfo;
 use crate::protocol::codes::request;
 use crate::protocol::headers::operations::ProcessStatus;
+pub(crate) use drift::describe_drift;
 
 /// The state of a cluster.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -29,6 +31,41 @@ pub struct Health {
     pub namesrvs: Vec<NameServerHealth>,
     /// The registered masters and slaves, sorted by name and id.
     pub brokers: Vec<BrokerHealth>,
+    /// The broker name for each problem or warning that concerns only one.
+    #[serde(skip)]
+    subjects: BTreeMap<String, String>,
+}
+
+impl Health {
+    /// Returns the broker name that a problem or warning concerns.
+    pub(crate) fn broker_of(&self, finding: &str) -> Option<&str> {
+        self.subjects.get(finding).map(String::as_str)
+    }
+
+    /// Returns the master of each broker name or, with an error, a slave. Unlike [`AdminClient::brokers_to_query`], it
+    /// leaves out the brokers that have not responded, so that further queries do not wait for them again.
+    pub(crate) fn brokers_to_query(&self) -> Partial<Vec<&Broker>> {
+        let mut selected = Partial::<Vec<&Broker>>::default();
+        for replicas in self.brokers.chunk_by(|a, b| a.broker.name == b.broker.name) {
+            let broker = replicas.iter().find(|state| state.is_reachable).map(|state| &state.broker);
+            if !broker.is_some_and(Broker::is_master) {
+                selected.errors.push(Error::Invalid(format!("no master of {} has reported", replicas[0].broker.name)));
+            }
+            selected.value.extend(broker);
+        }
+        selected
+    }
+
+    /// Adds the brokers of one name, and attributes to that name what `check` finds.
+    fn add_group(&mut self, reports: &[Report], is_drained: Option<bool>, check: impl FnOnce(&mut Health)) {
+        let primary = &reports[0];
+        let earlier_problems = self.problems.len();
+        let earlier_warnings = self.warnings.len();
+        check(self);
+        let found = self.problems[earlier_problems..].iter().chain(&self.warnings[earlier_warnings..]);
+        self.subjects.extend(found.map(|finding| (finding.clone(), primary.broker.name.clone())));
+        self.brokers.extend(reports.iter().map(|report| broker_health(report, primary, is_drained)));
+    }
 }
 
 /// The state of a NameServer.
@@ -68,6 +105,9 @@ pub struct BrokerHealth {
     /// Whether the broker is known to listen only on a loopback address.
     #[serde(skip)]
     pub(crate) is_loopback_only: bool,
+    /// For a master, whether at least one NameServer keeps producers away from it.
+    #[serde(skip)]
+    pub(crate) is_drained: Option<bool>,
 }
 
 /// What one broker reported.
@@ -137,12 +177,32 @@ impl AdminClient {
         }
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
-            health.check_group(reports, replicas.remove(name).as_ref(), &permissions);
-            health.brokers.extend(reports.iter().map(|report| broker_health(report, &reports[0])));
+            let is_drained = !permissions.is_writable(name) || permissions.is_disputed(name);
+            health.add_group(reports, Some(is_drained), |health| {
+                health.check_group(reports, replicas.remove(name).as_ref(), &permissions);
+            });
         }
         replicas.iter().for_each(|(name, info)| health.check_unregistered_group(name, info));
         health.check_processes(&reports, self.now());
         Ok(health)
+    }
+
+    /// Checks `brokers`, sorted by name and id, after [`AdminClient::health`] has failed with `outage`. The list may be
+    /// incomplete or out of date, so each broker is judged only by itself.
+    pub(crate) async fn health_without_namesrvs(&self, brokers: &[Broker], outage: &Error) -> Health {
+        let unreachable = |address: &String| NameServerHealth { address: address.clone(), brokers: None };
+        let mut health = Health {
+            problems: vec![outage.to_string()],
+            not_checked: vec!["without a NameServer, brokers may be missing and their roles out of date".to_owned()],
+            namesrvs: self.namesrvs().iter().map(unreachable).collect(),
+            ..Health::default()
+        };
+        let reports = concurrently(brokers.iter().map(|broker| self.fetch_report(broker)).collect()).await;
+        for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
+            health.add_group(reports, None, |health| health.check_brokers(reports));
+        }
+        health.check_processes(&reports, self.now());
+        health
     }
 
     /// Returns the replica groups that are registered with one NameServer.
@@ -206,7 +266,7 @@ fn reports_by_controllers(reports: &[Report]) -> BTreeMap<Vec<String>, Vec<&Repo
 }
 
 /// Summarizes one broker. `primary` is the report of its group's master or, if there is none, of its first slave.
-fn broker_health(report: &Report, primary: &Report) -> BrokerHealth {
+fn broker_health(report: &Report, primary: &Report, is_drained: Option<bool>) -> BrokerHealth {
     let runtime = report.runtime.as_ref().ok();
     let log_end = |report: &Report| report.runtime.as_ref().ok()?.commit_log_max_offset();
     let is_slave_with_master = primary.broker.is_master() && !report.broker.is_master();
@@ -222,5 +282,6 @@ fn broker_health(report: &Report, primary: &Report) -> BrokerHealth {
         replication_lag_bytes: log_ends.map(|(master, slave)| master.saturating_sub(slave).max(0)),
         pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
         is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),
+        is_drained: is_drained.filter(|_| report.broker.is_master()),
     }
 }

@@ -57,10 +57,7 @@ impl Health {
     ) {
         let Some(primary) = reports.first() else { return };
         let name = &primary.broker.name;
-        let disk_full_percent = primary.setting("diskSpaceWarningLevelRatio").unwrap_or(DISK_FULL_PERCENT);
-        for report in reports {
-            self.check_broker(report, disk_full_percent);
-        }
+        self.check_brokers(reports);
         if !primary.broker.is_master() {
             self.problems.push(format!("{name} has no master, so it accepts no messages"));
         } else if permissions.is_disputed(name) {
@@ -94,6 +91,15 @@ impl Health {
                 "{name} has no master, so its messages are unavailable; \"mqcontainer broker show {name} --controller \
                  ADDRESS\" lists its replicas, and \"broker forget\" with --all removes a retired name"
             ));
+        }
+    }
+
+    /// Checks each broker of one name by itself.
+    pub(super) fn check_brokers(&mut self, reports: &[Report]) {
+        let Some(primary) = reports.first() else { return };
+        let disk_full_percent = primary.setting("diskSpaceWarningLevelRatio").unwrap_or(DISK_FULL_PERCENT);
+        for report in reports {
+            self.check_broker(report, disk_full_percent);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests of the container that need access to its internals.
 
 mod escape;
+mod inventory;
 mod local_clients;
 
 use std::path::Path;

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 
 /// The maximum number of items that a computation may visit on a thread of the runtime. At up to 4 microseconds per
 /// item, it blocks that thread for about a millisecond at most.
@@ -104,6 +104,27 @@ impl ComputePool {
             // The runtime is shutting down, and is about to drop the calling task.
             Err(Err(_cancelled)) => std::future::pending().await,
         }
+    }
+
+    /// Runs a future that computes for long between its waits, such as one that requests and parses large tables. It
+    /// occupies a thread of the pool until it ends or the caller stops waiting.
+    pub(crate) async fn run_future<F>(&self, create: impl FnOnce() -> F + Send + 'static) -> F::Output
+    where
+        F: Future<Output: Send + 'static>,
+    {
+        let runtime = tokio::runtime::Handle::current();
+        let (_caller, caller_is_gone) = oneshot::channel::<()>();
+        let work = move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = caller_is_gone => None,
+                    output = Box::pin(create()) => Some(output),
+                }
+            })
+        };
+        let output = self.run(Computation::new(usize::MAX, work)).await;
+        output.unwrap_or_else(|| unreachable!("the caller is still waiting"))
     }
 }
 

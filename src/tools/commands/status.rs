@@ -13,8 +13,6 @@ use crate::tools::durations::parse_duration;
 
 /// The interval between the checks of `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of differing definitions that are named.
-const DRIFT_WARNINGS_MAX: usize = 5;
 
 #[derive(Args)]
 pub struct Arguments {
@@ -64,23 +62,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     } else if !status.is_healthy {
         out.warn_incomplete("a broker has refused this user; connect as a user with Get on the cluster");
     }
-    add_drift_warnings(&mut status.health, admin).await;
+    // This reads all tables of all brokers, so `--wait` does it only once.
+    let drift = admin.drift_warnings(&status.health).await;
+    status.health.warnings.extend(drift);
     out.show(&status, |out| print_health(&status.health, out))
-}
-
-/// Compares the definitions of the brokers. This reads all their tables, so `--wait` does it only once.
-async fn add_drift_warnings(health: &mut Health, admin: &AdminClient) {
-    let reachable = health.brokers.iter().filter(|state| state.is_reachable).map(|state| &state.broker);
-    let drift = admin.definition_drift(&reachable.collect::<Vec<_>>()).await;
-    health.warnings.extend(drift.value.iter().take(DRIFT_WARNINGS_MAX).map(ToString::to_string));
-    if drift.value.len() > DRIFT_WARNINGS_MAX {
-        health
-            .warnings
-            .push(format!("{} definitions differ in all; \"mqcontainer doctor\" lists them", drift.value.len()));
-    }
-    if let Some(error) = drift.errors.first() {
-        health.warnings.push(format!("the definitions of the brokers were not compared: {error}"));
-    }
 }
 
 async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status, admin::Error> {

@@ -3,11 +3,12 @@
 use super::facts::Facts;
 use super::{Check, Finding, Report};
 use crate::admin::AdminClient;
+use crate::admin::definitions::Kind;
 
 /// Adds the findings to `report`. Brokers that did not respond are left out, because `health` reports them.
 pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Report) {
     let responding = facts.brokers.iter().filter(|facts| facts.error.is_none()).map(|facts| &facts.broker);
-    let drift = admin.definition_drift(&responding.collect::<Vec<_>>()).await;
+    let drift = admin.definition_drift(&responding.collect::<Vec<_>>(), &Kind::ALL.into()).await;
     let finding =
         |problem, next_step: &str| Finding { check: Check::Definitions, problem, next_step: next_step.to_owned() };
     for found in drift.value {

@@ -9,11 +9,16 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use serde::Serialize;
+use tokio::sync::Mutex;
 
 use super::output::Table;
 use super::{Error, Output, group, status, topic};
 use crate::admin::{self, AdminClient, ClientConnection, Group, Health, Partial, Topic};
+use crate::protocol::ids::Millis;
 use crate::tools::durations::parse_duration;
+
+/// How long a comparison of the brokers' definitions is reused. It reads all their tables.
+const DRIFT_REUSE_MILLIS: i64 = 30_000;
 
 #[derive(Args)]
 pub struct Arguments {
@@ -53,10 +58,36 @@ struct Client {
     connection: ClientConnection,
 }
 
+/// The cluster that is being watched.
+struct Cluster<'a> {
+    admin: &'a AdminClient,
+    drift: Mutex<DriftCheck>,
+}
+
+/// The last comparison of the brokers' definitions.
+#[derive(Default)]
+struct DriftCheck {
+    made_at: Option<Millis>,
+    warnings: Vec<String>,
+}
+
+impl Cluster<'_> {
+    async fn health(&self) -> Result<Health, admin::Error> {
+        let mut health = self.admin.health().await?;
+        let mut drift = self.drift.lock().await;
+        if drift.made_at.is_none_or(|time| !(0..DRIFT_REUSE_MILLIS).contains(&self.admin.now().since(time))) {
+            *drift = DriftCheck { warnings: self.admin.drift_warnings(&health).await, made_at: Some(self.admin.now()) };
+        }
+        health.warnings.extend_from_slice(&drift.warnings);
+        Ok(health)
+    }
+}
+
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let snapshot = query(admin, arguments.view).await?;
+    let cluster = Cluster { admin, drift: Mutex::default() };
+    let snapshot = query(&cluster, arguments.view).await?;
     if !arguments.once && !out.is_json() && out.is_terminal() && io::stdin().is_terminal() {
-        return screen::run(admin, &arguments, snapshot).await.map_err(Error::Output);
+        return screen::run(&cluster, &arguments, snapshot).await.map_err(Error::Output);
     }
     let snapshot = out.warn_and_take_value(snapshot);
     for problem in snapshot.problems() {
@@ -69,13 +100,14 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 }
 
 /// Fetches the data of one view. The result (`Partial`) also lists the errors of the brokers that failed.
-async fn query(admin: &AdminClient, view: View) -> Result<Partial<Snapshot>, admin::Error> {
+async fn query(cluster: &Cluster<'_>, view: View) -> Result<Partial<Snapshot>, admin::Error> {
+    let admin = cluster.admin;
     // System topics and groups are not shown.
     let include_system = false;
     // Collects the errors of all partial results.
     let mut errors = Vec::new();
     let value = match view {
-        View::Brokers => Snapshot::Brokers(admin.health().await?),
+        View::Brokers => Snapshot::Brokers(cluster.health().await?),
         View::Topics => {
             let mut topics = admin.topics(include_system).await?.collect_errors_into(&mut errors);
             let rate = |topic: &Topic| topic.brokers.iter().map(|broker| broker.put_rate).sum::<f64>();

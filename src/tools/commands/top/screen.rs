@@ -11,8 +11,8 @@ use ratatui::widgets::{Paragraph, Tabs};
 use ratatui::{DefaultTerminal, Frame};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Arguments, Snapshot, View, query};
-use crate::admin::{self, AdminClient, Partial};
+use super::{Arguments, Cluster, Snapshot, View, query};
+use crate::admin::{self, Partial};
 use crate::tools::commands::{escape, format};
 
 const VIEWS: [View; 4] = [View::Brokers, View::Topics, View::Groups, View::Clients];
@@ -47,16 +47,16 @@ struct Screen {
 
 /// Shows `initial_snapshot` and refreshes it periodically, until the user quits or SIGTERM, SIGINT or SIGQUIT arrives.
 pub(super) async fn run(
-    admin: &AdminClient,
+    cluster: &Cluster<'_>,
     arguments: &Arguments,
     initial_snapshot: Partial<Snapshot>,
 ) -> io::Result<()> {
     let mut screen = Screen { view: arguments.view as usize, ..Screen::default() };
-    screen.update(Ok(initial_snapshot), admin.now().0);
+    screen.update(Ok(initial_snapshot), cluster.admin.now().0);
     // The handlers are installed first, so that none of these signals can leave the terminal in raw mode.
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut quit = signal(SignalKind::quit())?;
-    let session = async { interact(&mut ratatui::try_init()?, screen, admin, arguments.interval).await };
+    let session = async { interact(&mut ratatui::try_init()?, screen, cluster, arguments.interval).await };
     let result = tokio::select! {
         result = session => result,
         _ = terminate.recv() => Ok(()),
@@ -69,19 +69,19 @@ pub(super) async fn run(
 async fn interact(
     terminal: &mut DefaultTerminal,
     mut screen: Screen,
-    admin: &AdminClient,
+    cluster: &Cluster<'_>,
     interval: Duration,
 ) -> io::Result<()> {
     let query_after = |pause, view: usize| async move {
         tokio::time::sleep(pause).await;
-        query(admin, VIEWS[view]).await
+        query(cluster, VIEWS[view]).await
     };
     let mut next_query = Box::pin(query_after(interval, screen.view));
     loop {
         terminal.draw(|frame| screen.draw(frame))?;
         tokio::select! {
             result = &mut next_query => {
-                screen.update(result, admin.now().0);
+                screen.update(result, cluster.admin.now().0);
                 next_query.set(query_after(interval, screen.view));
             }
             event = next_event() => {
