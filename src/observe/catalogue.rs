@@ -333,6 +333,10 @@ families! {
         "1 if the NameServer responded to the last request.";
     NAMESERVER_REGISTERED = "mqcontainer_nameserver_registered_brokers" Gauge Process ["nameserver"]
         "Brokers of this container that are registered with the NameServer.";
+    CLUSTER_DEFINITIONS_DIFFERING = "mqcontainer_cluster_differing_definitions" Gauge Process ["cluster"]
+        "Definitions that differed between the cluster's brokers when this container last compared them.";
+    CLUSTER_BROKER_DRAINED = "mqcontainer_cluster_broker_drained" Gauge Process ["cluster", "node_id"]
+        "1 if a NameServer kept producers away from this broker name when this container last asked.";
     PROXY_CALL_SECONDS = "mqcontainer_proxy_call_seconds" Histogram Process ["method", "code"]
         "Duration of gRPC calls, by method and response code. Long polls and streams count with their full duration.";
     PROXY_CONNECTIONS = "mqcontainer_proxy_connections" Gauge Process []

@@ -146,6 +146,17 @@ impl TestContainer {
         Ok(TestContainer { container, dir, admin, namesrv, env })
     }
 
+    /// Starts another container like `start_in`, which uses this container's NameServer instead of its own.
+    pub async fn start_peer(&self, brokers: &str, customize_env: impl FnOnce(Env) -> Env) -> TestResult<TestContainer> {
+        let dir = tempfile::tempdir()?;
+        let [admin, namesrv] = [free_port(), free_port()];
+        let text = configuration(dir.path(), admin, namesrv, brokers)
+            .replace("[container]\n", &format!("[container]\nnamesrvAddr = \"{}\"\n", self.namesrv));
+        let running = TestContainer::from_text(dir, &text, (admin, namesrv), customize_env).await?;
+        running.container.settled().await;
+        Ok(running)
+    }
+
     /// Returns the path of a file in the container's directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)

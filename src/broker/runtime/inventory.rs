@@ -15,6 +15,7 @@ use crate::broker::metrics::handler::{CHUNK_SIZE_MAX, MESSAGE_TYPE_ATTRIBUTE};
 use crate::env::Env;
 use crate::env::mailbox::oneshot;
 use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::headers::operations::PendingWorkFields;
 use crate::protocol::ids::QueueId;
 use crate::remoting::ConnectionId;
 
@@ -30,6 +31,7 @@ pub(crate) struct TopicEntry {
     pub(crate) retained_messages: i64,
     pub(crate) messages_per_second: f64,
     pub(crate) bytes_per_second: f64,
+    pub(crate) pending: PendingWorkFields,
 }
 
 impl TopicEntry {
@@ -94,6 +96,11 @@ impl Handle {
         }
     }
 
+    /// Returns the pending work of a master. Returns `None` for a slave, or if the broker has stalled or stopped.
+    pub(crate) async fn pending_work(&self, env: &Env) -> Option<PendingWorkFields> {
+        self.inspect(env, |core| (!core.context.is_slave()).then(|| core.pending_work(None))).await?
+    }
+
     /// Runs `read` in the actor. Returns `None` if the broker is stalled, is too slow or has stopped.
     async fn inspect<T: Send + 'static>(&self, env: &Env, read: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
         if self.stage_metrics().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
@@ -117,6 +124,7 @@ fn topic_entries(core: &Core, names: Vec<Arc<str>>) -> Vec<TopicEntry> {
         Some(TopicEntry {
             config: Arc::clone(config),
             is_system: core.metadata.is_system_topic(&name),
+            pending: core.pending_work(Some(&name)),
             name,
             retained_messages: 0,
             messages_per_second,

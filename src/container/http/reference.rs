@@ -105,7 +105,8 @@ const ROUTES: &[Route] = &[
         statuses: &[
             (200, "The request is valid."),
             (400, "A parameter is invalid. The field `error` gives the reason."),
-            (404, "There is no such path, or no such component."),
+            (404, "There is no such path, component, topic or group."),
+            (503, "The state of the cluster is not available. The field `error` gives the reason."),
         ],
         format: "A JSON object.",
     },

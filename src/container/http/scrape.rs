@@ -23,6 +23,7 @@ use crate::raft::Role;
 use crate::remoting::{CloseReason, Counters};
 
 use super::broker_metrics;
+use super::cluster_state::ClusterState;
 use crate::cluster::dledger_transport::DledgerTransport;
 use crate::cluster::registration::Registrar;
 use crate::container::ContainerTls;
@@ -47,6 +48,7 @@ pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
 /// Collects the metrics of all components of the container.
 pub(crate) struct Scraper {
     pub(crate) metrics: ProcessMetrics,
+    pub(crate) cluster: Arc<ClusterState>,
     pub(crate) supervisor: Supervisor,
     pub(crate) registrar: Registrar,
     pub(crate) port_table: PortTable,
@@ -94,6 +96,7 @@ impl Scraper {
         sources.extend(self.proxy.as_ref().map(proxy::ProxyMetrics::access_metrics_callback));
         sources.push(self.non_broker_port_metrics());
         sources.push(self.name_server_metrics());
+        sources.extend(self.cluster.metrics());
         let proxy_tls_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();
         sources.push(self.tls.metrics(proxy_tls_files));
         self.record_shared_resources();

@@ -6,6 +6,7 @@ mod admin;
 mod admin_remarks;
 mod alerts;
 mod clock;
+mod cluster_api;
 mod config_errors;
 mod controller_mode;
 mod controllers;

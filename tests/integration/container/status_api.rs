@@ -24,17 +24,24 @@ use crate::support::{
 const ENDPOINTS: [&str; 7] = ["overview", "brokers", "replication", "topics", "groups", "clients", "config"];
 
 /// Returns the JSON response of `/api/v1/<path>`. Panics unless the status is 200.
-async fn api(running: &TestContainer, path: &str) -> TestResult<Value> {
+pub(super) async fn api(running: &TestContainer, path: &str) -> TestResult<Value> {
     let (status, body) = running.http_get(&format!("/api/v1/{path}")).await?;
     assert_eq!(status, 200, "{path}: {body}");
     Ok(serde_json::from_str(&body)?)
 }
 
 /// Waits until the value at the JSON pointer `pointer` is `expected`, and returns that response.
-async fn until_value(running: &TestContainer, path: &str, pointer: &str, expected: Value) -> TestResult<Value> {
+pub(super) async fn until_value(
+    running: &TestContainer,
+    path: &str,
+    pointer: &str,
+    expected: Value,
+) -> TestResult<Value> {
     let matching = std::cell::RefCell::new(None);
     until(&format!("{pointer} of {path} is {expected}"), || async {
-        let response = api(running, path).await.ok().filter(|body| body.pointer(pointer) == Some(&expected));
+        let body = running.http_get(&format!("/api/v1/{path}")).await.map(|(_, body)| body).unwrap_or_default();
+        let response =
+            serde_json::from_str::<Value>(&body).ok().filter(|body| body.pointer(pointer) == Some(&expected));
         matching.replace(response);
         matching.borrow().is_some()
     })
@@ -76,6 +83,12 @@ fn field_paths(value: &Value, prefix: &str) -> BTreeSet<String> {
             Value::Array(items) => paths.extend(items.iter().flat_map(|item| field_paths(item, &format!("{path}[].")))),
             // The members of `keys` are configuration keys, which are not fields of the API.
             _ if key == "keys" => {}
+            // These objects are documented in other tables.
+            Value::Object(_) if key == "summary" => {}
+            Value::Object(_) if key == "pending" => {
+                assert_eq!(field_paths(field, ""), documented_fields("A field `pending`"))
+            }
+            Value::Object(_) if key == "queues" => paths.extend(field_paths(&field["items"][0], "queues.items[].")),
             _ => paths.extend(field_paths(field, &format!("{path}."))),
         }
         paths.insert(path);
@@ -89,6 +102,16 @@ fn documented_fields(heading: &str) -> BTreeSet<String> {
     let section = reference.split_once(heading).map_or("", |(_, rest)| rest);
     let rows = section.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
     rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned())).collect()
+}
+
+pub(super) fn assert_fields_are_documented(name: &str, response: &Value) {
+    let mut fields = field_paths(response, "");
+    if let Some(items) = response["items"].as_array() {
+        fields.retain(|field| !field.starts_with("items[]"));
+        assert_eq!(fields, documented_fields("Its response has these fields"), "{name}");
+        fields = items.iter().flat_map(|item| field_paths(item, "")).collect();
+    }
+    assert_eq!(fields, documented_fields(&format!("### `/api/v1/{name}`")), "{name}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,13 +154,7 @@ async fn api_reports_the_cluster_with_the_documented_fields() -> TestResult<()> 
 
     for name in ENDPOINTS {
         let response = api(&running, name).await?;
-        let mut fields = field_paths(&response, "");
-        if let Some(items) = response["items"].as_array() {
-            fields.retain(|field| !field.starts_with("items[]"));
-            assert_eq!(fields, documented_fields("Its response has these fields"), "{name}");
-            fields = items.iter().flat_map(|item| field_paths(item, "")).collect();
-        }
-        assert_eq!(fields, documented_fields(&format!("### `/api/v1/{name}`")), "{name}");
+        assert_fields_are_documented(name, &response);
         assert!(!response.to_string().contains("confidential"), "{response}");
     }
     running.stop().await;

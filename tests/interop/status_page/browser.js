@@ -10,10 +10,11 @@ const { chromium } = require('playwright-core');
 /** Detects hangs, and does not measure speed. A failed broker may wait a minute before it restarts. */
 const DEADLINE_MS = 120_000;
 
-const TABS = ['Overview', 'Brokers', 'Replication', 'Topics', 'Consumers', 'Clients', 'Configuration'];
+/** The directory that receives a screenshot after each check, if it is set. */
+const SCREENSHOTS = process.env.STATUS_PAGE_SCREENSHOTS;
 
-/** The first heading of each view, where it differs from the tab. */
-const HEADINGS = { Overview: 'Messages in', Replication: 'Broker groups', Consumers: 'Consumer groups' };
+const LISTS = ['overview', 'brokers', 'topics', 'groups', 'clients'];
+const CONTAINER_VIEWS = [...LISTS, 'replication', 'config'].map((view) => `container/${view}`);
 
 let browser;
 let page;
@@ -24,10 +25,21 @@ const incidents = [];
 const see = (selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
 const rows = () => page.locator('#view tbody tr');
 
-async function openTab(title) {
-  await page.locator('nav').getByText(title).click();
-  await see('#view h2', HEADINGS[title] ?? title);
-  if (title !== 'Overview') await page.locator('#view input[name=q]').waitFor();
+const untilShown = (hash) => page.waitForFunction((hash) => document.body.dataset.shown === hash, hash);
+
+async function visit(hash) {
+  await page.evaluate((hash) => (location.hash = hash), hash);
+  await untilShown(hash);
+}
+
+async function follow(selector, text) {
+  await page.locator(selector, { hasText: text }).first().click();
+  await untilShown(await page.evaluate(() => location.hash));
+}
+
+async function openTab(title, scope = 'Cluster') {
+  await follow('#scope a', scope);
+  await follow('nav a', title);
 }
 
 const checks = {
@@ -57,31 +69,45 @@ const checks = {
 
   async failedBroker(name) {
     await see('.health.error li', new RegExp(`${name}failed: .*injected by the test`));
+    await follow('.health li a', name);
     await see('table.brokers tr.error:first-child', 'failed');
     assert.match(await page.title(), /^\(\d\) /);
   },
 
   async slaveBehind(lag) {
+    await openTab('Brokers');
+    await see('.health li', 'only 0 of the 1 slaves of a are in sync');
+    await see('table.brokers tr.error', lag);
+    await openTab('Overview', 'This container');
     await see('.health li', '0 of 1 replicas are in sync');
     await see('table.brokers tr.warning', lag);
-    await openTab('Replication');
+    await openTab('Replication', 'This container');
     await see('tr.warning', new RegExp(`Master and slave#0.*0 of 1#1: ${lag}`));
   },
 
   async markupStaysText(markup) {
     await openTab('Clients');
     await see('td .name', markup);
+    await see('td .chip', 'billing');
     assert.deepEqual(await page.locator('td .chip').allTextContents(), ['billing', markup]);
     // The name also passes through a link, the URL and the search field.
     await page.locator('td .chip').last().click();
     await page.waitForFunction((text) => document.querySelector('input[name=q]').value === text, markup);
     assert.equal(await page.locator('main img, main script').count(), 0);
     await page.locator('td .chip').first().click();
-    await see('table.groups tr', /^billingorders1/);
+    await see('.heading', 'billing');
+    for (const place of ['.clients .name', '.subscriptions .name', '.subscriptions .filter']) await see(place, markup);
+    assert.equal(await page.locator('main img, main script').count(), 0);
+    for (const view of ['topic', 'group', 'broker']) {
+      await visit(`#${view}?${new URLSearchParams({ name: markup })}`);
+      await see('.heading h2', markup);
+      await see('.notice', 'because no broker');
+    }
   },
 
   async configuration() {
-    await openTab('Configuration');
+    // Release 0.1.0 used this address.
+    await page.evaluate(() => (location.hash = '#config'));
     await page.selectOption('select', 'DefaultCluster_b_0');
     await page.fill('input[name=q]', 'flushDiskT');
     await see('dl', /^flushDiskTypeSYNC_FLUSH$/);
@@ -93,17 +119,75 @@ const checks = {
     await page.emulateMedia({ colorScheme: 'dark' });
     assert.ok((await brightness()) < 50);
     await page.setViewportSize({ width: 360, height: 740 });
-    for (const title of TABS) {
-      await openTab(title);
+    for (const view of [...LISTS, ...CONTAINER_VIEWS, 'broker?name=a', 'topic?name=orders', 'group?name=billing']) {
+      await visit(`#${view}`);
       const overflowing = await page.$$eval('html, .card, .scroll', (elements) =>
         elements.filter((element) => element.scrollWidth > element.clientWidth).map((element) => element.textContent),
       );
-      assert.deepEqual(overflowing, [], title);
+      assert.deepEqual(overflowing, [], view);
     }
   },
 
   async offline() {
     await see('.stale .health.error', 'The container does not respond');
+  },
+
+  async slaveShowsTheCluster() {
+    await see('.health', '3 of 3 brokers serving');
+    await see('.health li', 'group billing is missing on b');
+    await see('.tile.incoming .value', /^[1-9]/);
+    await see('.tile.lag .value', '1,200');
+    await see('table.brokers tr', /^a#0.*master.*2 timers/);
+    await see('table.brokers tr', /^a#1.*localslave/);
+    await see('table.topics tr', /^orders2 timers1,200/);
+  },
+
+  async laggingGroupWithoutConsumers() {
+    await see('.health li', /billing.*min behind, and no consumer is connected/);
+    await follow('.health li a', 'billing');
+    await see('.notice', 'No consumer is connected to receive 1,200 waiting messages');
+    await see('.tile', /^Dead letters1not resent/);
+    await see('table.queues tr', /^ordersaqueue 0.*min1,200$/);
+    await follow('table.subscriptions a', 'orders');
+    await see('.tile', /^Pending2messages2 timers/);
+    await see('table.groups tr.warning', /^billingoffline/);
+  },
+
+  /** Visits every address that can be reached from the overview. */
+  async everyLinkLeadsSomewhere() {
+    const found = new Set(['#overview']);
+    for (const hash of found) {
+      await visit(hash);
+      const text = await page.textContent('#view');
+      assert.doesNotMatch(text, /Nothing matches|not valid|No data|matches are shown|undefined|NaN|confidential/, hash);
+      // A slave has neither groups nor clients of its own.
+      const mayBeEmpty = ['#container/groups', '#container/clients'].includes(hash);
+      assert.ok(mayBeEmpty || (await page.locator('#view tbody tr, #view dl').count()) > 0, hash);
+      const targets = await page.$$eval('a[href]', (links) => links.map((link) => link.getAttribute('href')));
+      targets.forEach((target) => found.add(target));
+    }
+    const expected = ['topic?name=%25DLQ%25billing', 'topic?name=100%2525%7Codd', 'group?name=search', 'broker?name=b'];
+    for (const view of [...expected, ...CONTAINER_VIEWS]) assert.ok(found.has(`#${view}`), view);
+  },
+
+  async withoutNameServers() {
+    await visit('#group?name=billing');
+    await see('.health.error', /3 of 3 brokers serving.*no NameServer is reachable/);
+    await see('.tile', /^Lag1,100/);
+  },
+
+  async withoutMasters() {
+    await openTab('Brokers');
+    await see('table.brokers tr.error', /^b#0.*unreachable/);
+    await visit('#topic?name=orders');
+    await see('.card-foot', 'incomplete');
+    await see('.tile', /^Retained1,200/);
+  },
+
+  async onlyThisContainer() {
+    await see('.health.idle', /No problems found.*only this container is shown: access control is on/);
+    await follow('table.topics a', 'orders');
+    await see('table.topics tr', /^ordersnone1/);
   },
 
   async largeLists() {
@@ -132,6 +216,7 @@ async function main() {
     try {
       await checks[name](argument);
       assert.deepEqual(incidents, []);
+      if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${name}.png`, fullPage: true });
       console.log('null');
     } catch (error) {
       const text = await page?.innerText('body').catch(() => '');

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use mqcontainer::env::Env;
+use mqcontainer::env::{Clock, Env, SystemClock};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command as Request;
 use serde_json::{Value, json};
@@ -17,7 +18,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::server::skip_with_java_peer;
+use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::shell::Shell;
 use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
 use crate::toolchain::{build_cached_by_file, is_installed};
 
@@ -111,6 +114,8 @@ async fn relay(listener: TcpListener, master: String, is_open: watch::Receiver<b
 async fn status_page_follows_the_cluster() -> TestResult<()> {
     let Some(mut browser) = Browser::start() else { return Ok(()) };
     check_failures_and_clients(&mut browser).await?;
+    check_cluster_from_a_slave(&mut browser).await?;
+    check_withheld_cluster(&mut browser).await?;
     check_large_container(&mut browser).await
 }
 
@@ -129,12 +134,12 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
         format!("brokerId = 1\nbrokerRole = \"SLAVE\"\nhaMasterAddress = \"{}\"\n", listener.local_addr()?);
     // The master's HA port is its client port plus one.
     tokio::spawn(relay(listener, format!("127.0.0.1:{}", a + 1), is_open));
-    let slave = TestContainer::start(&(broker_table("a", free_port()) + &slave_settings)).await?;
+    let slave = running.start_peer(&(broker_table("a", free_port()) + &slave_settings), |env| env).await?;
     let (peer, a, b) = (TestClient::new(), format!("127.0.0.1:{a}"), format!("127.0.0.1:{b}"));
     peer.send(&a, "orders", "first").await?;
     peer.send(&b, "orders", "first").await?;
     browser.open(&running);
-    browser.check("healthy", json!("2 of 2 brokers serving"));
+    browser.check("healthy", json!("3 of 3 brokers serving"));
 
     faults.syncs_fail.store(true, Ordering::SeqCst);
     assert!(peer.send(&b, "orders", "not acknowledged").await.is_err());
@@ -145,9 +150,10 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
     peer.send(&a, "orders", &"x".repeat(1 << 20)).await?;
     browser.check("slaveBehind", json!("1.0 MiB"));
     relay_is_open.send(true)?;
-    browser.check("healthy", json!("2 of 2 brokers serving"));
+    browser.check("healthy", json!("3 of 3 brokers serving"));
 
-    let consumer = json!({ "groupName": "billing", "subscriptionDataSet": [{ "topic": "orders", "subString": "*" }] });
+    let subscriptions = ["orders", MARKUP].map(|topic| json!({ "topic": topic, "subString": MARKUP }));
+    let consumer = json!({ "groupName": "billing", "subscriptionDataSet": subscriptions });
     let heartbeat =
         json!({ "clientID": MARKUP, "consumerDataSet": [consumer], "producerDataSet": [{ "groupName": MARKUP }] });
     peer.call(&a, json_request(request::HEART_BEAT, &heartbeat)).await?;
@@ -158,6 +164,76 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
     slave.stop().await;
     running.stop().await;
     browser.check("offline", json!(null));
+    Ok(())
+}
+
+/// A clock that is ten minutes slow, so that a broker's messages look old to other containers.
+struct SlowClock(SystemClock);
+
+impl Clock for SlowClock {
+    fn now_millis(&self) -> i64 {
+        self.0.now_millis() - 600_000
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
+}
+
+async fn check_cluster_from_a_slave(browser: &mut Browser) -> TestResult<()> {
+    let port = free_port();
+    let namesrv = TestContainer::start("").await?;
+    let tables = [NO_FAST_FAILURE, &broker_table("a", port), &broker_table("b", free_port())].concat();
+    let masters =
+        namesrv.start_peer(&tables, |env| Env { clock: Arc::new(SlowClock(SystemClock::new())), ..env }).await?;
+    let slave_table = broker_table("a", free_port()) + "brokerId = 1\nbrokerRole = \"SLAVE\"\n";
+    let slave = namesrv.start_peer(&slave_table, |env| env).await?;
+    let shell = Shell::new(&namesrv.namesrv);
+    shell.ok("status --wait 60s --brokers 3");
+    shell.ok("topic create orders --queues 1 --broker a");
+    shell.ok("topic create 100%25|odd --queues 1");
+    shell.ok("group create billing --max-retries 3 --broker a");
+    shell.ok("send orders confidential --count 1200");
+    shell.ok("send orders confidential --delay 1h --count 2");
+    let master = format!("127.0.0.1:{port}");
+    let absent = Consumer::new(&master, "billing");
+    absent.commit("orders", 0).await;
+    absent.send_to_dead_letter_queue(&absent.pull("orders").await[0]).await;
+    let connected = Consumer::new(&master, "search");
+    connected.subscribe(MARKUP, &["100%25|odd", "misspelt"]).await;
+    let traffic = tokio::spawn(async move {
+        let producer = TestClient::new();
+        while producer.send(&master, "clicks", "confidential").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+
+    browser.open(&slave);
+    browser.check("slaveShowsTheCluster", json!(null));
+    browser.check("laggingGroupWithoutConsumers", json!(null));
+    browser.check("everyLinkLeadsSomewhere", json!(null));
+    traffic.abort();
+    namesrv.stop().await;
+    absent.commit("orders", 100).await;
+    browser.check("withoutNameServers", json!(null));
+    masters.stop().await;
+    browser.check("withoutMasters", json!(null));
+    slave.stop().await;
+    Ok(())
+}
+
+/// A container with access control and an open HTTP port shows only itself.
+async fn check_withheld_cluster(browser: &mut Browser) -> TestResult<()> {
+    let security = "authenticationEnabled = true\n[security]\naccess_key = 'node'\nsecret_key = 'secret-of-the-node'\n";
+    let port = free_port();
+    let running = TestContainer::start(&[NO_FAST_FAILURE, &broker_table("a", port), security].concat()).await?;
+    TestClient::new()
+        .signing_as("node", "secret-of-the-node")
+        .send(&format!("127.0.0.1:{port}"), "orders", "m")
+        .await?;
+    browser.open(&running);
+    browser.check("onlyThisContainer", json!(null));
+    running.stop().await;
     Ok(())
 }
 

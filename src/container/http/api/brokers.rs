@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::list::{Row, SortOrder};
 use super::round_rate;
 use super::sample::MetricsSample;
+use crate::admin::PendingWork;
 use crate::broker::{Snapshot, UpstreamStatus};
 use crate::container::supervisor::status::{BrokerStatus, State};
 
@@ -42,6 +43,7 @@ pub(super) struct BrokerRow {
     restarts: u64,
     /// For a replica, its own lag. For a master, the lag of its slowest replica.
     replication_lag_bytes: Option<i64>,
+    pending: Option<PendingWork>,
     metrics: Option<BrokerMetrics>,
 }
 
@@ -72,10 +74,11 @@ impl Row for BrokerRow {
 }
 
 pub(super) fn rows(brokers: &[BrokerStatus], sample: &MetricsSample, now: Duration) -> Vec<BrokerRow> {
-    brokers.iter().map(|broker| row(broker, sample.snapshot_of(broker, now), now)).collect()
+    brokers.iter().map(|broker| row(broker, sample, now)).collect()
 }
 
-fn row(broker: &BrokerStatus, snapshot: Option<&Snapshot>, now: Duration) -> BrokerRow {
+fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRow {
+    let snapshot = sample.snapshot_of(broker, now);
     let (health, problem) = find_problem(broker, snapshot, now).unzip();
     let replication_lag_bytes = match broker.replication_progress() {
         Some(progress) => progress.lag_bytes(),
@@ -94,6 +97,7 @@ fn row(broker: &BrokerStatus, snapshot: Option<&Snapshot>, now: Duration) -> Bro
         problem,
         restarts: broker.restarts,
         replication_lag_bytes,
+        pending: snapshot.and(sample.pending.get(&broker.identity)).copied(),
         metrics: snapshot.map(metrics),
     }
 }

@@ -21,17 +21,17 @@ const REUSE_PER_ENTRY: Duration = Duration::from_millis(2);
 
 /// The cost of collecting a value once, which determines how long the value is reused.
 #[derive(Clone, Copy, Default)]
-pub(super) struct CollectionCost {
+pub(in crate::container::http) struct CollectionCost {
     /// Number of brokers that were queried.
-    pub(super) brokers: usize,
+    pub brokers: usize,
     /// Number of topics, consumer lags and clients that were read.
-    pub(super) entries: usize,
+    pub entries: usize,
 }
 
 impl CollectionCost {
     /// Returns how long the result is reused. The time grows with the cost of collecting, so that polling takes about
     /// the same small share of a CPU core in a container of any size.
-    fn reuse_time(self) -> Duration {
+    pub fn reuse_time(self) -> Duration {
         let multiply = |unit: Duration, count: usize| unit.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
         (multiply(REUSE_PER_BROKER, self.brokers) + multiply(REUSE_PER_ENTRY, self.entries)).clamp(REUSE_MIN, REUSE_MAX)
     }

@@ -20,10 +20,10 @@ use crate::protocol::codes::{language, version};
 const CLIENTS_MAX: usize = 100_000;
 
 /// Maximum number of producer groups, and of consumer groups, that are listed for one client.
-const GROUPS_PER_CLIENT_MAX: usize = 16;
+pub(super) const GROUPS_PER_CLIENT_MAX: usize = 16;
 
 /// The producer group that every Java client registers for its own use.
-const INNER_PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
+pub(super) const INNER_PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 
 #[derive(Serialize)]
 pub(super) struct ClientRow {

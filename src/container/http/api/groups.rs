@@ -17,7 +17,7 @@ use crate::env::let_others_run;
 use crate::protocol::body::heartbeat::ConsumeType;
 
 /// Maximum number of topics that are listed for one group.
-const TOPICS_PER_GROUP_MAX: usize = 5;
+pub(super) const TOPICS_PER_GROUP_MAX: usize = 5;
 
 /// Minimum age of the oldest unconsumed message for a group to be reported as behind.
 const BEHIND_AFTER_MILLIS: i64 = 60_000;
@@ -38,7 +38,7 @@ pub(super) struct GroupRow {
     /// The age of the oldest unconsumed message.
     pub(super) lag_ms: Option<i64>,
     inflight_messages: i64,
-    /// Whether the group's lag deserves a warning (see `GroupRow::is_behind`).
+    /// Whether the group's lag deserves a warning (see `is_behind`).
     pub(super) behind: bool,
     /// Messages delivered per second.
     out_per_second: f64,
@@ -50,9 +50,9 @@ pub(super) struct GroupRow {
 }
 
 #[derive(Serialize)]
-struct TopicLag {
-    name: String,
-    lag_messages: i64,
+pub(super) struct TopicLag {
+    pub(super) name: String,
+    pub(super) lag_messages: i64,
 }
 
 impl Row for GroupRow {
@@ -134,7 +134,7 @@ impl GroupSum<'_> {
         GroupRow {
             name: truncate_name(name),
             system: !has_user_topic || is_system_group(name),
-            behind: row.is_behind(),
+            behind: is_behind(row.consumers, row.lag_messages, row.lag_ms),
             out_per_second: round_rate(row.out_per_second),
             topic_count,
             topics,
@@ -143,11 +143,9 @@ impl GroupSum<'_> {
     }
 }
 
-impl GroupRow {
-    fn is_behind(&self) -> bool {
-        self.lag_ms >= Some(BEHIND_AFTER_MILLIS)
-            && (self.consumers > 0 || self.lag_messages > OFFLINE_GROUP_LAG_THRESHOLD)
-    }
+/// Returns whether a group's lag deserves a warning.
+pub(super) fn is_behind(consumers: usize, lag_messages: i64, lag_ms: Option<i64>) -> bool {
+    lag_ms >= Some(BEHIND_AFTER_MILLIS) && (consumers > 0 || lag_messages > OFFLINE_GROUP_LAG_THRESHOLD)
 }
 
 #[cfg(test)]
@@ -162,9 +160,6 @@ mod tests {
 
     #[test]
     fn a_group_with_old_messages_is_behind_unless_it_is_offline_with_a_small_lag() {
-        let is_behind = |consumers, lag_messages, lag_ms| {
-            GroupRow { consumers, lag_messages, lag_ms, ..GroupRow::default() }.is_behind()
-        };
         assert!(is_behind(1, 1, Some(60_000)));
         assert!(is_behind(0, 1_001, Some(60_000)));
         assert!(!is_behind(0, 1_000, Some(60_000)));

@@ -10,6 +10,8 @@
 //! broker's list of its topics or clients. The supervisor is the table of the container's brokers, and the registrar
 //! registers them with the NameServers.
 //!
+//! These paths describe this container. Those of `cluster` describe all servers, from `super::cluster_state`.
+//!
 //! Invariants:
 //!
 //! - Nothing is collected unless a request needs it, and the cost of collecting does not grow with the number of open
@@ -20,6 +22,7 @@
 mod brokers;
 mod cache;
 mod clients;
+mod cluster;
 mod configuration;
 mod groups;
 mod list;
@@ -35,15 +38,17 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::json;
 
+use super::cluster_state::{ClusterState, Unavailable};
 use super::scrape::Scraper;
 use crate::cluster::registration::Registrar;
 use crate::config::Config;
 use crate::container::admin::AdminService;
 use crate::container::controller::Controller;
 use crate::container::supervisor::Supervisor;
-use crate::env::Env;
+use crate::env::{ComputePool, Env};
 use crate::namesrv;
 use crate::observe::http::{self, HttpRequest, HttpResponse};
+pub(super) use cache::CollectionCost;
 use cache::{Cache, Collected};
 use list::{ListQuery, Row};
 use sample::MetricsSample;
@@ -70,6 +75,9 @@ pub(crate) struct Api {
     sample: Cache<MetricsSample>,
     topics: Cache<list::Rows<topics::TopicRow>>,
     clients: Cache<list::Rows<clients::ClientRow>>,
+    cluster: Arc<ClusterState>,
+    /// Builds the lists of the cluster, so that viewers use at most one core and delay no computation of a broker.
+    list_thread: ComputePool,
 }
 
 /// Why a request was rejected.
@@ -81,6 +89,10 @@ enum ApiError {
     NoSuchPath,
     #[error("this container has no such component; a request without parameters lists them")]
     NoSuchComponent,
+    #[error("no broker has reported this {0}")]
+    NotReported(&'static str),
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
     #[error("the response could not be encoded: {0}")]
     Encoding(String),
 }
@@ -97,7 +109,15 @@ impl Api {
             env: scraper.env.clone(),
         };
         let started_at = components.env.clock.monotonic();
-        Api { components, started_at, sample: Cache::new(), topics: Cache::new(), clients: Cache::new() }
+        Api {
+            components,
+            started_at,
+            sample: Cache::new(),
+            topics: Cache::new(),
+            clients: Cache::new(),
+            cluster: Arc::clone(&scraper.cluster),
+            list_thread: ComputePool::new(1),
+        }
     }
 
     /// Handles a request for a path below `/api/v1`.
@@ -133,7 +153,10 @@ impl Api {
                 let (sample, component) = (self.sample().await, http::query_parameter(query, "component"));
                 configuration::build(components, &sample.value, component).and_then(|body| encode(&body))
             }
-            _ => Err(ApiError::NoSuchPath),
+            path => match path.strip_prefix("cluster/") {
+                Some(path) => self.respond_for_cluster(path, query).await,
+                None => Err(ApiError::NoSuchPath),
+            },
         };
         let (status, body) = match body {
             Ok(body) => (200, body),
@@ -167,7 +190,8 @@ impl ApiError {
     fn status(&self) -> u16 {
         match self {
             ApiError::Parameter { .. } => 400,
-            ApiError::NoSuchPath | ApiError::NoSuchComponent => 404,
+            ApiError::NoSuchPath | ApiError::NoSuchComponent | ApiError::NotReported(_) => 404,
+            ApiError::Unavailable(_) => 503,
             ApiError::Encoding(_) => 500,
         }
     }

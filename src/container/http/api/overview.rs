@@ -11,13 +11,12 @@ use serde::Serialize;
 
 use super::brokers::{self, Health};
 use super::cache::Collected;
-use super::groups::GroupRow;
 use super::sample::MetricsSample;
 use super::{Components, round_rate};
 use crate::cluster::registration::NameServerStatus;
 
 /// Maximum number of problems that are listed.
-const PROBLEMS_MAX: usize = 20;
+pub(super) const PROBLEMS_MAX: usize = 20;
 
 #[derive(Serialize)]
 pub(super) struct Overview {
@@ -53,17 +52,17 @@ struct Totals {
 }
 
 #[derive(Serialize)]
-struct Problem {
-    health: Health,
-    kind: &'static str,
-    subject: String,
-    description: String,
+pub(super) struct Problem {
+    pub(super) health: Health,
+    pub(super) kind: &'static str,
+    pub(super) subject: String,
+    pub(super) description: String,
 }
 
 #[derive(Serialize)]
-struct NameServer {
-    address: String,
-    reachable: Option<bool>,
+pub(super) struct NameServer {
+    pub(super) address: String,
+    pub(super) reachable: Option<bool>,
 }
 
 pub(super) fn build(components: &Components, collected: &Collected<MetricsSample>, uptime: Duration) -> Overview {
@@ -83,12 +82,7 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
         totals.disk_used_ratio = Some(brokers::disk_used_ratio(snapshot).max(totals.disk_used_ratio.unwrap_or(0.0)));
         totals.disk_health = totals.disk_health.max(Some(brokers::disk_health(snapshot)));
     }
-    // `readiness` returns whether the Controller is ready, and a description of its state.
-    let controller = components.controller.as_ref().map(|controller| controller.readiness());
-    if let Some((false, status)) = &controller {
-        let description = status.trim_start_matches("Controller ").to_owned();
-        problems.push(Problem { health: Health::Error, kind: "controller", subject: "Controller".into(), description });
-    }
+    problems.extend(controller_problem(components));
     let name_servers = components.registrar.status();
     problems.extend(name_servers.iter().filter_map(name_server_problem));
     let mut lagging_groups = Vec::new();
@@ -99,7 +93,8 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
     }
     let problem_count = problems.len() + lagging_groups.len();
     lagging_groups.sort_by_key(|group| Reverse(group.lag_messages));
-    problems.extend(lagging_groups.into_iter().take(PROBLEMS_MAX).map(group_problem));
+    let worst_groups = lagging_groups.into_iter().take(PROBLEMS_MAX);
+    problems.extend(worst_groups.map(|group| group_problem(group.name.clone(), group.consumers, group.lag_ms)));
     problems.sort_by_key(|problem| Reverse(problem.health));
     problems.truncate(PROBLEMS_MAX);
     Overview {
@@ -116,7 +111,7 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
             .into_iter()
             .map(|server| NameServer { address: server.address, reachable: server.reachable })
             .collect(),
-        controller: controller.map(|(_, status)| status),
+        controller: components.controller.as_ref().map(|controller| controller.readiness().1),
     }
 }
 
@@ -132,13 +127,24 @@ fn name_server_problem(server: &NameServerStatus) -> Option<Problem> {
     })
 }
 
-fn group_problem(group: &GroupRow) -> Problem {
-    let minutes = group.lag_ms.unwrap_or(0) / 60_000;
-    let cause = if group.consumers == 0 { ", and no consumer is connected" } else { "" };
+pub(super) fn controller_problem(components: &Components) -> Option<Problem> {
+    let (is_ready, status) = components.controller.as_ref()?.readiness();
+    let description = status.trim_start_matches("Controller ").to_owned();
+    (!is_ready).then(|| Problem {
+        health: Health::Error,
+        kind: "controller",
+        subject: "Controller".into(),
+        description,
+    })
+}
+
+pub(super) fn group_problem(name: String, consumers: usize, lag_ms: Option<i64>) -> Problem {
+    let minutes = lag_ms.unwrap_or(0) / 60_000;
+    let cause = if consumers == 0 { ", and no consumer is connected" } else { "" };
     Problem {
         health: Health::Warning,
         kind: "group",
-        subject: group.name.clone(),
+        subject: name,
         description: format!("the consumer group is {minutes} min behind{cause}"),
     }
 }

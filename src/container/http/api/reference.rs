@@ -1,22 +1,36 @@
 //! The text from which the section "JSON API" of docs/reference/http.md is generated. An integration test compares the
 //! documented fields with real responses.
 
-struct Endpoint {
-    name: &'static str,
-    purpose: &'static str,
+pub(super) struct Endpoint {
+    pub(super) name: &'static str,
+    pub(super) purpose: &'static str,
     /// The name and meaning of each field of the response or, for a list, of each item.
-    fields: &'static [(&'static str, &'static str)],
+    pub(super) fields: &'static [(&'static str, &'static str)],
 }
 
 const INTRODUCTION: &str = "
 ## JSON API
 
-The API describes this container only. Later versions may add fields. A value that is not known is `null`. Rates cover
-the last 10 to 20 seconds. A history has one rate for each 10 seconds, oldest first. A health is `ok`, `warning` or
-`error`.
+The paths below `/api/v1/cluster` describe the whole cluster, and the others describe this container. Later versions may
+add fields. A value that is not known is `null`. Rates cover the last 10 to 20 seconds unless stated otherwise. A
+history has one rate for each 10 seconds, oldest first. A health is `ok`, `warning` or `error`. A time is in
+milliseconds since the Unix epoch.
 
 Data is collected on request and shared between requests. It is reused for 100 ms per broker plus 2 ms per topic, lag
-or client that was read, but for at least 1.5 seconds and at most 5 minutes. The state of a broker is always current.
+or client that was read, but for at least 1.5 seconds and at most 5 minutes. The state of a local broker is always
+current.
+
+The cluster's data is renewed in the background, so a response has the result of the previous collection. If there is
+none, and none arrives within 2 seconds, the status is 503; repeat the request.
+
+A field `pending` describes pending work:
+
+| Field | Meaning |
+|---|---|
+| `timers` | Timer messages that have not been delivered. |
+| `delayed` | Messages in delay levels, including retries. For a topic, those of all topics on its brokers. |
+| `transactions` | Transactions that are neither committed nor rolled back. |
+| `in_flight` | Popped messages that have not been acknowledged. |
 
 A list takes these parameters:
 
@@ -80,6 +94,7 @@ const BROKERS: &[(&str, &str)] = &[
     ("problem", "The description of that problem."),
     ("restarts", "The number of restarts after a failure."),
     ("replication_lag_bytes", "For a replica, how far it is behind. For a master, how far its slowest replica is."),
+    ("pending", "The pending work of a master."),
     ("metrics", "`null` unless the broker is running and responds."),
     ("metrics.writable", "Whether the broker accepts messages."),
     ("metrics.in_per_second", "Messages stored per second. Replicated messages do not count."),
@@ -119,6 +134,7 @@ const TOPICS: &[(&str, &str)] = &[
     ("messages", "The number of retained messages, without those of lite topics."),
     ("in_per_second", "Messages stored per second."),
     ("in_bytes_per_second", "Bytes stored per second."),
+    ("pending", "The pending work."),
 ];
 
 const GROUPS: &[(&str, &str)] = &[
@@ -188,7 +204,7 @@ const ENDPOINTS: [Endpoint; 7] = [
 /// Returns the section as Markdown.
 pub(in crate::container::http) fn document() -> String {
     let mut section = INTRODUCTION.to_owned();
-    for Endpoint { name, purpose, fields } in ENDPOINTS {
+    for Endpoint { name, purpose, fields } in ENDPOINTS.into_iter().chain(super::cluster::reference::ENDPOINTS) {
         section.push_str(&format!("\n### `/api/v1/{name}`\n\n{purpose}\n\n| Field | Meaning |\n|---|---|\n"));
         section.extend(fields.iter().map(|(field, meaning)| format!("| `{field}` | {meaning} |\n")));
     }

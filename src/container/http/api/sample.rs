@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::Components;
 use super::cache::CollectionCost;
 use super::groups::{self, GroupRow};
 use super::list::Rows;
+use crate::admin::PendingWork;
 use crate::broker::Snapshot;
 use crate::broker::metrics::snapshot::MessageRates;
 use crate::container::http::scrape::collect_snapshots;
@@ -20,6 +23,8 @@ pub(super) struct MetricsSample {
     /// The snapshots, keyed by each broker's configured identity. The identity inside a snapshot is unsuitable as a
     /// key, because its broker id changes in an election.
     snapshots: BTreeMap<BrokerIdentity, Arc<Snapshot>>,
+    /// The pending work of the masters.
+    pub(super) pending: BTreeMap<BrokerIdentity, PendingWork>,
     /// The consumer groups, summed over all snapshots.
     pub(super) groups: Rows<GroupRow>,
     /// The sum of the brokers' rate histories, oldest first.
@@ -45,7 +50,8 @@ impl MetricsSample {
         let mut groups = groups::rows(snapshots.values().map(Arc::as_ref).collect()).await;
         groups.is_complete &= is_complete;
         let rate_history = sum_histories(snapshots.values().map(|snapshot| &snapshot.rate_history[..]));
-        (MetricsSample { snapshots, groups, rate_history }, cost)
+        let pending = collect_pending_work(components).await;
+        (MetricsSample { snapshots, pending, groups, rate_history }, cost)
     }
 
     /// Returns a broker's snapshot, unless the broker has stopped or hung since it was taken.
@@ -53,6 +59,15 @@ impl MetricsSample {
         let is_responsive = matches!(broker.state, State::Serving(_)) && !broker.state.is_stalled(now);
         self.snapshots.get(&broker.identity).filter(|_| is_responsive).map(|snapshot| &**snapshot)
     }
+}
+
+async fn collect_pending_work(components: &Components) -> BTreeMap<BrokerIdentity, PendingWork> {
+    let query = |broker: BrokerStatus| async move {
+        let State::Serving(serving) = &broker.state else { return None };
+        let pending = serving.handle.pending_work(&components.env).await?;
+        Some((broker.identity, PendingWork::new(pending)))
+    };
+    join_all(components.supervisor.brokers().into_iter().map(query)).await.into_iter().flatten().collect()
 }
 
 /// Adds up histories that end at the same time but may differ in length.

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::cache::CollectionCost;
 use super::list::{Row, Rows, SortOrder};
 use super::{Components, round_rate};
+use crate::admin::PendingWork;
 use crate::broker::runtime::inventory::TopicEntry;
 use crate::container::supervisor::status::{BrokerStatus, State};
 use crate::protocol::topic_name;
@@ -30,6 +31,7 @@ pub(super) struct TopicRow {
     /// Messages stored per second.
     in_per_second: f64,
     in_bytes_per_second: f64,
+    pending: PendingWork,
 }
 
 impl Row for TopicRow {
@@ -55,7 +57,9 @@ impl TopicRow {
         }
     }
 
-    fn add(&mut self, topic: &TopicEntry) {
+    fn add(&mut self, topic: TopicEntry) {
+        let pending = PendingWork::new(topic.pending);
+        self.pending = if self.brokers == 0 { pending } else { PendingWork::sum([self.pending, pending]) };
         self.brokers += 1;
         self.queues += i64::from(topic.config.write_queue_nums);
         self.messages += topic.retained_messages;
@@ -74,7 +78,7 @@ pub(super) async fn collect(components: &Components) -> (Rows<TopicRow>, Collect
         let add = |topic: TopicEntry| {
             cost.entries += 1;
             if topics.len() < TOPICS_MAX || topics.contains_key(&topic.name) {
-                topics.entry(Arc::clone(&topic.name)).or_insert_with(|| TopicRow::new(&topic)).add(&topic);
+                topics.entry(Arc::clone(&topic.name)).or_insert_with(|| TopicRow::new(&topic)).add(topic);
             }
         };
         is_complete &= serving.handle.list_topics(&components.env, add).await.is_some();

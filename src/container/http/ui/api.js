@@ -4,27 +4,57 @@
 
 /** @typedef {{health: Health, kind: string, subject: string, description: string}} Problem */
 
+/** @typedef {{timers: ?number, delayed: ?number, transactions: ?number, in_flight: ?number}} PendingWork */
+
+/** @typedef {{lag_messages: number, lag_ms: ?number, inflight_messages: number}} Progress */
+
 /**
- * @typedef {object} Overview
- * @property {string} version
- * @property {number} uptime_ms
+ * What the overviews of the container and of the cluster have in common.
+ *
+ * @typedef {object} Summary
  * @property {number} age_ms
  * @property {Health} health
  * @property {number} problem_count
  * @property {Problem[]} problems
  * @property {number} brokers
  * @property {number} brokers_serving
- * @property {number} groups
  * @property {number} in_per_second
  * @property {number} out_per_second
- * @property {number} lag_messages
- * @property {number} log_bytes
+ * @property {?number} lag_messages
  * @property {?number} disk_used_ratio
+ * @property {{address: string, reachable: ?boolean}[]} name_servers
+ */
+
+/**
+ * @typedef {object} ContainerFacts
+ * @property {string} version
+ * @property {number} uptime_ms
+ * @property {number} log_bytes
  * @property {?Health} disk_health
  * @property {number[]} in_history
  * @property {number[]} out_history
- * @property {{address: string, reachable: ?boolean}[]} name_servers
  * @property {?string} controller
+ */
+
+/** @typedef {Summary & ContainerFacts} Overview */
+
+/** @typedef {Summary & {not_checked: string[], remote_brokers: number, fullest_broker: ?string}} ClusterOverview */
+
+/**
+ * @typedef {object} ClusterBroker
+ * @property {string} cluster
+ * @property {string} name
+ * @property {number} id
+ * @property {string} address
+ * @property {string} role
+ * @property {string} state
+ * @property {Health} health
+ * @property {?string} display_name
+ * @property {?number} in_per_second
+ * @property {?number} out_per_second
+ * @property {?number} replication_lag_bytes
+ * @property {?number} disk_used_ratio
+ * @property {?PendingWork} pending
  */
 
 /**
@@ -51,6 +81,7 @@
  * @property {?string} problem
  * @property {number} restarts
  * @property {?number} replication_lag_bytes
+ * @property {?PendingWork} pending
  * @property {?BrokerMetrics} metrics
  */
 
@@ -69,40 +100,57 @@
  */
 
 /**
- * @typedef {object} Topic
- * @property {string} name
- * @property {boolean} system
- * @property {?string} message_type
- * @property {number} brokers
- * @property {number} queues
- * @property {number} messages
- * @property {number} in_per_second
- * @property {number} in_bytes_per_second
+ * @typedef {{name: string, queues: number, messages: number, in_per_second: number, pending: PendingWork}} TopicPart
  */
 
+/** @typedef {TopicPart & {system: boolean, message_type: ?string, brokers: number}} Topic */
+
+/** @typedef {TopicPart & {readable: boolean, writable: boolean}} Placement */
+
+/** @typedef {{broker: string, queue: number, max_offset: number}} Queue */
+
+/** @typedef {Queue & {min_offset: number, messages: number, last_stored_at: ?number}} TopicQueue */
+
+/** @typedef {Queue & Progress & {topic: string, consumer_offset: number, expired_messages: number}} GroupQueue */
+
 /**
- * @typedef {object} ConsumerGroup
+ * @typedef {object} GroupFacts
  * @property {string} name
  * @property {number} consumers
- * @property {?string} mode
- * @property {number} lag_messages
- * @property {?number} lag_ms
+ * @property {?string} [mode]
+ * @property {boolean} [broadcasting]
  * @property {boolean} behind
- * @property {number} out_per_second
  * @property {number} dead_letters
- * @property {number} topic_count
- * @property {{name: string, lag_messages: number}[]} topics
+ */
+
+/** @typedef {GroupFacts & Progress} Subscriber */
+
+/** @typedef {Subscriber & {out_per_second: number, topic_count: number, topics: {name: string}[]}} ConsumerGroup */
+
+/** @typedef {Progress & {name: string, exists: boolean, filter: ?string, pending: ?PendingWork}} Subscription */
+
+/** @typedef {{id: string, host: string, language: string, version: string}} ClientIdentity */
+
+/** @typedef {ClientIdentity & {producer_groups: string[], consumer_groups: string[]}} Client */
+
+/**
+ * @typedef {object} TopicDetails
+ * @property {Topic} summary
+ * @property {Placement[]} brokers
+ * @property {number} group_count
+ * @property {Subscriber[]} groups
+ * @property {Page<TopicQueue>} queues
  */
 
 /**
- * @typedef {object} Client
- * @property {string} id
- * @property {string} host
- * @property {string} language
- * @property {string} version
- * @property {number} brokers
- * @property {string[]} producer_groups
- * @property {string[]} consumer_groups
+ * @typedef {object} GroupDetails
+ * @property {ConsumerGroup} summary
+ * @property {number} max_retries
+ * @property {number} retry_messages
+ * @property {?number} last_dead_letter_at
+ * @property {Subscription[]} topics
+ * @property {ClientIdentity[]} clients
+ * @property {Page<GroupQueue>} queues
  */
 
 /** @typedef {{components: string[], component: string, keys: Record<string, string>}} Configuration */
@@ -113,20 +161,34 @@
  */
 
 /**
- * @typedef {object} Responses
- * @property {Overview} overview
- * @property {Page<Broker>} brokers
- * @property {Page<BrokerGroup>} replication
- * @property {Page<Topic>} topics
- * @property {Page<ConsumerGroup>} groups
- * @property {Page<Client>} clients
- * @property {Configuration} config
+ * @typedef {{
+ *   overview: Overview,
+ *   brokers: Page<Broker>,
+ *   replication: Page<BrokerGroup>,
+ *   topics: Page<Topic & {in_bytes_per_second: number}>,
+ *   groups: Page<ConsumerGroup>,
+ *   clients: Page<Client & {brokers: number}>,
+ *   config: Configuration,
+ *   'cluster/overview': ClusterOverview,
+ *   'cluster/brokers': Page<ClusterBroker>,
+ *   'cluster/topics': Page<Topic>,
+ *   'cluster/topic': TopicDetails,
+ *   'cluster/groups': Page<ConsumerGroup>,
+ *   'cluster/group': GroupDetails,
+ *   'cluster/clients': Page<Client>,
+ * }} Responses
  */
 
 const TIMEOUT_MS = 15_000;
 
 /** The server rejected the parameters of a request. */
 export class RequestError extends Error {}
+
+/** What a request names does not exist. */
+export class NotFoundError extends RequestError {}
+
+/** The container responds, but does not know the state of the cluster. */
+export class UnavailableError extends Error {}
 
 /**
  * @template {keyof Responses} Path
@@ -140,6 +202,8 @@ export async function get(path, parameters = {}) {
   url.search = new URLSearchParams(parameters).toString();
   const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
   if (response.ok) return response.json();
-  const isFromApi = response.headers.get('content-type') === 'application/json';
-  throw isFromApi ? new RequestError((await response.json()).error) : new Error(`HTTP status ${response.status}`);
+  if (response.headers.get('content-type') !== 'application/json') throw new Error(`HTTP status ${response.status}`);
+  const { error } = await response.json();
+  if (response.status === 503) throw new UnavailableError(error);
+  throw response.status === 404 ? new NotFoundError(error) : new RequestError(error);
 }

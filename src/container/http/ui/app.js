@@ -1,25 +1,27 @@
 // The frame of the page: navigation, polling, and the health summary above every view.
 
-import { get, RequestError } from './api.js';
+import { get, RequestError, UnavailableError } from './api.js';
 import { div, html, patch, span } from './dom.js';
 import * as format from './format.js';
-import { link, VIEWS } from './views.js';
+import { CONTAINER, link } from './route.js';
+import { VIEWS } from './views.js';
 
-/** @import { Health, Overview, Problem } from './api.js' */
-/** @import { Context, Route } from './views.js' */
+/** @import { ClusterOverview, Health, Problem, Summary } from './api.js' */
+/** @import { Route } from './route.js' */
+/** @import { Context } from './views.js' */
 
 const POLL_INTERVAL_MS = 2000;
 const TYPING_DELAY_MS = 150;
-const LAG_HISTORY_MS = 600_000;
-const LAG_GAP_MAX_MS = 30_000;
+const HISTORY_MS = 600_000;
+const SAMPLE_GAP_MAX_MS = 30_000;
 
 /** The number of problems that are shown above views other than the overview. */
 const PROBLEMS_BRIEF = 3;
 
-const HEALTH_ICONS = { ok: '✓', warning: '!', error: '✕' };
+const HEALTH_ICONS = { ok: '✓', warning: '!', error: '✕', idle: '?' };
 
-/** @type {Context['lagHistory']} */
-let lagHistory = [];
+/** @type {Record<'cluster' | 'container', Context['samples']>} */
+const samples = { cluster: [], container: [] };
 let lastSuccess = /** @type {?Date} */ (null);
 let timer = 0;
 
@@ -36,10 +38,11 @@ function show(id, ...children) {
 function currentRoute() {
   const [view = '', ...query] = location.hash.slice(1).split('?');
   const parameters = Object.fromEntries(new URLSearchParams(query.join('?')));
-  return { view: VIEWS.has(view) ? view : 'overview', parameters };
+  // A view that only the container has needs no prefix.
+  return { view: [view, CONTAINER + view].find((name) => VIEWS.has(name)) ?? 'overview', parameters };
 }
 
-/** @type {(health: Health, headline: string, detail: string, ...rest: Node[]) => Element} */
+/** @type {(health: Health | 'idle', headline: string, detail: string, ...rest: Node[]) => Element} */
 const healthPanel = (health, headline, detail, ...rest) =>
   html(
     'section',
@@ -55,32 +58,48 @@ const healthPanel = (health, headline, detail, ...rest) =>
 
 /** @param {Problem} problem */
 function problemItem({ health, kind, subject, description }) {
-  const href = ['broker', 'group'].includes(kind) && link(`${kind}s`, { q: subject });
+  /** @type {Record<string, string>} */
+  const links = {
+    broker: link('container/brokers', { q: subject }),
+    broker_name: link('broker', { name: subject }),
+    group: link('group', { name: subject }),
+  };
+  const href = links[kind] ?? false;
   return html('li', {}, html('a', { class: `state ${health}`, href }, subject), span('', description));
 }
 
 /**
- * @param {Overview} overview
  * @param {Route} route
+ * @param {Context} context
+ * @param {string[]} notChecked
  */
-function showOverview(overview, route) {
+function showHealth(route, { container, cluster }, notChecked) {
+  const overview = cluster ?? container;
   const { health, problem_count: problemCount, name_servers: nameServers } = overview;
-  const problems = route.view === 'overview' ? overview.problems : overview.problems.slice(0, PROBLEMS_BRIEF);
-  const unlisted = problemCount - problems.length;
-  const items = problems.map(problemItem);
-  if (unlisted > 0) items.push(html('li', { class: 'muted' }, `and ${format.count(unlisted)} more`));
+  const shown = route.view.endsWith('overview') ? Infinity : PROBLEMS_BRIEF;
+  const items = overview.problems.slice(0, shown).map(problemItem);
+  const unlisted = problemCount - items.length;
+  const overviewLink = shown < Infinity && link(cluster ? 'overview' : 'container/overview');
+  const more = html('a', { class: 'more', href: overviewLink }, `and ${format.count(unlisted)} more`);
+  if (unlisted > 0) items.push(html('li', {}, more));
+  for (const reason of notChecked.slice(0, shown)) {
+    items.push(html('li', {}, span('state idle', 'Not checked'), span('', reason)));
+  }
   const reachable = nameServers.filter((server) => server.reachable).length;
+  const scope = cluster ? '' : ' in this container';
   const facts = [
-    `${overview.brokers_serving} of ${format.plural(overview.brokers, 'broker')} serving`,
+    `${overview.brokers_serving} of ${format.plural(overview.brokers, 'broker')} serving${scope}`,
     nameServers.length > 0 && `${reachable} of ${format.plural(nameServers.length, 'NameServer')} reachable`,
-    overview.controller,
+    container.controller,
   ];
-  const headline = problemCount > 0 ? format.plural(problemCount, 'problem') : 'Healthy';
+  const isUncertain = problemCount === 0 && notChecked.length > 0;
+  const verdict = isUncertain ? 'No problems found' : 'Healthy';
+  const headline = problemCount > 0 ? format.plural(problemCount, 'problem') : verdict;
   const list = items.length > 0 ? [html('ul', {}, ...items)] : [];
-  show('health', healthPanel(health, headline, facts.filter(Boolean).join(' · '), ...list));
+  show('health', healthPanel(isUncertain ? 'idle' : health, headline, facts.filter(Boolean).join(' · '), ...list));
   show('connection', span('state ok', location.host));
-  const about = `mqcontainer ${overview.version} · up ${format.duration(overview.uptime_ms)}`;
-  show('footer', span('', `${about} · metrics collected ${format.duration(overview.age_ms)} ago`));
+  const about = `mqcontainer ${container.version} · up ${format.duration(container.uptime_ms)}`;
+  show('footer', span('', `${about} · checked ${format.duration(overview.age_ms)} ago`));
   document.title = `${problemCount > 0 ? `(${problemCount}) ` : ''}mqcontainer · ${location.host}`;
 }
 
@@ -95,28 +114,60 @@ function showFailure(error) {
 
 /** @param {Route} route */
 function showTabs(route) {
-  const tabs = [...VIEWS].map(([view, { title }]) =>
-    html('a', { href: link(view), 'aria-current': view === route.view && 'page' }, title),
-  );
-  show('tabs', ...tabs);
+  const isLocal = route.view.startsWith(CONTAINER);
+  const selected = VIEWS.get(route.view)?.parent ?? route.view;
+  /** @type {(view: string, title: string, isCurrent: boolean) => Element} */
+  const tab = (view, title, isCurrent) => html('a', { href: link(view), 'aria-current': isCurrent && 'page' }, title);
+  const views = [...VIEWS].filter(([view]) => view.startsWith(CONTAINER) === isLocal);
+  show('tabs', ...views.flatMap(([view, { title }]) => (title ? [tab(view, title, view === selected)] : [])));
+  const name = selected.replace(CONTAINER, '');
+  const clusterView = VIEWS.has(name) ? name : 'overview';
+  show('scope', tab(clusterView, 'Cluster', !isLocal), tab(CONTAINER + name, 'This container', isLocal));
 }
 
-/** @param {number} lag */
-function recordLag(lag) {
+/**
+ * Adds the current totals to the history of a scope, and returns that history.
+ *
+ * @param {keyof samples} scope
+ * @param {Summary} overview
+ */
+function recordSample(scope, { in_per_second, out_per_second, lag_messages }) {
   const at = performance.now();
+  const totals = { in_per_second, out_per_second, lag_messages };
   // The chart needs evenly spaced points. An extra update therefore replaces the last value, and a long pause, such as
   // while the page was hidden, starts a new history.
-  const last = lagHistory.at(-1);
-  if (!last || at - last.at > LAG_GAP_MAX_MS) lagHistory = [{ at, lag }];
-  else if (at - last.at < POLL_INTERVAL_MS) last.lag = lag;
-  else lagHistory = [...lagHistory.filter((point) => at - point.at < LAG_HISTORY_MS), { at, lag }];
+  const last = samples[scope].at(-1);
+  if (!last || at - last.at > SAMPLE_GAP_MAX_MS) samples[scope] = [{ at, ...totals }];
+  else if (at - last.at < POLL_INTERVAL_MS) Object.assign(last, totals);
+  else samples[scope] = [...samples[scope].filter((sample) => at - sample.at < HISTORY_MS), { at, ...totals }];
+  return samples[scope];
 }
 
-/** @param {Context} context */
-async function renderView(context) {
+/**
+ * @param {Route} route
+ * @returns {Promise<{cluster: ?ClusterOverview, notChecked: string[]}>}
+ */
+async function fetchCluster(route) {
+  if (route.view.startsWith(CONTAINER)) return { cluster: null, notChecked: [] };
   try {
-    return (await VIEWS.get(context.route.view)?.render(context)) ?? [];
+    const cluster = await get('cluster/overview');
+    return { cluster, notChecked: cluster.not_checked };
   } catch (error) {
+    if (!(error instanceof UnavailableError)) throw error;
+    return { cluster: null, notChecked: [`only this container is shown: ${error.message}`] };
+  }
+}
+
+/**
+ * @param {Route} route
+ * @param {Context} context
+ */
+async function renderView(route, context) {
+  const substitute = context.cluster ? undefined : VIEWS.get(CONTAINER + route.view);
+  try {
+    return (await (substitute ?? VIEWS.get(route.view))?.render(route, context)) ?? [];
+  } catch (error) {
+    if (error instanceof UnavailableError) return [html('p', { class: 'card empty' }, `No data: ${error.message}.`)];
     if (!(error instanceof RequestError)) throw error;
     return [html('p', { class: 'card empty' }, `This address is not valid: ${error.message}.`)];
   }
@@ -129,13 +180,16 @@ async function update() {
   const isLatest = () => thisUpdate === updateCount;
   showTabs(route);
   try {
-    const overview = await get('overview');
+    const [container, { cluster, notChecked }] = await Promise.all([get('overview'), fetchCluster(route)]);
     if (!isLatest()) return;
-    recordLag(overview.lag_messages);
-    showOverview(overview, route);
-    const content = await renderView({ route, overview, lagHistory });
+    const recorded = cluster ? recordSample('cluster', cluster) : recordSample('container', container);
+    const context = { container, cluster, samples: recorded };
+    showHealth(route, context, notChecked);
+    const content = await renderView(route, context);
     if (!isLatest()) return;
     show('view', ...content);
+    // Tells automated browsers to which address the content belongs.
+    document.body.dataset.shown = link(route.view, route.parameters);
     lastSuccess = new Date();
     document.body.classList.remove('stale');
   } catch (error) {
@@ -166,5 +220,9 @@ document.addEventListener('input', onInput);
 document.addEventListener('visibilitychange', () => {
   if (!document.hidden) update();
 });
-window.addEventListener('hashchange', update);
+window.addEventListener('hashchange', async ({ oldURL, newURL }) => {
+  await update();
+  // Sorting and paging keep the scroll position.
+  if (oldURL.split('?')[0] !== newURL.split('?')[0]) window.scrollTo(0, 0);
+});
 update();

@@ -2,10 +2,21 @@
 
 const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat('en', { maximumSignificantDigits: 3, notation: 'compact' });
+const TIME = new Intl.DateTimeFormat('en', { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
 
 /** @param {number} value */
 export function count(value) {
   return (value < 1e6 ? WHOLE : SHORT).format(value);
+}
+
+/** @param {number} value */
+export function exact(value) {
+  return WHOLE.format(value);
+}
+
+/** @param {number} epochMillis */
+export function time(epochMillis) {
+  return TIME.format(epochMillis);
 }
 
 /** @param {number} perSecond */

@@ -1,0 +1,73 @@
+//! `/api/v1/cluster/brokers`: every registered master and slave.
+
+use serde::Serialize;
+
+use crate::admin::{self, BrokerHealth, PendingWork};
+use crate::container::http::api::brokers::Health;
+use crate::container::http::api::list::{Row, SortOrder};
+use crate::container::http::api::round_rate;
+use crate::container::supervisor::status::BrokerStatus;
+
+#[derive(Serialize)]
+pub(super) struct BrokerRow {
+    #[serde(flatten)]
+    broker: admin::Broker,
+    role: &'static str,
+    state: &'static str,
+    /// The health of the broker name, which all its replicas share.
+    health: Health,
+    /// The name under which this container knows the broker, if it runs here.
+    display_name: Option<String>,
+    in_per_second: Option<f64>,
+    out_per_second: Option<f64>,
+    replication_lag_bytes: Option<i64>,
+    disk_used_ratio: Option<f64>,
+    pending: Option<PendingWork>,
+}
+
+impl Row for BrokerRow {
+    const SORT_ORDERS: &'static [SortOrder<Self>] = &[
+        ("health", |broker| f64::from(broker.health as u8)),
+        ("rate", |broker| broker.in_per_second.unwrap_or(0.0)),
+        ("lag", |broker| broker.replication_lag_bytes.unwrap_or(0) as f64),
+    ];
+
+    fn searchable(&self) -> impl Iterator<Item = &str> {
+        [&*self.broker.name, &*self.broker.cluster, &*self.broker.address, self.role, self.state].into_iter()
+    }
+}
+
+/// Returns the rows of all brokers, or of those called `name`.
+pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<&str>) -> Vec<BrokerRow> {
+    let row = |state: &BrokerHealth| BrokerRow {
+        broker: state.broker.clone(),
+        role: if state.broker.is_master() { "master" } else { "slave" },
+        state: match state {
+            BrokerHealth { is_denied: true, .. } => "denied",
+            BrokerHealth { is_reachable: false, .. } => "unreachable",
+            BrokerHealth { is_drained: Some(true), .. } => "drained",
+            _ => "serving",
+        },
+        health: health_of(&state.broker.name, health),
+        display_name: local.iter().find(|local| local.endpoint == state.broker.address).map(BrokerStatus::display_name),
+        in_per_second: state.put_rate.map(round_rate),
+        out_per_second: state.get_rate.map(round_rate),
+        replication_lag_bytes: state.replication_lag_bytes,
+        disk_used_ratio: state.disk_used_ratio,
+        // A slave would repeat the timers of its master.
+        pending: state.broker.is_master().then_some(state.pending),
+    };
+    health.brokers.iter().filter(|state| name.is_none_or(|name| name == state.broker.name)).map(row).collect()
+}
+
+/// Returns the severity of the worst finding about a broker name.
+pub(super) fn health_of(name: &str, health: &admin::Health) -> Health {
+    let concerns_it = |finding: &String| health.broker_of(finding) == Some(name);
+    if health.problems.iter().any(concerns_it) {
+        Health::Error
+    } else if health.warnings.iter().any(concerns_it) {
+        Health::Warning
+    } else {
+        Health::Ok
+    }
+}

@@ -1,0 +1,179 @@
+//! `/api/v1/cluster/groups` and `/api/v1/cluster/group`: the consumer groups with their progress on all brokers.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::clients::Client;
+use super::{DETAILS_MAX, InventoryRequest};
+use crate::admin::{Group, Inventory, PendingWork, QueueLag};
+use crate::container::http::api::groups::{TOPICS_PER_GROUP_MAX, TopicLag, is_behind};
+use crate::container::http::api::list::{Page, Row, SortOrder};
+use crate::container::http::api::{ApiError, encode, round_rate, truncate_name};
+use crate::protocol::topic_name;
+
+/// A group's progress in some of its queues.
+#[derive(Serialize)]
+pub(super) struct Progress {
+    pub(super) lag_messages: i64,
+    /// The age of the oldest unconsumed message whose age is known.
+    pub(super) lag_ms: Option<i64>,
+    inflight_messages: i64,
+}
+
+impl Progress {
+    pub(super) fn of<'a>(queues: impl IntoIterator<Item = &'a QueueLag>) -> Progress {
+        let mut sum = Progress { lag_messages: 0, lag_ms: None, inflight_messages: 0 };
+        for queue in queues {
+            sum.lag_messages += queue.lag;
+            sum.lag_ms = sum.lag_ms.max(queue.lag_millis.filter(|_| queue.lag > 0));
+            sum.inflight_messages += queue.in_flight;
+        }
+        sum
+    }
+
+    pub(super) fn is_behind(&self, group: &Group) -> bool {
+        is_behind(group.consumers.len(), self.lag_messages, self.lag_ms)
+    }
+}
+
+#[derive(Serialize)]
+struct GroupRow {
+    name: String,
+    consumers: usize,
+    broadcasting: bool,
+    #[serde(flatten)]
+    progress: Progress,
+    behind: bool,
+    out_per_second: f64,
+    /// The stored dead letters that have not been resent.
+    dead_letters: i64,
+    topic_count: usize,
+    topics: Vec<TopicLag>,
+}
+
+impl Row for GroupRow {
+    const SORT_ORDERS: &'static [SortOrder<Self>] = &[
+        ("lag", |group| group.progress.lag_messages as f64),
+        ("age", |group| group.progress.lag_ms.unwrap_or(0) as f64),
+        ("rate", |group| group.out_per_second),
+    ];
+
+    fn searchable(&self) -> impl Iterator<Item = &str> {
+        [&*self.name].into_iter().chain(self.topics.iter().map(|topic| &*topic.name))
+    }
+}
+
+#[derive(Serialize)]
+struct Subscription {
+    name: String,
+    exists: bool,
+    filter: Option<String>,
+    #[serde(flatten)]
+    progress: Progress,
+    pending: Option<PendingWork>,
+}
+
+#[derive(Serialize)]
+struct QueueRow {
+    topic: String,
+    broker: String,
+    queue: i32,
+    consumer_offset: i64,
+    max_offset: i64,
+    expired_messages: i64,
+    #[serde(flatten)]
+    progress: Progress,
+}
+
+impl Row for QueueRow {
+    const SORT_ORDERS: &'static [SortOrder<Self>] = &[
+        ("lag", |queue| queue.progress.lag_messages as f64),
+        ("age", |queue| queue.progress.lag_ms.unwrap_or(0) as f64),
+    ];
+
+    fn searchable(&self) -> impl Iterator<Item = &str> {
+        [&*self.topic, &*self.broker].into_iter()
+    }
+}
+
+#[derive(Serialize)]
+struct GroupDetails<'a> {
+    summary: GroupRow,
+    max_retries: i32,
+    retry_messages: i64,
+    last_dead_letter_at: Option<i64>,
+    topics: Vec<Subscription>,
+    clients: Vec<Client>,
+    queues: Page<'a, QueueRow>,
+}
+
+/// Returns the topics that a group consumes or subscribes to, highest lag first.
+fn subscriptions(group: &Group, inventory: &Inventory) -> Vec<Subscription> {
+    let mut queues: BTreeMap<&String, &[QueueLag]> = group.subscriptions.keys().map(|topic| (topic, &[][..])).collect();
+    queues.extend(group.queues.chunk_by(|a, b| a.topic == b.topic).map(|queues| (&queues[0].topic, queues)));
+    let subscription = |(name, queues): (&String, &[QueueLag])| Subscription {
+        name: truncate_name(name),
+        exists: !queues.is_empty() || inventory.topics.contains_key(name),
+        filter: group.subscriptions.get(name).map(|filter| truncate_name(filter)),
+        progress: Progress::of(queues),
+        pending: inventory
+            .topics
+            .get(name)
+            .map(|topic| PendingWork::sum(topic.brokers.iter().map(|part| part.pending))),
+    };
+    let mut topics: Vec<_> = queues.into_iter().map(subscription).collect();
+    // Every push consumer subscribes to its retry topic, which is of interest only if messages wait in it.
+    topics.retain(|topic| !topic_name::is_retry(&topic.name) || topic.progress.lag_messages > 0);
+    topics.sort_by_key(|topic| Reverse(topic.progress.lag_messages));
+    topics
+}
+
+fn row(group: &Group, inventory: &Inventory) -> GroupRow {
+    let progress = Progress::of(&group.queues);
+    let mut topics = subscriptions(group, inventory);
+    topics.retain(|topic| topic.exists);
+    let topic_lag = |topic: Subscription| TopicLag { name: topic.name, lag_messages: topic.progress.lag_messages };
+    GroupRow {
+        name: truncate_name(&group.name),
+        consumers: group.consumers.len(),
+        broadcasting: group.is_broadcasting,
+        behind: progress.is_behind(group),
+        progress,
+        out_per_second: round_rate(group.get_rate),
+        dead_letters: inventory.dead_letters.get(&group.name).map_or(0, |queue| queue.pending),
+        topic_count: topics.len(),
+        topics: topics.into_iter().take(TOPICS_PER_GROUP_MAX).map(topic_lag).collect(),
+    }
+}
+
+pub(super) fn list(request: &InventoryRequest<'_>) -> Result<String, ApiError> {
+    let rows: Vec<_> = request.inventory.groups.values().map(|group| row(group, request.inventory)).collect();
+    encode(&request.page(&rows)?)
+}
+
+pub(super) fn describe(request: &InventoryRequest<'_>) -> Result<String, ApiError> {
+    let inventory = request.inventory;
+    let group = inventory.groups.get(&request.name()?).ok_or(ApiError::NotReported("group"))?;
+    let queue_row = |queue: &QueueLag| QueueRow {
+        topic: queue.topic.clone(),
+        broker: queue.broker.clone(),
+        queue: queue.queue,
+        consumer_offset: queue.consumer_offset,
+        max_offset: queue.max_offset,
+        expired_messages: queue.expired,
+        progress: Progress::of([queue]),
+    };
+    let queues: Vec<_> = group.queues.iter().map(queue_row).collect();
+    let retries = group.queues.iter().filter(|queue| topic_name::is_retry(&queue.topic));
+    encode(&GroupDetails {
+        summary: row(group, inventory),
+        max_retries: group.max_retries,
+        retry_messages: Progress::of(retries).lag_messages,
+        last_dead_letter_at: inventory.dead_letters.get(&group.name).and_then(|queue| queue.last_stored_at),
+        topics: subscriptions(group, inventory).into_iter().take(DETAILS_MAX).collect(),
+        clients: group.consumers.iter().take(DETAILS_MAX).map(Client::new).collect(),
+        queues: request.page(&queues)?,
+    })
+}

@@ -1,0 +1,68 @@
+//! The paths below `/api/v1/cluster`. Each response is computed from the cached `ClusterState`.
+
+mod brokers;
+mod clients;
+mod groups;
+mod overview;
+pub(super) mod reference;
+mod topics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::list::{ListQuery, Row};
+use super::{ALWAYS_COMPLETE, Api, ApiError, encode};
+use crate::admin::{Inventory, Partial};
+use crate::env::Computation;
+use crate::observe::http::query_parameter;
+
+/// Maximum length of each list in the description of one topic or group, except for its queues, which are paged.
+const DETAILS_MAX: usize = 500;
+
+/// A request that is answered from the inventory.
+struct InventoryRequest<'a> {
+    query: &'a str,
+    inventory: &'a Inventory,
+    is_complete: bool,
+    age: Duration,
+}
+
+impl InventoryRequest<'_> {
+    fn page<'r, R: Row>(&self, rows: &'r [R]) -> Result<super::list::Page<'r, R>, ApiError> {
+        Ok(ListQuery::parse(self.query)?.page(rows, self.is_complete, self.age))
+    }
+
+    fn name(&self) -> Result<String, ApiError> {
+        query_parameter(self.query, "name")
+            .ok_or_else(|| ApiError::Parameter { name: "name", expected: "given".into() })
+    }
+}
+
+impl Api {
+    /// Returns the body for `/api/v1/cluster/<path>`.
+    pub(super) async fn respond_for_cluster(&self, path: &str, query: &str) -> Result<String, ApiError> {
+        let respond: fn(&InventoryRequest<'_>) -> Result<String, ApiError> = match path {
+            "overview" => return encode(&overview::build(self).await?),
+            "brokers" => {
+                let health = self.cluster.health().await?;
+                let name = query_parameter(query, "broker");
+                let rows = brokers::rows(&health.value, &self.components.supervisor.brokers(), name.as_deref());
+                return self.page(query, &rows, ALWAYS_COMPLETE, health.collected_at);
+            }
+            "topics" => topics::list,
+            "topic" => topics::describe,
+            "groups" => groups::list,
+            "group" => groups::describe,
+            "clients" => clients::list,
+            _ => return Err(ApiError::NoSuchPath),
+        };
+        let reading = self.cluster.inventory(&self.cluster.health().await?.value).await?;
+        let age = self.now().saturating_sub(reading.collected_at);
+        let query: Arc<str> = query.into();
+        let computation = Computation::new(reading.value.value.items, move || {
+            let Partial { value: inventory, errors } = &reading.value;
+            respond(&InventoryRequest { query: &query, inventory, is_complete: errors.is_empty(), age })
+        });
+        self.list_thread.run(computation).await
+    }
+}

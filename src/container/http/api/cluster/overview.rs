@@ -1,0 +1,119 @@
+//! `/api/v1/cluster/overview`: the cluster's totals and problems. The problems are those of `mqcontainer status`, the
+//! lagging groups, and what only this container knows about its own brokers, such as why one has failed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::brokers::health_of;
+use super::groups::Progress;
+use crate::admin::{self, BrokerHealth, Inventory};
+use crate::container::http::api::brokers::{Health, find_problem};
+use crate::container::http::api::overview::{NameServer, PROBLEMS_MAX, Problem, controller_problem, group_problem};
+use crate::container::http::api::{Api, ApiError, round_rate, truncate_name};
+
+#[derive(Serialize)]
+pub(super) struct Overview {
+    age_ms: u128,
+    health: Health,
+    problem_count: usize,
+    problems: Vec<Problem>,
+    not_checked: Vec<String>,
+    brokers: usize,
+    brokers_serving: usize,
+    remote_brokers: usize,
+    in_per_second: f64,
+    out_per_second: f64,
+    lag_messages: Option<i64>,
+    disk_used_ratio: Option<f64>,
+    fullest_broker: Option<String>,
+    name_servers: Vec<NameServer>,
+}
+
+pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
+    let reading = api.cluster.health().await?;
+    let health = &reading.value;
+    let (inventory, drift, mut problems) =
+        tokio::join!(api.cluster.inventory(health), api.cluster.drift_warnings(health), local_problems(api, health));
+    let mut not_checked = health.not_checked.clone();
+    problems.extend(health.problems.iter().map(|text| finding(Health::Error, text, health)));
+    problems.extend(health.warnings.iter().map(|text| finding(Health::Warning, text, health)));
+    match drift {
+        Ok(warnings) => problems.extend(warnings.iter().map(|text| finding(Health::Warning, text, health))),
+        Err(reason) => not_checked.push(format!("the definitions have not been compared: {reason}")),
+    }
+    match &inventory {
+        Ok(inventory) => {
+            problems.extend(lagging_groups(&inventory.value.value));
+            let errors = inventory.value.errors.iter();
+            not_checked.extend(errors.map(|error| format!("topics and groups may be missing or out of date: {error}")));
+        }
+        Err(reason) => not_checked.push(format!("the lag is not known: {reason}")),
+    }
+    let problem_count = problems.len();
+    problems.sort_by_key(|problem| Reverse(problem.health));
+    problems.truncate(PROBLEMS_MAX);
+    not_checked.truncate(PROBLEMS_MAX);
+    // A fold instead of a sum, because the sum of no floats is -0.
+    let total = |rate: fn(&BrokerHealth) -> Option<f64>| health.brokers.iter().filter_map(rate).fold(0.0, |a, b| a + b);
+    let disks = health.brokers.iter().filter_map(|state| Some((state.disk_used_ratio?, &state.broker.name)));
+    let fullest = disks.max_by(|one, other| one.0.total_cmp(&other.0));
+    let name_server = |server: &admin::NameServerHealth| NameServer {
+        address: server.address.clone(),
+        reachable: Some(server.brokers.is_some()),
+    };
+    let local: BTreeSet<String> =
+        api.components.supervisor.brokers().into_iter().map(|broker| broker.endpoint).collect();
+    Ok(Overview {
+        age_ms: api.now().saturating_sub(reading.collected_at).as_millis(),
+        health: problems.first().map_or(Health::Ok, |problem| problem.health),
+        problem_count,
+        problems,
+        not_checked,
+        brokers: health.brokers.len(),
+        brokers_serving: health.reachable_brokers().len(),
+        remote_brokers: health.brokers.iter().filter(|state| !local.contains(&state.broker.address)).count(),
+        // Only masters count, so that no replicated message counts twice.
+        in_per_second: round_rate(total(|state| state.put_rate.filter(|_| state.broker.is_master()))),
+        out_per_second: round_rate(total(|state| state.get_rate)),
+        lag_messages: inventory
+            .ok()
+            .map(|inventory| inventory.value.value.groups.values().map(|group| group.lag).sum()),
+        disk_used_ratio: fullest.map(|(ratio, _)| ratio),
+        fullest_broker: fullest.map(|(_, name)| name.clone()),
+        name_servers: health.namesrvs.iter().map(name_server).collect(),
+    })
+}
+
+fn finding(severity: Health, text: &str, health: &admin::Health) -> Problem {
+    let (kind, subject) = health.broker_of(text).map_or(("cluster", "Cluster"), |name| ("broker_name", name));
+    Problem { health: severity, kind, subject: subject.to_owned(), description: text.to_owned() }
+}
+
+/// Returns the problems of this container's Controller and brokers, without the warnings about a broker name for which
+/// `health` has a problem, because those usually have the same cause.
+async fn local_problems(api: &Api, health: &admin::Health) -> Vec<Problem> {
+    let sample = api.sample().await;
+    let now = api.now();
+    let mut problems = Vec::from_iter(controller_problem(&api.components));
+    for broker in api.components.supervisor.brokers() {
+        if let Some((severity, description)) = find_problem(&broker, sample.value.snapshot_of(&broker, now), now)
+            && (severity == Health::Error || health_of(&broker.identity.name, health) != Health::Error)
+        {
+            problems.push(Problem { health: severity, kind: "broker", subject: broker.display_name(), description });
+        }
+    }
+    problems
+}
+
+/// Returns a warning for each group that is behind, highest lag first.
+fn lagging_groups(inventory: &Inventory) -> impl Iterator<Item = Problem> {
+    let groups =
+        inventory.groups.values().filter(|group| group.lag > 0).map(|group| (group, Progress::of(&group.queues)));
+    let mut behind: Vec<_> = groups.filter(|(group, progress)| progress.is_behind(group)).collect();
+    behind.sort_by_key(|(group, _)| Reverse(group.lag));
+    behind
+        .into_iter()
+        .map(|(group, progress)| group_problem(truncate_name(&group.name), group.consumers.len(), progress.lag_ms))
+}
