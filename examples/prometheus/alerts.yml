@@ -56,6 +56,20 @@ groups:
         annotations:
           summary: "The brokerPermission of {{ $labels.node_id }} is read-only, so producers avoid it"
 
+      # Every container reports the next two gauges, at different times. With the minimum, the first to see a repair
+      # resolves the alert.
+      - alert: BrokerDrained
+        expr: min by (cluster, node_id) (mqcontainer_cluster_broker_drained) == 1 unless max by (cluster, node_id) (rocketmq_broker_permission) == 4
+        for: 1h
+        annotations:
+          summary: "{{ $labels.node_id }} is drained, so producers avoid it; remove it, or run mqcontainer broker resume"
+
+      - alert: DefinitionsDiffer
+        expr: min by (cluster) (mqcontainer_cluster_differing_definitions) > 0
+        for: 15m
+        annotations:
+          summary: "Definitions differ between the brokers of {{ $labels.cluster }}; mqcontainer doctor lists them"
+
       - alert: ConnectionsRefused
         expr: increase(mqcontainer_connections_refused_total[5m]) > 0
         for: 1m

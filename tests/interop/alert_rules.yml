@@ -12,6 +12,15 @@ tests:
         values: 4x70 6x20
       - series: mqcontainer_connections_refused_total
         values: 0+1x70 70x20
+      - series: mqcontainer_cluster_broker_drained{node_id="a"}
+        values: 1x70 0x20
+      # This is the read-only broker above, which must not raise a second alert.
+      - series: mqcontainer_cluster_broker_drained
+        values: 1x70 0x20
+      - series: mqcontainer_cluster_differing_definitions{instance="sees the repair"}
+        values: 2x70 0x20
+      - series: mqcontainer_cluster_differing_definitions{instance="has not compared again"}
+        values: 2x90
       # The test's clock starts in 1970. The certificate expires after 29 days, and its replacement after 31.
       - series: mqcontainer_tls_certificate_expiry_timestamp_seconds
         values: 2505600x70 2678400x20
@@ -21,6 +30,8 @@ tests:
         exp_samples:
           - { labels: '{alertname="ControllerUnreachable"}', value: 1 }
           - { labels: '{alertname="BrokerReadOnly"}', value: 1 }
+          - { labels: '{alertname="BrokerDrained"}', value: 1 }
+          - { labels: '{alertname="DefinitionsDiffer"}', value: 1 }
           - { labels: '{alertname="ConnectionsRefused"}', value: 1 }
           - { labels: '{alertname="CertificateExpiring"}', value: 1 }
       - expr: ALERTS

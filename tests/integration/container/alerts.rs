@@ -10,9 +10,11 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
+use crate::container::clock::SkippingClock;
 use crate::container::promql::ScrapeHistory;
 use crate::container::slaves::slave_table;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::shell::Shell;
 use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf};
 
 /// A stand-in for a Prometheus server that scrapes one container.
@@ -119,5 +121,31 @@ async fn alerts_fire_for_a_full_disk_failing_sends_and_growing_lag() -> TestResu
     watcher.history.advance_minutes(10);
     watcher.until_alert("SendsFailing", false, "node_id=\"a\"").await?;
     running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alerts_fire_for_differing_definitions_and_a_drain_that_only_the_name_servers_record() -> TestResult<()> {
+    const BEYOND_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
+    let masters = TestContainer::start(&(broker_table("a", free_port()) + &broker_table("b", free_port()))).await?;
+    let clock = Arc::new(SkippingClock::default());
+    let scraped = masters.start_peer("", |env| Env { clock: clock.clone(), ..env }).await?;
+    let mut watcher = AlertWatcher::new(&scraped);
+    let shell = Shell::new(&masters.namesrv);
+    shell.ok("status --wait 60s --brokers 2");
+    shell.ok("topic create only-on-a --broker a");
+    shell.ok("group create billing --max-retries 3 --broker a");
+    shell.ok("broker drain b --yes");
+    clock.advance(BEYOND_CHECK_INTERVAL);
+    watcher.until_alert("DefinitionsDiffer", true, "DefaultCluster").await?;
+    assert_eq!(watcher.history.alerts("BrokerDrained"), [r#"cluster="DefaultCluster",node_id="b""#.to_owned()].into());
+
+    shell.ok("group create billing --max-retries 3 --broker b");
+    shell.ok("broker resume b");
+    clock.advance(BEYOND_CHECK_INTERVAL);
+    watcher.until_alert("DefinitionsDiffer", false, "DefaultCluster").await?;
+    assert!(watcher.history.alerts("BrokerDrained").is_empty());
+    scraped.stop().await;
+    masters.stop().await;
     Ok(())
 }

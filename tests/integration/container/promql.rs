@@ -73,7 +73,7 @@ impl ScrapeHistory {
     }
 
     /// Evaluates an expression and returns its values by label text. The supported forms are `name{label="value"}`, a
-    /// function of `name[10m]`, and `max by (label) (...)` or `sum by (label) (...)` of one of these.
+    /// function of `name[10m]`, and `min`, `max` or `sum by (label) (...)` of one of these.
     fn evaluate(&self, expression: &str) -> BTreeMap<String, f64> {
         let aggregate =
             expression.split_once(" by (").and_then(|(operator, rest)| Some((operator, rest.split_once(") (")?)));
@@ -83,8 +83,12 @@ impl ScrapeHistory {
                 let is_wanted =
                     |label: &&str| grouping_labels.split(", ").any(|name| label.split('=').next() == Some(name));
                 let labels: Vec<&str> = labels.split(',').filter(is_wanted).collect();
-                let total = values.entry(labels.join(",")).or_insert(if operator == "sum" { 0.0 } else { f64::MIN });
-                *total = if operator == "sum" { *total + value } else { value.max(*total) };
+                let combine = |total: &mut f64| match operator {
+                    "sum" => *total += value,
+                    "min" => *total = total.min(value),
+                    _ => *total = total.max(value),
+                };
+                values.entry(labels.join(",")).and_modify(combine).or_insert(value);
             }
             return values;
         }
