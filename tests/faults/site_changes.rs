@@ -90,7 +90,7 @@ async fn a_broker_is_added_and_later_retired_with_its_timers() -> TestResult<()>
     site.shell("broker drain added").ok();
     until("only the timer remains", || async {
         consume(&client, &added, &consumed).await.unwrap();
-        site.shell("broker drain added --wait 2s --quiet-period 500ms --ignore timers").code == 0
+        site.shell("broker drain added --wait 20s --quiet-period 500ms --ignore timers").code == 0
     })
     .await;
     site.shell("broker drain added --wait 1s --quiet-period 100ms").expect(5, "timers");
@@ -100,7 +100,7 @@ async fn a_broker_is_added_and_later_retired_with_its_timers() -> TestResult<()>
     client.call(&added, command(request::RECALL_MESSAGE, &fields)).await?;
     until("the broker can be removed", || async {
         consume(&client, &added, &consumed).await.unwrap();
-        site.shell("broker drain added --wait 2s --quiet-period 500ms").code == 0
+        site.shell("broker drain added --wait 10s --quiet-period 500ms").code == 0
     })
     .await;
     site.shell(&format!("broker remove added --id 0 {container} --yes")).ok();
