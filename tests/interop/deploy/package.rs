@@ -112,3 +112,20 @@ fn the_tarball_is_installed_as_the_manual_says() {
     host.exec("systemctl stop mqcontainer").ok();
     assert_eq!(property(host, "Result"), "success");
 }
+
+#[test]
+fn the_service_is_secured_as_the_manual_says() {
+    let Some(host) = &Host::start(Kind::Systemd) else { return };
+    build(host, "1.0");
+    install(host, "1.0");
+    // /root plays the operator's machine. The host has no SSH server, so a local copy takes the place of rsync.
+    let rsync = r#"rsync() { cp -a "$4" "${5#*:}"; chown -R "${3#--chown=}" "${5#*:}"; }"#;
+    host.exec(&format!("cd /root; {rsync}; {}", commands_in_manual("[secure the service]"))).ok();
+    assert_eq!(host.exec(&format!("find /root /etc {DATA} -xdev -name ca.key")).ok(), "/root/ca.key\n");
+
+    host.exec(&format!("echo '[security]\ndirectory = \"/etc/mqcontainer/secrets\"' >>{CONFIG}")).ok();
+    host.exec("systemctl restart mqcontainer").ok();
+    host.await_exec(&commands_in_manual("`[security]`"), "broker-a");
+    host.exec("mqcontainer send orders hello --timeout 1m --connection /etc/mqcontainer/secrets").ok();
+    assert_ne!(host.exec("mqcontainer send orders hello").code, 0);
+}
