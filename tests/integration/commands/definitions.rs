@@ -37,6 +37,13 @@ async fn closed_cluster() -> TestResult<(TestContainer, Shell)> {
     Ok((running, shell))
 }
 
+#[test]
+fn a_file_is_checked_without_a_cluster() {
+    let shell = Shell::new(&format!("127.0.0.1:{}", free_port()));
+    assert_eq!(definitions(&shell, "check -", EVERYTHING).ok(), "The definitions are valid.\n");
+    definitions(&shell, "check -", "topic = [{ name = 'orders', queus = 4 }]").expect(FAILED, "queus");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_applied_file_is_exported_unchanged_and_can_be_pruned() -> TestResult<()> {
     let (_running, shell) = closed_cluster().await?;

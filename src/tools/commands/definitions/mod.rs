@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 use self::changes::ApplyOptions;
 use super::values::ScopeOptions;
@@ -25,6 +26,11 @@ pub struct Arguments {
 enum Action {
     /// Print the definitions of the masters as TOML
     Export(Export),
+    /// Validate a file without connecting to a cluster
+    Check {
+        /// A file for apply; - reads stdin
+        file: PathBuf,
+    },
     /// Show what apply would change; exit code 0 only if that is nothing
     Diff(Source),
     /// Create and update the definitions of a file
@@ -83,6 +89,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             store::export(&dir, &scope.into(), broker_id, admin, out).await
         }
         Action::Export(arguments) => export(arguments, admin, out).await,
+        Action::Check { file } => {
+            let kinds = file::read(&file)?.kinds;
+            out.show(&json!({ "kinds": kinds }), |out| out.line("The definitions are valid."))
+        }
         Action::Diff(source) => changes::show_diff(&plan_for_file(source, admin, out).await?, out),
         Action::Apply { source, options } => {
             changes::apply(plan_for_file(source, admin, out).await?, &options, admin, out).await
