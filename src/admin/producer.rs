@@ -160,6 +160,10 @@ fn is_transient(error: &Error) -> bool {
     match error {
         Error::Unreachable { source: CallError::Push(PushError::TooLong { .. }), .. } => false,
         Error::Unreachable { .. } | Error::NoMaster { .. } => true,
+        // A new master responds like this until its slaves have connected. RocketMQ has no code of its own for it.
+        Error::Rejected { code: response::SYSTEM_ERROR, remark, .. } => {
+            remark.starts_with("in-sync replicas not enough")
+        }
         Error::Rejected { code, .. } => {
             matches!(
                 *code,
@@ -403,5 +407,23 @@ impl Producer {
             let _ignored_wait_result =
                 self.admin.wait_for_route(&self.topic, |route| !route.queue_datas.is_empty()).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::ack::NotEnoughReplicas;
+
+    #[test]
+    fn a_lack_of_replicas_is_the_only_transient_system_error() {
+        let system_error = |remark| Error::Rejected {
+            server: "broker-a".to_owned(),
+            request: request::SEND_MESSAGE,
+            code: response::SYSTEM_ERROR,
+            remark,
+        };
+        assert!(is_transient(&system_error(NotEnoughReplicas { in_sync: 1, needed: 2 }.to_string())));
+        assert!(!is_transient(&system_error("the queue does not exist".to_owned())));
     }
 }
