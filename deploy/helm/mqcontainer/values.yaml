@@ -1,4 +1,5 @@
 # docs/deployment/kubernetes.md explains these values.
+# The templates repeat the defaults of values that chart 0.1.0 lacks, because `--reuse-values` does not read this file.
 
 # single:    one pod with a broker, a NameServer and a Proxy.
 # colocated: three pods with automatic failover. Each runs a replica of three brokers, a NameServer, a Controller and a
@@ -24,16 +25,37 @@ config:
   # Keys for every broker, such as flushDiskType: SYNC_FLUSH or fileReservedTime: 168h.
   defaults: {}
 
+# Topics, groups, request modes, users and policies, which each install and upgrade creates or updates.
+definitions:
+  # A document for `mqcontainer definitions apply`: its text, as --set-file gives it, or its tables as YAML.
+  document:
+  # Also make the changes that can hide or reorder messages, or that replace a password.
+  allowRisky: false
+
+# Removes brokers from the colocated topology. The upgrade drains them first, and fails if messages remain.
+brokerRemoval:
+  # Up to two of broker-a, broker-b and broker-c. Keep them listed in later upgrades.
+  names: []
+  # The kinds of messages that may remain, as for `mqcontainer broker drain --ignore`.
+  ignore: []
+  # How long the upgrade waits for each broker. A broker must stay empty for one minute.
+  timeout: 2m
+
 security:
   # A Secret with the files that `mqcontainer secure` creates. Setting it turns on access control for all ports.
   secretName: ""
   # With secretName, also require TLS on all ports.
   tls: true
+  # Further credentials that the pods accept from each other during a rotation: a Secret with container.secret, and
+  # its access key.
+  alternate:
+    secretName: ""
+    accessKey: ""
 
 persistence:
   # With false, a pod loses its data when it is deleted.
   enabled: true
-  # All brokers of a pod share its volume. Each needs at least 20Gi.
+  # All brokers of a pod share its volume. Each needs at least 20Gi. To enlarge it later, see the manual.
   size: 60Gi
   storageClassName: ""  # defaults to the cluster's default class
 
@@ -51,6 +73,9 @@ serviceMonitor:
 # required keeps the three pods on different nodes. preferred lets them share a node, for example in a test cluster.
 antiAffinity: required
 
+# How long the cluster's DNS servers cache an answer. With colocated, a new pod waits this long before it starts.
+dnsCacheSeconds: 30
+
 # How long a pod may take to start before it is restarted.
 startupTimeoutSeconds: 1800
 
@@ -58,6 +83,12 @@ resources:
   requests:
     cpu: 500m
     memory: 1Gi
+
+# The pods of the Jobs that run before and after an install or upgrade.
+hooks:
+  resources: {}  # defaults to requests of 100m and 128Mi, and the servers' limits
+  podAnnotations: {}
+  podLabels: {}
 
 clusterDomain: cluster.local
 env: []

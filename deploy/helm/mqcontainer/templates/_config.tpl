@@ -38,6 +38,8 @@ controller:
 proxy:
   grpcServerPort: 8081
   remotingListenPort: 8080
+  # Routes name the Service, because a client would keep the address of a lost pod until it next fetches them.
+  remotingAccessAddr: {{ include "mqcontainer.name" .root }}-proxy.{{ include "mqcontainer.serviceDomain" .root }}
   {{- if $values.security.secretName }}
   authenticationEnabled: true
   authorizationEnabled: true
@@ -64,6 +66,10 @@ defaults:
 security:
   access_key: container
   secret_key: file:{{ $secrets }}/container.secret
+  {{- if dig "alternate" "secretName" "" $values.security }}
+  alternate_access_key: {{ required "security.alternate needs accessKey" $values.security.alternate.accessKey | quote }}
+  alternate_secret_key: env:ALTERNATE_SECRET_KEY
+  {{- end }}
   require_credentials: true
   http:
     user: monitor
@@ -97,16 +103,23 @@ tls:
 
 {{ end }}
 {{- end }}
-{{- $brokers := eq $values.topology "colocated" | ternary (list "broker-a" "broker-b" "broker-c") (list "broker-a") }}
-{{- range $index, $name := $brokers -}}
+{{- range include "mqcontainer.brokers" .root | fromYamlArray -}}
 [[broker]]
-brokerName = "{{ $name }}"
-listenPort = {{ add 10911 (mul 10 $index) }}
-storePathRootDir = "/home/rocketmq/store/{{ $name }}"
+brokerName = "{{ .name }}"
+listenPort = {{ .port }}
+storePathRootDir = "/home/rocketmq/store/{{ .name }}"
 {{- if eq $values.topology "colocated" }}
 {{- /* Each broker prefers a different pod for its master. The smallest value wins. */}}
-brokerElectionPriority = {{ mod (sub (add $.ordinal 3) $index) 3 }}
+brokerElectionPriority = {{ mod (sub (add $.ordinal 3) .preferredPod) 3 }}
 {{- end }}
 
 {{ end }}
+{{- end }}
+
+{{/* The files of all pods, as a YAML map from file name to content. */}}
+{{- define "mqcontainer.configFiles" -}}
+{{- range $ordinal := until (include "mqcontainer.podCount" . | int) }}
+{{ include "mqcontainer.name" $ }}-{{ $ordinal }}.toml: |
+  {{- include "mqcontainer.config" (dict "root" $ "ordinal" $ordinal) | trim | nindent 2 }}
+{{- end }}
 {{- end }}

@@ -7,7 +7,4 @@ metadata:
   labels:
     {{- include "mqcontainer.labels" . | nindent 4 }}
 data:
-  {{- range $ordinal := until (include "mqcontainer.podCount" . | int) }}
-  {{ include "mqcontainer.name" $ }}-{{ $ordinal }}.toml: |
-    {{- include "mqcontainer.config" (dict "root" $ "ordinal" $ordinal) | trim | nindent 4 }}
-  {{- end }}
+  {{- include "mqcontainer.configFiles" . | trim | nindent 2 }}

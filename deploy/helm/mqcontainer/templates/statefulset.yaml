@@ -5,6 +5,7 @@ The volume is named after the topology, and Kubernetes rejects a change of that 
 three could elect an empty replica as the master of broker-a.
 */}}
 {{- $dataVolume := printf "data-%s" .Values.topology }}
+{{- include "mqcontainer.checkVolumeChange" (dict "root" . "volume" $dataVolume) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -29,26 +30,17 @@ spec:
         {{- end }}
       annotations:
         checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
+        kubectl.kubernetes.io/default-container: mqcontainer
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "mqcontainer.podSettings" . | nindent 6 }}
       # A graceful shutdown waits for the disks for up to 75 seconds.
       terminationGracePeriodSeconds: 90
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . | quote }}
-        {{- end }}
-      {{- end }}
-      {{- range $key := list "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
-      {{- with get $.Values $key }}
-      {{- dict $key . | toYaml | nindent 6 }}
-      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- if eq .Values.topology "colocated" }}
       affinity:
@@ -69,45 +61,47 @@ spec:
                     {{- include "mqcontainer.selectorLabels" . | nindent 20 }}
           {{- end }}
       {{- end }}
+      initContainers:
+        # The pod keeps its own copy, because a later version of the ConfigMap may need another image or Secret.
+        - name: copy-config
+          {{- include "mqcontainer.containerSettings" . | nindent 10 }}
+          command: [sh, -c, cp /etc/mqcontainer/installed/*.toml /etc/mqcontainer/config]
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/mqcontainer/installed, readOnly: true}
+            - {name: config-copy, mountPath: /etc/mqcontainer/config}
+        {{- $dnsCacheSeconds := dig "dnsCacheSeconds" 30 .Values.AsMap | int }}
+        {{- if and (eq .Values.topology "colocated") $dnsCacheSeconds }}
+        # A new pod has a new address, which the others cannot resolve until their DNS caches expire. If it joined
+        # earlier, it could become a master that no slave reaches. Five more seconds let Kubernetes publish the address.
+        - name: wait-for-dns
+          {{- include "mqcontainer.containerSettings" . | nindent 10 }}
+          command: [sleep, {{ add $dnsCacheSeconds 5 | quote }}]
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+        {{- end }}
       containers:
         - name: mqcontainer
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "mqcontainer.containerSettings" . | nindent 10 }}
           command: [mqcontainer, --config, /etc/mqcontainer/config/$(POD_NAME).toml]
           env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            # NAMESRV_ADDR and MQCONTAINER_* let shell commands in `kubectl exec` connect without options.
-            - name: NAMESRV_ADDR
-              value: {{ include "mqcontainer.namesrvAddr" . | quote }}
-            {{- with .Values.security.secretName }}
-            - name: MQCONTAINER_ACCESS_KEY
-              value: {{ dig "security" "access_key" "container" $.Values.config | quote }}
-            - name: MQCONTAINER_SECRET_KEY
-              valueFrom:
-                secretKeyRef:
-                  name: {{ . | quote }}
-                  key: container.secret
-            {{- end }}
-            {{- if include "mqcontainer.requiresTls" . }}
-            - name: MQCONTAINER_TLS_CA
-              value: /etc/mqcontainer/secrets/ca.crt
-            {{- end }}
-            {{- with .Values.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "mqcontainer.env" . | nindent 12 }}
           ports:
             - {name: namesrv, containerPort: 9876}
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}
             - {name: http, containerPort: 5557}
-            - {name: broker-a, containerPort: 10911}
+            {{- range include "mqcontainer.brokers" . | fromYamlArray }}
+            - {name: {{ .name }}, containerPort: {{ .port }}}
+            {{- end }}
             {{- if eq .Values.topology "colocated" }}
-            - {name: broker-b, containerPort: 10921}
-            - {name: broker-c, containerPort: 10931}
             - {name: controller, containerPort: 9878}
+          # Keeps serving until the Services have dropped the pod, so that its clients reconnect to another one.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, "5"]
             {{- end }}
           # Only readiness depends on the brokers, because a restart does not help a replica that is catching up.
           startupProbe:
@@ -127,11 +121,9 @@ spec:
             failureThreshold: 6
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:
             - {name: {{ $dataVolume }}, mountPath: /home/rocketmq/store}
-            - {name: config, mountPath: /etc/mqcontainer/config, readOnly: true}
+            - {name: config-copy, mountPath: /etc/mqcontainer/config, readOnly: true}
             - {name: tmp, mountPath: /tmp}
             {{- if .Values.security.secretName }}
             - {name: secrets, mountPath: /etc/mqcontainer/secrets, readOnly: true}
@@ -140,23 +132,12 @@ spec:
         - name: config
           configMap:
             name: {{ $name }}-{{ .Values.topology }}
+        - name: config-copy
+          emptyDir: {}
         - name: tmp
           emptyDir: {}
-        {{- with .Values.security.secretName }}
-        - name: secrets
-          secret:
-            secretName: {{ . | quote }}
-            defaultMode: 288  # 0440
-            # Only these keys are mounted, even if the Secret also has the key of the certificate authority.
-            items:
-              - {key: container.secret, path: container.secret}
-              - {key: admin.json, path: admin.json}
-              - {key: monitor.password, path: monitor.password}
-              {{- if include "mqcontainer.requiresTls" $ }}
-              - {key: server.crt, path: server.crt}
-              - {key: server.key, path: server.key}
-              - {key: ca.crt, path: ca.crt}
-              {{- end }}
+        {{- if .Values.security.secretName }}
+        {{- include "mqcontainer.secretsVolume" . | nindent 8 }}
         {{- end }}
   {{- if not .Values.persistence.enabled }}
         - name: {{ $dataVolume }}

@@ -1,0 +1,76 @@
+{{/* The parts that the servers' pods share with the pods of the hooks. */}}
+
+{{- define "mqcontainer.podSettings" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with get $.Values $key }}
+{{- dict $key . | toYaml | nindent 0 }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "mqcontainer.containerSettings" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  {{- toYaml .Values.securityContext | nindent 2 }}
+{{- end }}
+
+{{- define "mqcontainer.env" -}}
+- name: POD_NAME
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.name
+# NAMESRV_ADDR and MQCONTAINER_* let shell commands connect without options.
+- name: NAMESRV_ADDR
+  value: {{ include "mqcontainer.namesrvAddr" . | quote }}
+{{- with .Values.security.secretName }}
+- name: MQCONTAINER_ACCESS_KEY
+  value: {{ dig "security" "access_key" "container" $.Values.config | quote }}
+- name: MQCONTAINER_SECRET_KEY
+  valueFrom:
+    secretKeyRef:
+      name: {{ . | quote }}
+      key: container.secret
+{{- end }}
+{{- with dig "alternate" "secretName" "" .Values.security }}
+- name: ALTERNATE_SECRET_KEY
+  valueFrom:
+    secretKeyRef:
+      name: {{ . | quote }}
+      key: container.secret
+{{- end }}
+{{- if include "mqcontainer.requiresTls" . }}
+- name: MQCONTAINER_TLS_CA
+  value: /etc/mqcontainer/secrets/ca.crt
+{{- end }}
+{{- with .Values.env }}
+{{- toYaml . | nindent 0 }}
+{{- end }}
+{{- end }}
+
+{{- define "mqcontainer.secretsVolume" -}}
+- name: secrets
+  secret:
+    secretName: {{ .Values.security.secretName | quote }}
+    defaultMode: 288  # 0440
+    # Only these keys are mounted, even if the Secret also has the key of the certificate authority.
+    items:
+      - {key: container.secret, path: container.secret}
+      - {key: admin.json, path: admin.json}
+      - {key: monitor.password, path: monitor.password}
+      {{- if include "mqcontainer.requiresTls" . }}
+      - {key: server.crt, path: server.crt}
+      - {key: server.key, path: server.key}
+      - {key: ca.crt, path: ca.crt}
+      {{- end }}
+{{- end }}
