@@ -7,6 +7,7 @@ import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.rocketmq.acl.common.AclClientRPCHook;
 import org.apache.rocketmq.acl.common.SessionCredentials;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
@@ -20,14 +21,17 @@ import org.apache.rocketmq.remoting.RPCHook;
  * Sends messages with the stock remoting client until its input ends, and then consumes all that were acknowledged.
  *
  * <p>Arguments: NAMESRV TOPIC [USER PASSWORD]. Each input line is a number N. The program prints "acknowledged" once N
- * different broker names have each acknowledged a message that was sent after that line.
+ * different broker names have each acknowledged a message that was sent after that line, with the longest time
+ * between two acknowledgements since its last report. The property routeRefreshMillis configures the producer.
  */
 public class RemotingClient {
     /** The default of 30 seconds would only make the test wait longer after a failover. */
-    private static final int ROUTE_REFRESH_MILLIS = 1000;
+    private static final int CONSUMER_ROUTE_REFRESH_MILLIS = 1000;
 
     private static final Set<String> unconsumed = ConcurrentHashMap.newKeySet();
     private static volatile Set<String> acknowledgingBrokers = ConcurrentHashMap.newKeySet();
+    private static final AtomicLong longestPauseNanos = new AtomicLong();
+    private static long lastAcknowledgedAt = System.nanoTime();
 
     public static void main(String[] arguments) throws Exception {
         RPCHook signer =
@@ -40,7 +44,7 @@ public class RemotingClient {
     private static void produce(String namesrv, String topic, RPCHook signer) throws Exception {
         DefaultMQProducer producer = new DefaultMQProducer("producers", signer);
         producer.setNamesrvAddr(namesrv);
-        producer.setPollNameServerInterval(ROUTE_REFRESH_MILLIS);
+        producer.setPollNameServerInterval(Integer.getInteger("routeRefreshMillis", producer.getPollNameServerInterval()));
         producer.start();
         var sender = Executors.newSingleThreadScheduledExecutor();
         sender.scheduleWithFixedDelay(() -> send(producer, topic), 0, 20, TimeUnit.MILLISECONDS);
@@ -50,7 +54,8 @@ public class RemotingClient {
             while (acknowledgingBrokers.size() < Integer.parseInt(line)) {
                 Thread.sleep(20);
             }
-            System.out.println("acknowledged");
+            long pause = TimeUnit.NANOSECONDS.toMillis(longestPauseNanos.getAndSet(0));
+            System.out.println("acknowledged; longest pause " + pause + " ms");
         }
         sender.shutdown();
         sender.awaitTermination(1, TimeUnit.DAYS);
@@ -63,6 +68,9 @@ public class RemotingClient {
         try {
             SendResult result = producer.send(new Message(topic, body.getBytes(UTF_8)));
             if (result.getSendStatus() == SendStatus.SEND_OK) {
+                long now = System.nanoTime();
+                longestPauseNanos.accumulateAndGet(now - lastAcknowledgedAt, Math::max);
+                lastAcknowledgedAt = now;
                 unconsumed.add(body);
                 brokers.add(result.getMessageQueue().getBrokerName());
             }
@@ -93,7 +101,7 @@ public class RemotingClient {
     private static DefaultMQPushConsumer startConsumer(String namesrv, String topic, RPCHook signer) throws Exception {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer("group-" + UUID.randomUUID(), signer);
         consumer.setNamesrvAddr(namesrv);
-        consumer.setPollNameServerInterval(ROUTE_REFRESH_MILLIS);
+        consumer.setPollNameServerInterval(CONSUMER_ROUTE_REFRESH_MILLIS);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.subscribe(topic, "*");
         consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {

@@ -3,30 +3,25 @@
 //! ```text
 //!   quick_starts   the command lines of RocketMQ's official guides and chart, in our image
 //!   compose        our compose files
-//!   chart          our Helm chart, with `kubernetes` in the role of the cluster
+//!   chart          what our Helm chart renders
+//!   kubernetes     the chart on a Kubernetes cluster
 //!   package        the Debian package and the tarball
 //!   unit           the server's log and errors under the systemd unit
 //!   isolation      the test host itself
 //!
-//!   host, docker                                      the test host, and helpers for Docker on it
-//!   image, container, network, sandbox, debian_root   the stand-in for a container engine
-//!   clients                                           stock remoting and gRPC clients
+//!   host, docker   the test host, and helpers for Docker on it
+//!   clients        stock remoting and gRPC clients
 //! ```
 
 mod chart;
 mod clients;
 mod compose;
-mod container;
-mod debian_root;
 mod docker;
 mod host;
-mod image;
 mod isolation;
 mod kubernetes;
-mod network;
 mod package;
 mod quick_starts;
-mod sandbox;
 mod unit;
 
 use std::path::{Path, PathBuf};
@@ -34,7 +29,6 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use self::container::Container;
 use crate::support::shell::Exited;
 
 /// Returns the absolute path of a file of this repository.
@@ -46,13 +40,6 @@ fn repository_path(relative: &str) -> PathBuf {
 #[track_caller]
 fn run(command: &mut Command) -> String {
     Exited::run(command, b"").ok()
-}
-
-/// Waits until the cluster of `container` is healthy, and returns the addresses of its masters.
-fn master_addresses(container: &Container) -> Vec<String> {
-    let status: Value = serde_json::from_str(&container.exec("mqcontainer status --wait 5m --json").ok()).unwrap();
-    let masters = items(&status["brokers"]).iter().filter(|broker| broker["id"] == 0);
-    masters.map(|master| text(&master["address"]).to_owned()).collect()
 }
 
 /// Returns the elements of a YAML list. An absent list has none.

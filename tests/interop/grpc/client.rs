@@ -18,6 +18,7 @@
 //! `invisible` is the invisible time, and `change` changes it. Times are in seconds. Deliveries to a push consumer and
 //! transaction check-backs to a producer are reported as `message` lines with the client's number. A push consumer
 //! fails messages whose body starts with `fail`. On a check-back, a producer commits if the body starts with `commit`.
+//! A Java client that starts with `timeout=default` keeps the library's short request timeout.
 
 use std::collections::HashMap;
 use std::fs::File;

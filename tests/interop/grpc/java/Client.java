@@ -99,7 +99,10 @@ public record Client(String number, String verb, Map<String, String> ask) {
         String topic = ask.get("topic");
         String group = ask.get("group");
         ClientConfigurationBuilder builder = ClientConfiguration.newBuilder().setEndpoints(ask.get("endpoint"))
-            .setRequestTimeout(Duration.ofSeconds(30)).enableSsl(!"false".equals(ask.get("tls")));
+            .enableSsl(!"false".equals(ask.get("tls")));
+        if (!"default".equals(ask.get("timeout"))) {
+            builder.setRequestTimeout(Duration.ofSeconds(30));
+        }
         if (ask.containsKey("user")) {
             builder.setCredentialProvider(new StaticSessionCredentialsProvider(ask.get("user"), ask.get("secret")));
         }

@@ -1,0 +1,7 @@
+//! Tests of the Helm chart on a real Kubernetes cluster, whose namespace enforces the Pod Security level "restricted".
+//! A cluster is slow to start, so each of the two tests has several steps.
+
+mod availability;
+mod cluster;
+mod load;
+mod operations;

@@ -1,0 +1,181 @@
+//! The procedures of the manual, first on a single open pod, and then on three pods with access control and TLS.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+
+use super::cluster::{COLOCATED, Cluster, NAMESRV, PROXY_GRPC, PROXY_REMOTING, TIMEOUT};
+use crate::deploy::clients::{
+    ClientSettings, RemotingClient, RouteRefresh, assert_grpc_round_trip, assert_remoting_round_trip,
+};
+use crate::deploy::host::PROGRAM;
+
+/// Shortens the many rollouts. The test in `availability` has the usual cache time.
+const DNS_CACHE_SECONDS: u32 = 1;
+
+const DEFINITIONS: &str = r#"
+topic = [{ name = "orders", queues = 2 }]
+user = [{ name = "shipping", password = "shipping-password" }]
+policy = [
+    { user = "shipping", resource = "Topic:*", entries = [{ actions = ["Pub", "Sub"] }] },
+    { user = "shipping", resource = "Group:*", entries = [{ actions = ["Sub"] }] },
+]
+"#;
+
+#[test]
+fn the_procedures_of_the_manual_work() {
+    let Some(cluster) = Cluster::start(Path::new(PROGRAM), DNS_CACHE_SECONDS) else { return };
+    cluster.exec("kubectl run unrestricted --image mqcontainer").expect(1, "violates PodSecurity");
+
+    run_printed_commands(&cluster, &cluster.install("").ok());
+    let container_ids = cluster.container_ids();
+    reject_bad_values(&cluster);
+    change_definitions(&cluster);
+    enlarge_volume(&cluster);
+    assert_eq!(cluster.container_ids(), container_ids);
+    cluster.kill_pod(0);
+    cluster.host.await_exec("kubectl exec mq-mqcontainer-0 -- mqcontainer read greetings", "Hello");
+    cluster.exec(&format!("helm uninstall mq --wait --cascade foreground {TIMEOUT}")).ok();
+
+    install_with_access_control(&cluster);
+    renew_certificate(&cluster);
+    // This client outlives every pod without fetching a route, which works only if its routes name the Service.
+    let settings = ClientSettings { route_refresh: RouteRefresh::Never, ..as_shipping(PROXY_REMOTING) };
+    let mut client = RemotingClient::start(&cluster.host, settings, "orders");
+    client.await_acknowledgements(3);
+    rotate_credentials(&cluster);
+    cluster.kill_pod(1);
+    client.await_acknowledgements(3);
+    cluster.await_one_master_in_each_pod();
+    client.assert_nothing_is_lost();
+
+    remove_broker(&cluster);
+    cluster.mqcontainer("topic create refunds").ok();
+    assert_remoting_round_trip(&cluster.host, as_shipping(NAMESRV), "refunds");
+    assert_grpc_round_trip(&cluster.host, as_shipping(PROXY_GRPC), "refunds", "billing");
+}
+
+fn as_shipping(address: &str) -> ClientSettings<'_> {
+    ClientSettings { credentials: Some(("shipping", "shipping-password")), ..ClientSettings::on_host(address) }
+}
+
+/// Runs the kubectl commands in Helm's output, without a pause.
+#[track_caller]
+fn run_printed_commands(cluster: &Cluster, output: &str) {
+    let commands = output.lines().filter(|line| line.starts_with("  kubectl "));
+    let commands: Vec<_> = commands.map(|command| format!("timeout 15m {command}")).collect();
+    assert!(!commands.is_empty(), "{output}");
+    cluster.exec(&commands.join("\n")).ok();
+}
+
+fn reject_bad_values(cluster: &Cluster) {
+    let installed =
+        || cluster.exec("kubectl get configmaps,statefulsets -o jsonpath='{..data}{..updateRevision}'").ok();
+    let before = installed();
+    cluster.upgrade("--set config.defaults.flushDiskType=SYNC").expect(1, "SYNC_FLUSH");
+    // Helm keeps the rejected values as revision 2. After a failed rollback, it accepts only another rollback.
+    cluster.exec(&format!("helm rollback mq 2 {TIMEOUT}")).expect(1, "SYNC_FLUSH");
+    cluster.exec(&format!("helm rollback mq 1 {TIMEOUT}")).ok();
+    cluster.upgrade("--set definitions.document.topics[0].name=orders").expect(1, "unknown key");
+    cluster.upgrade("--set topology=colocated").expect(1, "cannot be changed");
+    cluster.upgrade("--set persistence.size=59Gi").expect(1, "cannot shrink");
+    assert_eq!(installed(), before);
+}
+
+fn change_definitions(cluster: &Cluster) {
+    let with_queues = |queues: u32| {
+        format!("--set-json definitions.document='{}'", json!({ "topic": [{ "name": "audit", "queues": queues }] }))
+    };
+    let exported = || cluster.mqcontainer("definitions export").ok();
+    cluster.upgrade(&with_queues(5)).ok();
+    cluster.upgrade(&with_queues(3)).expect(1, "definitions.allowRisky");
+    assert!(exported().contains("queues = 5"));
+    cluster.upgrade(&format!("{} --set definitions.allowRisky=true", with_queues(3))).ok();
+    assert!(exported().contains("queues = 3"));
+}
+
+fn enlarge_volume(cluster: &Cluster) {
+    let upgrade = || cluster.upgrade("--set persistence.size=1.5Ti");
+    run_printed_commands(cluster, &upgrade().stderr);
+    upgrade().ok();
+    assert_eq!(cluster.exec("kubectl get pvc,statefulsets -o jsonpath='{..requests.storage}'").ok(), "1536Gi 1536Gi");
+    // The other notation of the same size is no change.
+    upgrade().ok();
+    cluster.await_rollout();
+}
+
+/// Runs `mqcontainer secure`, which creates the missing files, and stores all files in the Secret `name`.
+fn store_secret(cluster: &Cluster, name: &str, hosts: &str) {
+    let create = format!("kubectl create secret generic {name} --from-file secrets --dry-run=client -o yaml");
+    cluster.exec(&format!("cd /shared; ./mqcontainer secure --host {hosts}; {create} | kubectl apply -f -")).ok();
+}
+
+fn install_with_access_control(cluster: &Cluster) {
+    fs::copy(PROGRAM, cluster.host.shared().join("mqcontainer")).unwrap();
+    store_secret(cluster, "keys", "mq.example.com");
+    let values = format!("{COLOCATED} --set security.secretName=keys,dnsCacheSeconds={DNS_CACHE_SECONDS}");
+    run_printed_commands(cluster, &cluster.install(&values).ok());
+    cluster.host.write("/shared/definitions.toml", DEFINITIONS);
+    cluster.upgrade("--set-file definitions.document=/shared/definitions.toml").ok();
+
+    let in_pod = |commands: &str| cluster.exec(&format!("kubectl exec mq-mqcontainer-0 -- sh -c '{commands}'"));
+    in_pod("test ! -e /etc/mqcontainer/secrets/ca.key").ok();
+    assert!(!in_pod("mqcontainer check -c /etc/mqcontainer/config/$POD_NAME.toml 2>&1").ok().contains("warning"));
+    for missing in ["MQCONTAINER_ACCESS_KEY MQCONTAINER_SECRET_KEY", "MQCONTAINER_TLS_CA"] {
+        in_pod(&format!("unset {missing}; mqcontainer send orders refused")).expect(2, "");
+    }
+}
+
+/// Changes the Secret in place. Only the new certificate names the pods.
+fn renew_certificate(cluster: &Cluster) {
+    let domain = "mq-mqcontainer-pods.default.svc.cluster.local";
+    let probe = format!(
+        "curl -sS --fail-early --cacert /shared/secrets/ca.crt https://mq-mqcontainer-[0-2].{domain}:5557/livez"
+    );
+    let container_ids = cluster.container_ids();
+    cluster.exec(&probe).expect(60, "subject name");
+    cluster.exec("rm /shared/secrets/server.{crt,key}").ok();
+    store_secret(cluster, "keys", &format!("'*.{domain}'"));
+    cluster.host.await_exec(&probe, "");
+    assert_eq!(cluster.container_ids(), container_ids);
+}
+
+/// Moves the pods to a Secret with other credentials, in three rollouts.
+fn rotate_credentials(cluster: &Cluster) {
+    cluster.exec("cd /shared; mv secrets/container.secret old.secret; rm secrets/tools.yml").ok();
+    store_secret(cluster, "keys2", "mq.example.com");
+    let with_old_key = || cluster.mqcontainer("user list --access-key container --secret-key=$(</shared/old.secret)");
+    with_old_key().ok();
+    for values in [
+        "security.alternate.secretName=keys2,security.alternate.accessKey=container2",
+        "security.secretName=keys2,config.security.access_key=container2,\
+         security.alternate.secretName=keys,security.alternate.accessKey=container",
+        "security.alternate.secretName=",
+    ] {
+        cluster.upgrade(&format!("--set {values}")).ok();
+        cluster.await_rollout();
+    }
+    cluster.await_one_master_in_each_pod();
+    cluster.mqcontainer("user list").ok();
+    assert_ne!(with_old_key().code, 0);
+}
+
+fn remove_broker(cluster: &Cluster) {
+    for topic in ["greetings", "orders"] {
+        cluster.mqcontainer(&format!("topic delete {topic} --yes")).ok();
+    }
+    cluster.mqcontainer("topic create unread --queues 1").ok();
+    cluster.mqcontainer("send unread x --count 3").ok();
+    let container_ids = cluster.container_ids();
+    let removal = "--set 'brokerRemoval.names={broker-b}'";
+    cluster.upgrade(&format!("{removal} --set brokerRemoval.timeout=1s")).expect(1, "remaining messages (untracked");
+    assert_eq!(cluster.container_ids(), container_ids);
+
+    cluster.upgrade(&format!("{removal} --set 'brokerRemoval.ignore={{untracked}},brokerRemoval.timeout=10m'")).ok();
+    cluster.await_rollout();
+    // A later upgrade finds nothing to drain or forget.
+    cluster.upgrade("").ok();
+    let status = cluster.mqcontainer("status --wait 5m --brokers 6").ok();
+    assert!(status.contains("Healthy: 6 brokers") && !status.contains("broker-b"), "{status}");
+}
