@@ -50,7 +50,10 @@ fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
         evict(&cluster, "mq-mqcontainer-2").expect(1, "disruption budget");
         cluster.host.await_exec("kubectl get sts mq-mqcontainer -o jsonpath='{.status.readyReplicas}'", "2");
     });
-    survive("killed pod", &|| cluster.kill_pod(0));
+    survive("killed pod", &|| {
+        cluster.kill_pod(0);
+        assert_name_resolves_when_server_starts(&cluster, "mq-mqcontainer-0");
+    });
     load.assert_nothing_is_lost(&cluster);
 }
 
@@ -70,6 +73,15 @@ fn install_last_release(cluster: &Cluster) {
     cluster.await_rollout();
     cluster.await_one_master_in_each_pod();
     cluster.host.await_exec("kubectl exec mq-mqcontainer-0 -- mqcontainer topic create orders", "");
+}
+
+/// An outdated answer costs the other pods their readiness only if it outlasts three probes, which depends on timing.
+/// This checks the cause itself.
+fn assert_name_resolves_when_server_starts(cluster: &Cluster, pod: &str) {
+    let query = format!("kubectl get pod {pod} -o jsonpath='{{.status.phase}} {{.status.podIP}}'");
+    let status = cluster.host.await_exec(&query, "Running");
+    let answer = cluster.exec(&format!("getent hosts {pod}.mq-mqcontainer-pods.default.svc.cluster.local")).ok();
+    assert_eq!(answer.split(' ').next(), status.strip_prefix("Running "));
 }
 
 /// Makes the request with which `kubectl drain` removes a pod.
