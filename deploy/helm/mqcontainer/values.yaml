@@ -46,11 +46,8 @@ security:
   secretName: ""
   # With secretName, also require TLS on all ports.
   tls: true
-  # Further credentials that the pods accept from each other during a rotation: a Secret with container.secret, and
-  # its access key.
-  alternate:
-    secretName: ""
-    accessKey: ""
+  # A second Secret whose container.secret the pods also accept, while you rotate that file.
+  alternateSecretName: ""
 
 persistence:
   # With false, a pod loses its data when it is deleted.

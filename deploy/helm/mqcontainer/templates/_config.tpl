@@ -66,8 +66,8 @@ defaults:
 security:
   access_key: container
   secret_key: file:{{ $secrets }}/container.secret
-  {{- if dig "alternate" "secretName" "" $values.security }}
-  alternate_access_key: {{ required "security.alternate needs accessKey" $values.security.alternate.accessKey | quote }}
+  {{- if $values.security.alternateSecretName }}
+  alternate_access_key: {{ dig "security" "access_key" "container" $values.config | quote }}
   alternate_secret_key: env:ALTERNATE_SECRET_KEY
   {{- end }}
   require_credentials: true

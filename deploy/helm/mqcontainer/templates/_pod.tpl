@@ -42,7 +42,7 @@ securityContext:
       name: {{ . | quote }}
       key: container.secret
 {{- end }}
-{{- with dig "alternate" "secretName" "" .Values.security }}
+{{- with .Values.security.alternateSecretName }}
 - name: ALTERNATE_SECRET_KEY
   valueFrom:
     secretKeyRef:

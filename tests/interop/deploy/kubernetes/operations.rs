@@ -148,10 +148,9 @@ fn rotate_credentials(cluster: &Cluster) {
     let with_old_key = || cluster.mqcontainer("user list --access-key container --secret-key=$(</shared/old.secret)");
     with_old_key().ok();
     for values in [
-        "security.alternate.secretName=keys2,security.alternate.accessKey=container2",
-        "security.secretName=keys2,config.security.access_key=container2,\
-         security.alternate.secretName=keys,security.alternate.accessKey=container",
-        "security.alternate.secretName=",
+        "security.alternateSecretName=keys2",
+        "security.secretName=keys2,security.alternateSecretName=keys",
+        "security.alternateSecretName=",
     ] {
         cluster.upgrade(&format!("--set {values}")).ok();
         cluster.await_rollout();
