@@ -55,6 +55,7 @@ impl RecordActions {
             UPDATE_AND_CREATE_TOPIC_LIST => (Action::Create.into(), Action::Create.into()),
             DELETE_TOPIC_IN_BROKER if names_shared_topic() => (Action::Delete.into(), Action::Delete.into()),
             own::GET_GROUP_PROGRESS => (query, query),
+            DELETE_TOPIC_IN_BROKER_LIST => (Action::Delete.into(), Action::Delete.into()),
             QUERY_MESSAGE if names_shared_topic() => (query, query),
             PULL_MESSAGE
             | LITE_PULL_MESSAGE

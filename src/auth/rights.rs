@@ -10,12 +10,12 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{Action, Actions, Permission, Resource, ResourceKind, Right};
 use crate::protocol::body::assignment::{QueryAssignmentRequest, SetMessageRequestMode};
-use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
+use crate::protocol::body::group::{GroupDeletions, SubscriptionGroupConfig, SubscriptionGroupList};
 use crate::protocol::body::heartbeat::{CheckClientRequest, HeartbeatData};
 use crate::protocol::body::lite::LiteSubscriptions;
 use crate::protocol::body::lock::LockRequest;
 use crate::protocol::body::pop::BatchAckRequest;
-use crate::protocol::body::topic::TopicConfigList;
+use crate::protocol::body::topic::{TopicConfigList, TopicList};
 use crate::protocol::codes::own;
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
@@ -314,6 +314,12 @@ fn body_resources<'a>(command: &Command) -> Result<Resources<'a>, RightsError> {
         UPDATE_AND_CREATE_TOPIC_LIST => {
             let body: TopicConfigList = decode_body(command)?;
             body.topic_config_list.iter().for_each(|config| add(Resource::topic(&config.topic_name)));
+        }
+        DELETE_TOPIC_IN_BROKER_LIST => {
+            decode_body::<TopicList>(command)?.topic_list.iter().for_each(|name| add(Resource::topic(name)));
+        }
+        DELETE_SUBSCRIPTION_GROUP_LIST => {
+            decode_body::<GroupDeletions>(command)?.group_name_list.iter().for_each(|name| add(Resource::group(name)));
         }
         UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
             add(Resource::group(&decode_body::<SubscriptionGroupConfig>(command)?.group_name));

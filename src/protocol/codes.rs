@@ -1,4 +1,4 @@
-//! Request codes, response codes, version and language numbers, named as in Java 5.5.0.
+//! Request codes, response codes, version and language numbers, named as in Java 5.5.1.
 //!
 //! Sources: `RequestCode`, `ResponseCode`, `RemotingSysResponseCode`, `MQVersion`, `LanguageCode`. Codes are plain
 //! `i32` because any number can arrive from the network. An unknown request code gets
@@ -218,6 +218,8 @@ codes! {
         AUTH_GET_ACL = 3009,
         AUTH_LIST_ACL = 3010,
         SWITCH_TIMER_ENGINE = 5001,
+        DELETE_TOPIC_IN_BROKER_LIST = 5002,
+        DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

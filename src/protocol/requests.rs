@@ -247,6 +247,7 @@ table! {
         UPDATE_AND_CREATE_TOPIC                  | Create        | Control | Tables;
         UPDATE_AND_CREATE_TOPIC_LIST             | Create        | Control | Tables;
         DELETE_TOPIC_IN_BROKER                   | Delete        | Control | Tables;
+        DELETE_TOPIC_IN_BROKER_LIST              | Delete        | Control | Tables;
         CLEAN_UNUSED_TOPIC                       | ClusterUpdate | Control | Tables;
         GET_TOPIC_CONFIG                         | Get           | Control | Nothing;
         GET_TOPIC_STATS_INFO                     | Get           | Control | Nothing;
@@ -267,6 +268,7 @@ table! {
         UPDATE_AND_CREATE_SUBSCRIPTIONGROUP      | Create        | Control | Tables;
         UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST | Create        | Control | Tables;
         DELETE_SUBSCRIPTIONGROUP                 | Delete        | Control | Tables;
+        DELETE_SUBSCRIPTION_GROUP_LIST           | Delete        | Control | Tables;
         UPDATE_AND_GET_GROUP_FORBIDDEN           | Update        | Control | Tables;
         INVOKE_BROKER_TO_RESET_OFFSET            | Update        | Control | Rewind;
         CLONE_GROUP_OFFSET                       | Update        | Control | Rewind;

@@ -51,6 +51,7 @@ fn request_with_all_fields(code: i32, topic: &str, group: &str) -> Command {
         "consumerDataSet": [{"groupName": group, "subscriptionDataSet": [{"topic": topic}]}],
         "subscriptionSet": [{"topic": topic, "group": group}],
         "topicConfigList": [{"topicName": topic}], "groupConfigList": [{"groupName": group}],
+        "topicList": [topic], "groupNameList": [group],
     });
     command(code, &fields, &body.to_string())
 }

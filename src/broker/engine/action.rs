@@ -366,11 +366,11 @@ pub enum AfterAppend {
         topic: Arc<str>,
     },
     /// The tombstone of a topic: the commit log record that marks its deletion by an operator.
-    Tombstone {
+    Tombstones {
         /// The request to respond to. `None` for a retry topic that is deleted along with its topic or group.
         to: Option<RequestId>,
-        /// The topic.
-        topic: Arc<str>,
+        /// The deleted topics.
+        topics: Vec<Arc<str>>,
     },
     /// A producer's recall of a timer message.
     Recall {

@@ -346,8 +346,8 @@ impl Core {
             AfterAppend::Timer { topic } => {
                 on_timer_appended(&mut self.schedule, &mut self.stats, &self.context, &topic, result)
             }
-            AfterAppend::Tombstone { to, topic } => {
-                let response = tombstone::on_appended(&mut self.metadata, &self.context, topic, result);
+            AfterAppend::Tombstones { to, topics } => {
+                let response = tombstone::on_appended(&mut self.metadata, &self.context, &topics, result);
                 if let Some(to) = to {
                     self.respond(to, response, actions);
                 }

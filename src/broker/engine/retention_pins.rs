@@ -61,7 +61,7 @@ impl AfterAppend {
             // space for the whole batch.
             AfterAppend::Timer { .. } => Priority::Essential,
             // A tombstone marks the deletion of a topic. The lite journal records the lifecycle of lite topics.
-            AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => Priority::Essential,
+            AfterAppend::Tombstones { .. } | AfterAppend::LiteJournal => Priority::Essential,
             AfterAppend::Pop(append) if append.is_allowed_on_full_disk() => Priority::Essential,
             AfterAppend::Transaction(append) if append.is_copy_forward() => Priority::Essential,
             // This is a delayed message that is copied forward as a timer message.

@@ -205,3 +205,46 @@ fn deletion_responds_within_the_admin_timeout_when_a_slave_is_missing() {
     advance_seconds(&mut broker, 3);
     assert_eq!(broker.take_response(id).unwrap().code, 0);
 }
+
+#[test]
+fn a_list_of_topics_is_deleted_whole_or_not_at_all() {
+    let mut broker = TestBroker::new();
+    let topics = ["t", "u", "v"];
+    for topic in topics {
+        broker.create_topic(topic);
+        broker.produce(topic, 0, "a", "");
+    }
+    let mut delete = |names: &[&str]| {
+        let code =
+            broker.call(request::DELETE_TOPIC_IN_BROKER_LIST, &[], &format!(r#"{{"topicList":{names:?}}}"#)).code;
+        (code, topics.map(|topic| bodies(&broker, topic).len()))
+    };
+    let too_many: Vec<_> = (0..1_000).map(|number| number.to_string()).collect();
+    let too_many: Vec<_> = too_many.iter().map(String::as_str).chain(["t"]).collect();
+    for names in [&[][..], &["t", " "], &["t", "rmq_sys_wheel_timer"], &too_many] {
+        assert_eq!(delete(names), (29, [1, 1, 1]));
+    }
+    assert_eq!(delete(&["t", "u", "t", "unknown"]), (0, [0, 0, 1]));
+    assert_eq!(topics.map(|topic| broker.call(request::GET_TOPIC_CONFIG, &[("topic", topic)], "").code), [17, 17, 0]);
+}
+
+#[test]
+fn a_list_of_groups_is_deleted_whole_or_not_at_all() {
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    let groups = ["f", "g", "h"];
+    for group in groups {
+        broker.create_group(group);
+        broker.commit_offset("t", group, 0);
+    }
+    let mut delete = |body| {
+        let code = broker.call(request::DELETE_SUBSCRIPTION_GROUP_LIST, &[], body).code;
+        (code, groups.map(|group| broker.machine.core.metadata.groups.get(group).is_some()))
+    };
+    assert_eq!(delete(r#"{"groupNameList":[]}"#), (29, [true; 3]));
+    assert_eq!(delete(r#"{"groupNameList":["f",""]}"#), (29, [true; 3]));
+    assert_eq!(delete(r#"{"groupNameList":["f"]}"#), (0, [false, true, true]));
+    assert_eq!(delete(r#"{"groupNameList":["g","h"],"cleanOffset":true}"#), (0, [false; 3]));
+    let with_offsets = broker.call(request::QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")], "").body.to_bytes();
+    assert_eq!(with_offsets, r#"{"groupList":["f"]}"#);
+}

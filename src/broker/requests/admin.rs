@@ -24,9 +24,11 @@ use crate::broker::scheduled::timer::handler as timer_handler;
 
 /// The admin requests that also change in-flight POP messages and retries. The broker writes those changes as commit
 /// log records, so it holds the responses until the records are durable.
-const CODES_AFFECTING_IN_FLIGHT_MESSAGES: [i32; 4] = [
+const CODES_AFFECTING_IN_FLIGHT_MESSAGES: [i32; 6] = [
     request::DELETE_TOPIC_IN_BROKER,
+    request::DELETE_TOPIC_IN_BROKER_LIST,
     request::DELETE_SUBSCRIPTIONGROUP,
+    request::DELETE_SUBSCRIPTION_GROUP_LIST,
     request::INVOKE_BROKER_TO_RESET_OFFSET,
     request::CLONE_GROUP_OFFSET,
 ];
@@ -46,8 +48,12 @@ impl Core {
             pop::handler::admin::register_for_held_response(self, to)?;
         }
         match command.code {
-            request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),
-            request::DELETE_SUBSCRIPTIONGROUP => Ok(groups::delete_group(self, to, command, actions)?.into()),
+            request::DELETE_TOPIC_IN_BROKER | request::DELETE_TOPIC_IN_BROKER_LIST => {
+                self.delete_topics(now, to, command, actions)
+            }
+            request::DELETE_SUBSCRIPTIONGROUP | request::DELETE_SUBSCRIPTION_GROUP_LIST => {
+                Ok(groups::delete_groups(self, to, command, actions)?.into())
+            }
             request::CLONE_GROUP_OFFSET => Ok(groups::clone_group_offset(self, to, command, actions)?.into()),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
             request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),

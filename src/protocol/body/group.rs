@@ -163,6 +163,16 @@ pub struct GroupList {
     pub group_list: BTreeSet<String>,
 }
 
+/// Java: `DeleteSubscriptionGroupListRequestBody` (5003 DELETE_SUBSCRIPTION_GROUP_LIST).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GroupDeletions {
+    /// Whether the groups lose their consumer offsets too.
+    pub clean_offset: bool,
+    /// The groups to delete.
+    pub group_name_list: BTreeSet<String>,
+}
+
 /// Java: `GroupForbidden` (353 UPDATE_AND_GET_GROUP_FORBIDDEN).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -126,7 +126,8 @@ pub struct TopicConfigAndDetail {
 }
 
 /// Java: `TopicList` (206 GET_ALL_TOPIC_LIST_FROM_NAMESERVER, 224 GET_TOPICS_BY_CLUSTER, 304
-/// GET_SYSTEM_TOPIC_LIST_FROM_NS, 305 GET_SYSTEM_TOPIC_LIST_FROM_BROKER, 343 QUERY_TOPICS_BY_CONSUMER).
+/// GET_SYSTEM_TOPIC_LIST_FROM_NS, 305 GET_SYSTEM_TOPIC_LIST_FROM_BROKER, 343 QUERY_TOPICS_BY_CONSUMER). The body of
+/// 5002 DELETE_TOPIC_IN_BROKER_LIST has the same form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TopicList {

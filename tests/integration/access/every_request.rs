@@ -40,10 +40,10 @@ const RULES: &[(Rights, &[i32])] = &[
     (&[(GROUP, "Get")], &[203, 307, 343, 352, 200_078]),
     (&[(TOPIC, "Get"), (GROUP, "Get")], &[208, 223, 303, 308, 321, 345, 200_055, 200_077, own::TRACE_MESSAGE]),
     (&[(TOPIC, "Create")], &[17, 18]),
-    (&[(TOPIC, "Delete")], &[215]),
+    (&[(TOPIC, "Delete")], &[215, 5002]),
     (&[(TOPIC, "Update")], &[323]),
     (&[(GROUP, "Create")], &[200, 225]),
-    (&[(GROUP, "Delete")], &[207]),
+    (&[(GROUP, "Delete")], &[207, 5003]),
     (&[(GROUP, "Update")], &[200_079]),
     (&[(TOPIC, "Update"), (GROUP, "Update")], &[222, 314, 353]),
     (&[("Topic:*", "List")], &[21, 61, 305]),
@@ -70,6 +70,8 @@ fn sample_request(code: i32) -> Command {
         groups.iter().flat_map(|(names, value)| names.split_whitespace().map(move |name| (name, *value))).collect();
     let body = match code {
         request::UPDATE_AND_CREATE_TOPIC_LIST => json!({"topicConfigList": [{"topicName": "T"}]}),
+        request::DELETE_TOPIC_IN_BROKER_LIST => json!({"topicList": ["T"]}),
+        request::DELETE_SUBSCRIPTION_GROUP_LIST => json!({"groupNameList": ["G"]}),
         request::HEART_BEAT => {
             json!({"consumerDataSet": [{"groupName": "G", "subscriptionDataSet": [{"topic": "T"}]}]})
         }

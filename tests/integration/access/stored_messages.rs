@@ -422,7 +422,11 @@ async fn changing_or_deleting_a_shared_retry_topic_needs_the_right_on_its_pop_gr
     let close = |topic| with_fields(create_topic_command(topic, "NORMAL", 1), &[("perm", "0"), ("attributes", "")]);
     let list = json!({ "topicConfigList": [{ "topicName": SHARED_RETRIES, "perm": 0 }] });
     let delete = || command(DELETE_TOPIC_IN_BROKER, &[("topic", SHARED_RETRIES)]);
-    for request in [delete(), close(SHARED_RETRIES), proxy_cluster::command(UPDATE_AND_CREATE_TOPIC_LIST, &[], &list)] {
+    let delete_list =
+        proxy_cluster::command(DELETE_TOPIC_IN_BROKER_LIST, &[], &json!({ "topicList": [SHARED_RETRIES] }));
+    for request in
+        [delete(), delete_list, close(SHARED_RETRIES), proxy_cluster::command(UPDATE_AND_CREATE_TOPIC_LIST, &[], &list)]
+    {
         let code = request.code;
         assert_eq!(code_of(request).await, response::NO_PERMISSION, "request {code}");
     }

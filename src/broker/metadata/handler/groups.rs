@@ -21,8 +21,9 @@ use crate::broker::offsets::reset_plan::ResetTarget;
 use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
 use crate::env::Computation;
-use crate::protocol::body::group::{GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
+use crate::protocol::body::group::{GroupDeletions, GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use crate::protocol::body::progress::CorrectionOffsets;
+use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{
     AllGroupConfigRequest, AllGroupConfigResponse, CloneGroupOffsetRequest, CorrectionOffsetRequest,
@@ -32,7 +33,7 @@ use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
 use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
-use super::topics::{QUEUES_MAX, remove_retry_topics, requested_page};
+use super::topics::{QUEUES_MAX, check_names_to_delete, remove_retry_topic, requested_page};
 use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::metadata::attributes::apply_group_attribute_changes;
 use crate::broker::metadata::persistence::MetadataFile;
@@ -89,27 +90,42 @@ pub(crate) fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> 
     Ok(())
 }
 
-/// DELETE_SUBSCRIPTIONGROUP: deletes the group and, with `cleanOffset`, its offsets, in-flight messages and retries.
-pub(crate) fn delete_group(
+/// DELETE_SUBSCRIPTIONGROUP and DELETE_SUBSCRIPTION_GROUP_LIST.
+pub(crate) fn delete_groups(
     core: &mut Core,
     request_id: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<GatedResponse, Error> {
-    let header = DeleteGroupRequest::decode(&command.ext)?;
-    let (group, now) = (header.group_name, core.context.time.wall);
+    if command.code == request::DELETE_SUBSCRIPTION_GROUP_LIST {
+        let list: GroupDeletions = decode_body(command)?;
+        check_names_to_delete("group name", &list.group_name_list)?;
+        for group in &list.group_name_list {
+            delete_group(core, request_id, group, list.clean_offset, actions);
+        }
+    } else {
+        let header = DeleteGroupRequest::decode(&command.ext)?;
+        delete_group(core, request_id, header.group_name, header.clean_offset, actions);
+    }
+    Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, ok()))
+}
+
+/// Deletes a group and, with `clean_offset`, its offsets, in-flight messages and retries.
+fn delete_group(core: &mut Core, request_id: RequestId, group: &str, clean_offset: bool, actions: &mut Vec<Action>) {
+    let now = core.context.time.wall;
     // As in Java, a lite group (one bound to a parent topic by `lite.bind.topic`) always loses its offsets, even
     // without `cleanOffset`. It has offsets in very many queues, and once the group is gone they could no longer be
     // found for cleanup.
     let is_lite =
         core.metadata.groups.get(group).is_some_and(|(_, config)| config.attributes.contains_key("lite.bind.topic"));
     lite::handler::admin::delete_group(core, group, actions);
-    let keeps_offsets = !header.clean_offset && !is_lite;
+    let keeps_offsets = !clean_offset && !is_lite;
     // `RetryTopics` updates the group's pending retries and returns the retry topics to delete with it.
-    let retry_topics = RetryTopics::new(core).before_group_deletion(&group.into(), keeps_offsets);
-    remove_retry_topics(core, now, retry_topics, actions);
+    for topic in RetryTopics::new(core).before_group_deletion(&group.into(), keeps_offsets) {
+        remove_retry_topic(core, now, topic, actions);
+    }
     if core.metadata.groups.remove(now, group) {
-        tracing::info!(broker = %core.context.label, group, clean_offset = header.clean_offset, "group deleted");
+        tracing::info!(broker = %core.context.label, group, clean_offset, "group deleted");
     }
     if !keeps_offsets {
         core.consumer_state.offsets.remove_group(now, group);
@@ -117,7 +133,6 @@ pub(crate) fn delete_group(
     core.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), None);
     core.clients.consumers.remove_offline_group(group);
     core.stats.remove_group(group);
-    Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, ok()))
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page if the client uses pagination.

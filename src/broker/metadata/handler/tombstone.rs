@@ -2,7 +2,7 @@
 //! delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
 //!
 //! A DLedger leader appends the tombstone together with the change of the topic table
-//! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `append_action` in this file. The response to the
+//! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `Tombstones` in this file. The response to the
 //! delete request waits until the tombstone is on disk and replicated (`broker/pop/admin_responses.rs`).
 //!
 //! A `GatedResponse` is held back until its change is durable.
@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::BrokerContext;
@@ -33,31 +32,46 @@ pub(crate) fn message(context: &BrokerContext, topic: &str) -> Option<NewMessage
     Some(system_message(topic_name::TOPIC_TOMBSTONES, context.time.wall, context.store_host(), String::new(), body))
 }
 
-/// Registers a pending tombstone and returns the action that appends it. `request_id` is the delete request, if any, to
-/// respond to after the append.
-pub(crate) fn append_action(
-    metadata: &mut Metadata,
-    context: &BrokerContext,
-    request_id: Option<RequestId>,
-    topic: &str,
-) -> Option<Action> {
-    let messages = Append { messages: smallvec![message(context, topic)?] };
-    let topic: Arc<str> = topic.into();
-    metadata.pending_tombstones.on_append_started(context, Arc::clone(&topic));
-    Some(Action::Append { messages, then: AfterAppend::Tombstone { to: request_id, topic } })
+/// Tombstones that are appended together, so that one result holds for all of them.
+#[derive(Default)]
+pub(crate) struct Tombstones {
+    topics: Vec<Arc<str>>,
+    messages: Vec<NewMessage>,
 }
 
-/// Records the result of appending a tombstone and returns the response to the delete request.
+impl Tombstones {
+    /// Adds the tombstone of a topic and registers it as pending.
+    pub(crate) fn add(&mut self, metadata: &mut Metadata, context: &BrokerContext, topic: &Arc<str>) {
+        let Some(message) = message(context, topic) else { return };
+        metadata.pending_tombstones.on_append_started(context, Arc::clone(topic));
+        self.topics.push(Arc::clone(topic));
+        self.messages.push(message);
+    }
+
+    /// Returns the action that appends the tombstones, if there are any. `request_id` is the delete request to respond
+    /// to after the append.
+    pub(crate) fn into_action(self, request_id: Option<RequestId>) -> Option<Action> {
+        (!self.topics.is_empty()).then(|| Action::Append {
+            messages: Append { messages: self.messages.into() },
+            then: AfterAppend::Tombstones { to: request_id, topics: self.topics },
+        })
+    }
+}
+
+/// Records the result of appending tombstones and returns the response to the delete request.
 pub(crate) fn on_appended(
     metadata: &mut Metadata,
     context: &BrokerContext,
-    topic: Arc<str>,
+    topics: &[Arc<str>],
     result: Result<Appended, Error>,
 ) -> GatedResponse {
     // A failed append has no end offset, so the current end of the log is recorded instead.
     let end = result.as_ref().map_or_else(|_| context.view.log_range().1, |stored| stored.end);
-    metadata.pending_tombstones.on_appended(Arc::clone(&topic), end);
+    for topic in topics {
+        metadata.pending_tombstones.on_appended(Arc::clone(topic), end);
+    }
     if let Err(error) = result {
+        let topic = topics.join(", ");
         let reason = format!(
             "topic {topic} is deleted, but its timers, delayed messages and open transactions are not; delete it \
              again: {error}"

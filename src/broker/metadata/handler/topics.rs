@@ -5,6 +5,7 @@
 //! tombstone is not appended here, but by the code that writes topic table changes to the commit log
 //! (`broker/ha/dledger/handler/metadata.rs`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::auth::RecordScope;
@@ -17,7 +18,7 @@ use crate::broker::error::Error;
 use crate::broker::filter::retry::{check_may_manage, may_hold_pull_retries};
 use crate::broker::lite;
 use crate::broker::metadata::Metadata;
-use crate::broker::metadata::handler::tombstone;
+use crate::broker::metadata::handler::tombstone::Tombstones;
 use crate::broker::metadata::snapshot::Page;
 use crate::broker::metadata::topics::{TOPICS_MAX, TopicsFile};
 use crate::broker::offsets::ConsumerOffsets;
@@ -31,6 +32,7 @@ use crate::protocol::body::group::{GroupList, QuerySubscription};
 use crate::protocol::body::topic::{
     TopicConfig, TopicConfigAndDetail, TopicConfigAndMapping, TopicConfigList, TopicFilterType, TopicList,
 };
+use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{GroupRequest, QuerySubscriptionRequest};
 use crate::protocol::headers::slave::{AFTER_NAME_FIELD, WITH_RECORDS_FIELD};
@@ -55,41 +57,50 @@ pub const QUEUES_MAX: i32 = 65_536;
 /// `splitMetadataSize`). A response must fit into one frame.
 pub(super) const PAGE_SIZE_MAX: usize = 2_000;
 
+/// Maximum number of topics or groups that one request deletes. The broker deletes them within one turn.
+const DELETIONS_PER_REQUEST_MAX: usize = 1_000;
+
 impl Core {
-    /// DELETE_TOPIC_IN_BROKER: deletes the topic with its queues, consumer offsets and stats, and the groups' settings
-    /// for it. As in Java, the deletion runs
+    /// DELETE_TOPIC_IN_BROKER and DELETE_TOPIC_IN_BROKER_LIST: deletes topics with their queues, consumer offsets and
+    /// stats, and the groups' settings for them. If one name is refused, nothing is deleted. As in Java, a deletion runs
     /// even if the topic is not in the topic table, because the topic may still have queues.
-    pub(crate) fn delete_topic(
+    pub(crate) fn delete_topics(
         &mut self,
         now: Millis,
         request_id: RequestId,
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
-        let name = TopicRequest::decode(&command.ext)?.topic;
-        if name.trim().is_empty() {
-            return Err(Error::InvalidParameter { reason: "The specified topic is blank.".to_owned() });
+        let names = match command.code {
+            request::DELETE_TOPIC_IN_BROKER_LIST => decode_body::<TopicList>(command)?.topic_list,
+            _ => [TopicRequest::decode(&command.ext)?.topic.to_owned()].into(),
+        };
+        check_names_to_delete("topic", &names)?;
+        let names: Vec<Arc<str>> = names.into_iter().map(Arc::from).collect();
+        let scope = RecordScope::of(command);
+        for name in &names {
+            check_not_system_topic(&self.metadata, name)?;
+            self.metadata.check_not_being_deleted(&self.context, name)?;
+            // A shared retry topic that has a pull group loses only that group's retries, which needs no further right.
+            if !may_hold_pull_retries(&self.metadata, &self.consumer_state.offsets, name) {
+                check_may_manage(&self.consumer_state.offsets, &scope, name)?;
+            }
         }
-        check_not_system_topic(&self.metadata, name)?;
-        self.metadata.check_not_being_deleted(&self.context, name)?;
-        // A shared retry topic that has a pull group loses only that group's retries, which needs no further right.
-        if !may_hold_pull_retries(&self.metadata, &self.consumer_state.offsets, &name.into()) {
-            check_may_manage(&self.consumer_state.offsets, &RecordScope::of(command), name)?;
+        let mut tombstones = Tombstones::default();
+        for name in &names {
+            self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
+            lite::handler::admin::delete_lite_topics_of(self, name, actions);
+            // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is
+            // empty if the requested topic must stay because two groups share it. For example, `%RETRY%a_b` is both the
+            // pull retry topic of group `a_b` and the POP retry topic of group `a` for topic `b`.
+            for topic in RetryTopics::new(self).prepare_topics_to_delete(name) {
+                match topic == *name {
+                    true => remove_topic(self, now, topic, Some(&mut tombstones), actions),
+                    false => remove_retry_topic(self, now, topic, actions),
+                }
+            }
         }
-        self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
-        lite::handler::admin::delete_lite_topics_of(self, name, actions);
-        // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
-        // if the requested topic must stay because two groups share it. For example, `%RETRY%a_b` is both the pull
-        // retry topic of group `a_b` and the POP retry topic of group `a` for topic `b`.
-        let topics = RetryTopics::new(self).prepare_topics_to_delete(&name.into());
-        let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
-        let needs_tombstone = self.ha.dledger_member().is_none() && !requested_topics.is_empty();
-        let append = needs_tombstone
-            .then(|| tombstone::append_action(&mut self.metadata, &self.context, Some(request_id), name))
-            .flatten();
-        remove_topics(self, now, requested_topics, actions);
-        remove_retry_topics(self, now, retry_topics, actions);
-        if let Some(append) = append {
+        if let Some(append) = tombstones.into_action(Some(request_id)) {
             actions.push(append);
             return Ok(Outcome::Deferred);
         }
@@ -125,29 +136,45 @@ impl Core {
     }
 }
 
-/// Deletes the retry topics of a deleted topic or group. Their tombstones delete the queues on the slaves.
-pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
-    let needs_tombstone =
-        |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
-    let topics_needing_tombstone: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
-    let appends: Vec<_> = topics_needing_tombstone
-        .iter()
-        .filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.context, None, topic))
-        .collect();
-    remove_topics(core, now, topics, actions);
-    actions.extend(appends);
+/// Checks the list of a request that deletes topics or groups. `kind` is the word for one entry in Java's remarks.
+pub(super) fn check_names_to_delete(kind: &str, names: &BTreeSet<String>) -> Result<(), Error> {
+    let reason = if names.is_empty() {
+        format!("The specified {kind} list is blank.")
+    } else if names.len() > DELETIONS_PER_REQUEST_MAX {
+        format!("the {kind} list has more than {DELETIONS_PER_REQUEST_MAX} entries, so nothing was deleted; split it")
+    } else if names.iter().any(|name| name.trim().is_empty()) {
+        format!("The specified {kind} is blank.")
+    } else {
+        return Ok(());
+    };
+    Err(Error::InvalidParameter { reason })
 }
 
-/// Deletes topics with their queues and offsets. Their tombstones must already be registered as pending.
-fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
-    for topic in topics {
-        core.metadata.topics.remove(now, &topic);
-        core.metadata.groups.remove_topic(now, &topic);
-        // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
-        if core.ha.dledger_member().is_none() {
-            tracing::info!(broker = %core.context.label, %topic, "topic deleted");
-            core.purge_topic(now, topic, actions);
+/// Deletes a retry topic of a deleted topic or group. Its tombstone deletes the queues on the slaves.
+pub(super) fn remove_retry_topic(core: &mut Core, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
+    let mut tombstones = Tombstones::default();
+    let exists = core.metadata.topics.get(&topic).is_some();
+    remove_topic(core, now, topic, exists.then_some(&mut tombstones), actions);
+    actions.extend(tombstones.into_action(None));
+}
+
+/// Deletes a topic with its queues and offsets, and adds its tombstone to `tombstones`, which the caller must append.
+fn remove_topic(
+    core: &mut Core,
+    now: Millis,
+    topic: Arc<str>,
+    tombstones: Option<&mut Tombstones>,
+    actions: &mut Vec<Action>,
+) {
+    core.metadata.topics.remove(now, &topic);
+    core.metadata.groups.remove_topic(now, &topic);
+    // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
+    if core.ha.dledger_member().is_none() {
+        if let Some(tombstones) = tombstones {
+            tombstones.add(&mut core.metadata, &core.context, &topic);
         }
+        tracing::info!(broker = %core.context.label, %topic, "topic deleted");
+        core.purge_topic(now, topic, actions);
     }
 }
 

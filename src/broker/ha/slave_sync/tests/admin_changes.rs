@@ -27,6 +27,8 @@ fn admin_changes() -> Vec<Command> {
         command(request::CLONE_GROUP_OFFSET, &[("srcGroup", "g"), ("destGroup", "new"), ("offline", "true")], ""),
         command(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], ""),
         command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], ""),
+        command(request::DELETE_SUBSCRIPTION_GROUP_LIST, &[], r#"{"groupNameList":["g","new","l"]}"#),
+        command(request::DELETE_TOPIC_IN_BROKER_LIST, &[], r#"{"topicList":["t","new","listed"]}"#),
     ]
 }
 
