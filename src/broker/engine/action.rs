@@ -365,7 +365,7 @@ pub enum AfterAppend {
         /// The destination topic.
         topic: Arc<str>,
     },
-    /// The tombstone of a topic: the commit log record that marks its deletion by an operator.
+    /// Tombstones: the commit log records that mark the deletion of topics by an operator.
     Tombstones {
         /// The request to respond to. `None` for a retry topic that is deleted along with its topic or group.
         to: Option<RequestId>,

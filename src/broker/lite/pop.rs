@@ -1,5 +1,5 @@
 //! POP_LITE_MESSAGE (200070): a long poll that waits until one of its client's queues has messages (Java:
-//! `PopLiteMessageProcessor`).
+//! `PopLiteMessageProcessor`). A lite consumer's NOTIFICATION (200054) waits in the same way, but takes no messages.
 //!
 //! The broker first *leases* messages to the poll: it records them as in flight and blocks their queue for the group.
 //! It then reads them from the store. Nothing is delivered until the *journal* of lite topic deletions (`journal.rs`)
@@ -26,6 +26,7 @@ use crate::broker::offsets::TopicGroup;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteResponse;
+use crate::protocol::headers::pop::NotificationResponse;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::pop::ORDERED_REVIVE_QUEUE;
@@ -42,12 +43,13 @@ pub(super) const QUEUES_EXAMINED_PER_TURN_MAX: usize = 2_000;
 /// replaying the journal, listing the queues of a wildcard subscription, or serving woken consumers.
 const POLL_GRACE_MILLIS: i64 = 1_000;
 
-/// A validated POP_LITE_MESSAGE request. `topic` is the parent topic.
+/// A validated long poll. `topic` is the parent topic.
 #[derive(Clone, Debug)]
 pub(super) struct LitePoll {
     pub(super) request_id: RequestId,
     pub(super) connection: ConnectionId,
     pub(super) topic: Arc<str>,
+    /// 0 for a NOTIFICATION.
     pub(super) messages_max: usize,
     pub(super) invisible_millis: i64,
     pub(super) deadline: Moment,
@@ -56,6 +58,10 @@ pub(super) struct LitePoll {
 }
 
 impl LitePoll {
+    fn is_notification(&self) -> bool {
+        self.messages_max == 0
+    }
+
     pub(super) fn response(&self, code: i32, pop_time: Millis, reconsume_counts: Option<&str>) -> Command {
         let mut response = Command { code, ..Command::default() };
         PopLiteResponse {
@@ -142,7 +148,16 @@ impl SuspendedPolls {
     }
 }
 
+fn respond_to_notification(context: &mut LiteContext<'_>, poll: &LitePoll, has_msg: bool) {
+    let mut response = Command { code: response::SUCCESS, ..Command::default() };
+    NotificationResponse { has_msg, polling_full: false }.encode(&mut response.ext);
+    context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
+}
+
 fn respond_empty(context: &mut LiteContext<'_>, poll: &LitePoll) {
+    if poll.is_notification() {
+        return respond_to_notification(context, poll, false);
+    }
     let response = poll.response(response::POLLING_TIMEOUT, context.broker.time.wall, None);
     context.effects.push(LiteEffect::Reply { to: poll.request_id, response });
 }
@@ -244,6 +259,13 @@ impl Lite {
     /// running count of examined queues, at which this turn must stop.
     fn serve_consumer(&mut self, context: &mut LiteContext<'_>, consumer: &LiteConsumer, examined_limit: usize) {
         while let Some(poll) = self.polls.take_newest(consumer) {
+            if poll.is_notification() {
+                if !self.has_messages(context, consumer, &poll.topic, examined_limit) {
+                    return self.polls.insert(consumer, poll);
+                }
+                respond_to_notification(context, &poll, true);
+                continue;
+            }
             let leased_read = self.lease_messages(context, consumer.clone(), poll, examined_limit);
             if leased_read.queues.is_empty() {
                 return self.polls.insert(consumer, leased_read.poll);
@@ -278,6 +300,33 @@ impl Lite {
             && self.wildcard_lookups_in_flight == 0
             && !self.subscriptions.has_woken_consumers();
         if is_up_to_date { 0 } else { POLL_GRACE_MILLIS }
+    }
+
+    /// Returns whether a pop would find messages. The queue that has them stays ready and keeps its turn.
+    fn has_messages(
+        &mut self,
+        context: &LiteContext<'_>,
+        consumer: &LiteConsumer,
+        parent: &str,
+        examined_limit: usize,
+    ) -> bool {
+        let Some(ready_queues) = self.subscriptions.ready_queues_for(consumer, parent) else { return false };
+        while self.queue_check_count < examined_limit
+            && let Some(topic) = ready_queues.peek_next()
+        {
+            self.queue_check_count += 1;
+            let pair = TopicGroup { topic, group: Arc::clone(&consumer.group) };
+            let is_of_parent = lite::parent_or_self(&pair.topic) == parent;
+            let is_blocked = self.leases.is_blocked(&pair, context.broker.time.steady);
+            if is_of_parent && !is_blocked && unconsumed_range(context, &pair).is_some() {
+                return true;
+            }
+            ready_queues.remove(&pair.topic);
+            if !is_of_parent {
+                ready_queues.defer(pair.topic);
+            }
+        }
+        false
     }
 
     /// Leases messages to a poll until it is full or the count of examined queues reaches `examined_limit`.

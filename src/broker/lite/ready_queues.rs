@@ -41,9 +41,13 @@ impl ReadyQueues {
         self.queues.is_empty()
     }
 
-    pub(super) fn take_next(&mut self) -> Option<Arc<str>> {
+    pub(super) fn peek_next(&self) -> Option<Arc<str>> {
         let later = (self.last_taken.as_deref().map_or(Unbounded, Excluded), Unbounded);
-        let queue = Arc::clone(self.queues.range::<str, _>(later).next().or_else(|| self.queues.first())?);
+        self.queues.range::<str, _>(later).next().or_else(|| self.queues.first()).cloned()
+    }
+
+    pub(super) fn take_next(&mut self) -> Option<Arc<str>> {
+        let queue = self.peek_next()?;
         self.queues.remove(&queue);
         self.last_taken = Some(Arc::clone(&queue));
         Some(queue)

@@ -27,6 +27,16 @@ header! {
 }
 
 header! {
+    /// The fields that RocketMQ 5.5.1 adds to 200054 NOTIFICATION.
+    LiteNotification<'a> = "NotificationRequestHeader" {
+        /// Whether the request waits for the client's lite topics instead of the parent topic's queues.
+        is_lite_consumer: bool => "isLiteConsumer" or false,
+        /// The client whose subscribed lite topics are watched.
+        client_id: Option<&'a str> => "clientId",
+    }
+}
+
+header! {
     /// Response to 200070 POP_LITE_MESSAGE, with the fields from which the client builds receipt handles. The body
     /// holds the records, each with its queue offset in the property `INNER_MULTI_QUEUE_OFFSET`.
     PopLiteResponse<'a> = "PopLiteMessageResponseHeader" {

@@ -29,8 +29,8 @@ use crate::broker::requests::{Outcome, body};
 use crate::protocol::body::lite::LiteSubscriptions;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
-use crate::protocol::headers::lite::PopLiteRequest;
-use crate::protocol::headers::pop::{AckRequest, LeaseTime};
+use crate::protocol::headers::lite::{LiteNotification, PopLiteRequest};
+use crate::protocol::headers::pop::{AckRequest, LeaseTime, NotificationRequest};
 use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::{lite, topic_name};
@@ -63,6 +63,7 @@ pub(in crate::broker) fn is_lite_request(command: &Command) -> bool {
         request::ACK_MESSAGE | request::CHANGE_MESSAGE_INVISIBLETIME => {
             command.ext.get("liteTopic").is_some_and(|name| !name.is_empty())
         }
+        request::NOTIFICATION => LiteNotification::decode(&command.ext).is_ok_and(|header| header.is_lite_consumer),
         request::POP_LITE_MESSAGE
         | request::LITE_SUBSCRIPTION_CTL
         | request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => true,
@@ -84,11 +85,8 @@ pub(in crate::broker) fn handle_request(
             lite.handle_admin_query(context, request_id, command).map(respond_or_defer)
         }
         _ if !lite.is_serving => Err(not_serving_error(context.broker)),
-        request::POP_LITE_MESSAGE => {
-            let header = PopLiteRequest::decode(&command.ext)?;
-            let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
-            let (consumer, poll) =
-                validated_poll(context, request_id, connection, &PopLiteRequest { invisible_time, ..header })?;
+        request::POP_LITE_MESSAGE | request::NOTIFICATION => {
+            let (consumer, poll) = validated_poll(context, request_id, connection, &poll_header(command)?)?;
             lite.register_poll(context, consumer, poll);
             Ok(Outcome::Deferred)
         }
@@ -108,7 +106,36 @@ pub(in crate::broker) fn handle_request(
     }
 }
 
-/// Validates a POP_LITE_MESSAGE request, and converts it into the consumer and its long poll.
+/// Decodes POP_LITE_MESSAGE, or a NOTIFICATION as a pop of no messages.
+fn poll_header(command: &Command) -> Result<PopLiteRequest<'_>, Error> {
+    if command.code == request::NOTIFICATION {
+        let NotificationRequest { consumer_group, topic, poll_time, born_time, attempt_id, .. } =
+            NotificationRequest::decode(&command.ext)?;
+        let client_id = LiteNotification::decode(&command.ext)?
+            .client_id
+            .ok_or_else(|| Error::InvalidParameter { reason: "isLiteConsumer requires a clientId".to_owned() })?;
+        return Ok(PopLiteRequest {
+            client_id,
+            consumer_group,
+            topic,
+            max_msg_num: 0,
+            invisible_time: 0,
+            poll_time,
+            born_time,
+            attempt_id,
+        });
+    }
+    let header = PopLiteRequest::decode(&command.ext)?;
+    let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
+    if !usize::try_from(header.max_msg_num).is_ok_and(|count| (1..=BATCH_MAX).contains(&count)) || invisible_time <= 0 {
+        return Err(Error::InvalidParameter {
+            reason: format!("maxMsgNum must be 1 to {BATCH_MAX}, and invisibleTime positive"),
+        });
+    }
+    Ok(PopLiteRequest { invisible_time, ..header })
+}
+
+/// Checks that a poll is permitted, and converts it into the consumer and its long poll.
 fn validated_poll(
     context: &LiteContext<'_>,
     request_id: RequestId,
@@ -127,17 +154,11 @@ fn validated_poll(
     if !group.config.consume_enable {
         return Err(Error::GroupDisabled { group: group.name.to_string() });
     }
-    let messages_max = usize::try_from(header.max_msg_num).unwrap_or(0);
-    if !(1..=BATCH_MAX).contains(&messages_max) || header.invisible_time <= 0 {
-        return Err(Error::InvalidParameter {
-            reason: format!("maxMsgNum must be 1 to {BATCH_MAX}, and invisibleTime positive"),
-        });
-    }
     let poll = LitePoll {
         request_id,
         connection,
         topic: Arc::clone(topic),
-        messages_max,
+        messages_max: usize::try_from(header.max_msg_num).unwrap_or(0),
         invisible_millis: header.invisible_time,
         deadline: broker.time.steady.plus(header.poll_time.min(POLL_MILLIS_MAX)),
         attempt_id: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),

@@ -7,6 +7,7 @@
 //! ILLEGAL_OPERATION. 2017 and 2018 mean that the quota of lite topics or of subscriptions is exceeded.
 
 mod admin;
+mod notifications;
 mod ownership;
 mod replicas;
 
