@@ -1,7 +1,7 @@
 //! Interoperability tests that run stock RocketMQ clients and tools against mqcontainer.
 //!
-//! The programs in `java/` and `go/` belong to this project, but the client libraries are unmodified: Java 5.5.0 and
-//! 4.9.8 from Maven Central, and Go v2.1.2. Each program prints `PASS name` or `FAIL name reason`. A test starts the
+//! The programs in `java/` and `go/` belong to this project, but the client libraries are unmodified: Java 5.5.1,
+//! 5.5.0 and 4.9.8, and Go v2.1.2. Each program prints `PASS name` or `FAIL name reason`. A test starts the
 //! servers, runs a program and checks that output.
 //!
 //! ```text
@@ -39,6 +39,7 @@ mod interop {
     pub mod acting_master;
     pub mod admin;
     pub mod built_in_mqadmin;
+    pub mod client_5_5_1;
     pub mod commands;
     pub mod consume;
     pub mod controller;

@@ -64,6 +64,11 @@ pub fn java(java: &Java, server: &Server, program: &str, arguments: &[&str]) {
     run_program(&java.client_5_5_0, server, program, arguments, &[FAST_REBALANCE]);
 }
 
+/// Like `java`, with the 5.5.1 client.
+pub fn java_5_5_1(java: &Java, server: &Server, program: &str, arguments: &[&str]) {
+    run_program(&java.client_5_5_1, server, program, arguments, &[FAST_REBALANCE]);
+}
+
 fn run_program(class_path: &str, server: &Server, program: &str, arguments: &[&str], jvm_flags: &[&str]) {
     assert_passes(command(class_path, server, program, arguments, jvm_flags), server);
 }

@@ -10,6 +10,7 @@ use crate::support::skip;
 
 /// Class paths of the built Java programs.
 pub struct Java {
+    pub client_5_5_1: String,
     pub client_5_5_0: String,
     pub client_4_9_8: String,
     pub server_5_5_0: String,
@@ -62,6 +63,7 @@ fn build_java() -> Java {
         format!("{}:{}", module.join("classes").display(), jars.trim())
     };
     Java {
+        client_5_5_1: class_path("client-5.5.1"),
         client_5_5_0: class_path("client-5.5.0"),
         client_4_9_8: class_path("client-4.9.8"),
         server_5_5_0: class_path("server-5.5.0"),

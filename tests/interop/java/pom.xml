@@ -3,7 +3,7 @@
      Every module compiles into one folder and writes its class path into a file, so that the
      Rust tests start plain `java -cp`. Build it by hand with
          mvn -q package -Dinterop.build=/work/dir
-     The client sources are compiled twice, against 5.5.0 and against 4.9.8. -->
+     The client sources are compiled against 5.5.1, 5.5.0 and 4.9.8. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>mqcontainer.interop</groupId>
@@ -12,6 +12,7 @@
   <packaging>pom</packaging>
 
   <modules>
+    <module>client-5.5.1</module>
     <module>client-5.5.0</module>
     <module>client-4.9.8</module>
     <module>server-5.5.0</module>

@@ -28,7 +28,7 @@
         <artifactId>maven-compiler-plugin</artifactId>
         <configuration>
           <excludes>
-            <exclude>v5_5_0/**</exclude>
+            <exclude>v5_*/**</exclude>
           </excludes>
         </configuration>
       </plugin>

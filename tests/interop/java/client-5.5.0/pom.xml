@@ -29,6 +29,7 @@
         <configuration>
           <excludes>
             <exclude>v4_9_8/**</exclude>
+            <exclude>v5_5_1/**</exclude>
           </excludes>
         </configuration>
       </plugin>

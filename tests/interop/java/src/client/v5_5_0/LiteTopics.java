@@ -25,16 +25,16 @@ import org.apache.rocketmq.remoting.protocol.subscription.SubscriptionGroupConfi
  * these, and leaves its last message to the next life.
  */
 public final class LiteTopics {
-    private static final String TOPIC = "Rooms";
-    private static final String GROUP = "guests";
-    private static final String CLIENT = "guest-1";
-    private static final int PATIENCE = 120_000;
+    static final String TOPIC = "Rooms";
+    static final String GROUP = "guests";
+    static final String CLIENT = "guest-1";
+    static final int PATIENCE = 120_000;
 
     private final Env env;
-    private final MQClientAPIImpl api;
-    private final String broker;
+    final MQClientAPIImpl api;
+    final String broker;
 
-    private LiteTopics(Env env) throws Exception {
+    LiteTopics(Env env) throws Exception {
         this.env = env;
         api = env.producer.getDefaultMQProducerImpl().getMqClientFactory().getMQClientAPIImpl();
         broker = env.firstMaster().getValue();
@@ -87,7 +87,7 @@ public final class LiteTopics {
         env.admin.triggerLiteDispatch(broker, GROUP, CLIENT);
     }
 
-    private void create() throws Exception {
+    void create() throws Exception {
         TopicConfig topic = new TopicConfig(TOPIC, 4, 4, 6);
         topic.setAttributes(Map.of("+message.type", "LITE"));
         env.admin.createAndUpdateTopicConfig(broker, topic);
@@ -97,7 +97,7 @@ public final class LiteTopics {
         env.admin.createAndUpdateSubscriptionGroupConfig(broker, group);
     }
 
-    private void subscribe() throws Exception {
+    void subscribe() throws Exception {
         var body = new LiteSubscriptionCtlRequestBody();
         body.setSubscriptionSet(Set.of(new LiteSubscriptionDTO().setAction(LiteSubscriptionAction.PARTIAL_ADD)
             .setClientId(CLIENT).setGroup(GROUP).setTopic(TOPIC).setLiteTopicSet(Set.of("mine"))));
@@ -106,7 +106,7 @@ public final class LiteTopics {
         env.equal("subscription", 0, api.getRemotingClient().invokeSync(broker, request, PATIENCE).getCode());
     }
 
-    private List<MessageExt> pop() throws Exception {
+    List<MessageExt> pop() throws Exception {
         var header = new PopLiteMessageRequestHeader();
         header.setClientId(CLIENT);
         header.setConsumerGroup(GROUP);
