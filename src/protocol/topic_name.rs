@@ -74,6 +74,9 @@ pub const DLEDGER_OFFSETS: &str = "rmq_sys_dledger_offsets";
 /// The topic that holds one message (a tombstone) for each deletion of a topic. It is not in the topic table; Java and
 /// older releases ignore it.
 pub const TOPIC_TOMBSTONES: &str = "rmq_sys_topic_tombstones";
+/// The topic that records which messages of other topics have expired or were purged. It is not in the topic table;
+/// Java and 0.1.0 ignore it.
+pub const TOPIC_FLOORS: &str = "rmq_sys_topic_floors";
 /// The topic that records deletions of lite topics (lightweight topics under a parent topic) and evictions of their
 /// subscribers. It is not in the topic table; Java and older releases ignore it.
 pub const LITE_JOURNAL: &str = "rmq_sys_lite_journal";
@@ -98,8 +101,9 @@ const SYSTEM_TOPICS: [&str; 12] = [
     ROCKSDB_OFFSET,
 ];
 
-const SEND_FORBIDDEN_TOPICS: [&str; 14] = [
+const SEND_FORBIDDEN_TOPICS: [&str; 15] = [
     TOPIC_TOMBSTONES,
+    TOPIC_FLOORS,
     LITE_JOURNAL,
     TIMER_PROGRESS,
     SCHEDULE,

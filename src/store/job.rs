@@ -15,6 +15,7 @@ use super::consume_queue::next_offsets::{self, NextOffsets};
 use super::consume_queue::queue::{Queue, TailSelection};
 use super::consume_queue::table::QueueFile;
 use super::error::{Error, ReadError};
+use super::floors;
 use super::index;
 use super::recovery::checkpoint::Checkpoint;
 use super::replica::quarantine;
@@ -80,6 +81,8 @@ pub(super) enum Work {
     DeleteSegments { segments: Vec<i64>, log_start: PhysicalOffset },
     /// Delete queue and index files that point only into deleted log files.
     CleanQueues { log_start: PhysicalOffset },
+    /// Raise the min offsets of the queues whose topic has a new floor.
+    ApplyFloors,
     /// Delete the queues of topics.
     DeleteTopics { topics: Vec<String>, checkpoint: Checkpoint },
     /// Save the max offsets of the queues, as another broker reported them when its commit log ended at
@@ -146,6 +149,7 @@ pub(super) enum WorkResult {
         result: Result<(), Error>,
     },
     CleanQueues(Result<(), Error>),
+    ApplyFloors,
     /// The checkpoint as the job has updated it, and the result of the deletion.
     DeleteTopics((Checkpoint, Result<(), Error>)),
     SaveQueueEnds(Result<PhysicalOffset, Error>),
@@ -182,7 +186,11 @@ impl Job {
     pub fn length(&self) -> JobLength {
         let visits_queues = matches!(
             self.work,
-            Work::WriteTails(_) | Work::DeleteSegments { .. } | Work::CleanQueues { .. } | Work::DeleteTopics { .. }
+            Work::WriteTails(_)
+                | Work::DeleteSegments { .. }
+                | Work::CleanQueues { .. }
+                | Work::DeleteTopics { .. }
+                | Work::ApplyFloors
         );
         if visits_queues && self.shared.queues.created_count() > SHORT_JOB_QUEUES_MAX {
             JobLength::Long
@@ -202,6 +210,7 @@ impl Job {
             Work::CheckDisk(_) => "check disk usage",
             Work::DeleteSegments { .. } => "delete files",
             Work::CleanQueues { .. } => "clean queues",
+            Work::ApplyFloors => "apply floors",
             Work::DeleteTopics { .. } => "delete topics",
             Work::SaveQueueEnds { .. } => "save queue ends",
             Work::ScanNextOffsets { .. } => "count queues",
@@ -246,6 +255,11 @@ impl Job {
                 WorkResult::DeleteSegments { deleted, result }
             }
             Work::CleanQueues { log_start } => WorkResult::CleanQueues(clean_queues(shared, disk, log_start)),
+            Work::ApplyFloors => {
+                floors::apply(shared);
+                floors::load::save_snapshot_if_due(shared, disk);
+                WorkResult::ApplyFloors
+            }
             Work::DeleteTopics { topics, mut checkpoint } => {
                 let result = delete_topics(shared, disk, &topics, &mut checkpoint);
                 WorkResult::DeleteTopics((checkpoint, result))
@@ -259,7 +273,9 @@ impl Job {
             Work::Quarantine { from, dir } => {
                 WorkResult::Quarantine(quarantine::quarantine_tail(shared, disk, from, &dir))
             }
-            Work::Truncate { to, checkpoint } => WorkResult::Truncate(truncate::truncate(shared, disk, to, checkpoint)),
+            Work::Truncate { to, checkpoint } => {
+                WorkResult::Truncate(truncate::truncate(&self.shared, disk, to, checkpoint))
+            }
             Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(disk))),
             Work::Stop(stop) => WorkResult::Stop(stop.run(shared, disk)),
         };
@@ -435,6 +451,7 @@ fn delete_segments(
     }
     // Try again to save the max offsets, in case the first attempt failed for lack of space.
     shared.queues.ends_file.save_expired(disk, &shared.queues, None);
+    shared.floors.forget_before(log_start);
     advance_result?;
     affected_queues.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
     shared.index.delete_before(disk, log_start)

@@ -22,6 +22,7 @@
 //! - `replica/`: a follower's writes. `append_replicated` replaces `append` and writes the master's bytes, in whole
 //!   records only.
 //! - `retention/`: deletion of old files, disk space limits and background maintenance.
+//! - `floors/`: hides the messages that a topic's own retention or a purge has removed.
 //! - `recovery/`: opening a store after a shutdown or a crash, and repairing corruption.
 //! - `files/`: file names, the open file cache and the marker that records which broker owns the store.
 //! - `role.rs`: the switch between leader (master) and follower (slave), which determines whether this store assigns
@@ -68,6 +69,7 @@ mod consume_queue;
 mod dispatch;
 mod error;
 mod files;
+mod floors;
 mod index;
 mod job;
 mod message;
@@ -95,6 +97,8 @@ pub use dispatch::dispatcher::Arrival;
 pub use error::{AppendError, Error, ReadError, TopicError};
 pub(crate) use files::layout;
 pub use files::owner;
+pub use floors::TopicFloor;
+pub use floors::search::{FloorLimits, FoundFloor};
 pub use job::{Job, JobDone};
 pub use message::{Append, AppendItem, Appended, NewMessage};
 pub use options::{CommitOffsetSource, Options};
@@ -109,4 +113,5 @@ pub use replica::quarantine::QuarantineKind;
 pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};
 pub use retention::disk_limits::Priority;
 pub use retention::disk_usage::OldestPendingMessages;
+pub(crate) use retention::policy::ClockJumps;
 pub use store::{Event, Store};

@@ -12,6 +12,7 @@ use super::consume_queue::table::QueueTable;
 use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
 use super::files::open_files::OpenFiles;
+use super::floors::Floors;
 use super::index::Index;
 use super::options::Options;
 use super::read::block_cache::BlockCache;
@@ -40,6 +41,7 @@ pub(super) struct Shared {
     pub(super) deleted_topics: DeletedTopics,
     /// The dispatched commit log records that mark a topic as deleted.
     pub(super) tombstones: Tombstones,
+    pub(super) floors: Floors,
     /// Copies of the store's flushed and dispatched offsets, for other tasks. Records below the dispatched offset are
     /// in their consume queues and can be read.
     pub(super) flushed: AtomicI64,
@@ -90,6 +92,7 @@ impl Shared {
             timers: PublishedTimerState::default(),
             deleted_topics,
             tombstones: Tombstones::default(),
+            floors: Floors::default(),
             flushed: AtomicI64::new(end),
             dispatched: AtomicI64::new(end),
             recovered_end: AtomicI64::new(end),

@@ -481,6 +481,7 @@ impl Store {
                     tracing::warn!(%error, "cannot delete the files of expired queues");
                 }
             }
+            WorkResult::ApplyFloors => self.maintenance.is_job_running = false,
             WorkResult::DeleteTopics(result) => self.on_topics_deleted(result),
             WorkResult::SaveQueueEnds(result) => self.on_ends_saved(result),
             WorkResult::ScanNextOffsets(Ok(next_offsets)) => self.on_offsets_scanned(next_offsets, &mut events),

@@ -189,7 +189,7 @@ fn read_records(
 /// take effect. The store ignores the record if a message arrived after the broker decided to expire the queue but
 /// before it appended the record.
 fn survived_deletion(view: &View, queue: &str, deletion_offset: PhysicalOffset) -> Result<bool, ReadError> {
-    let first = view.queue_entry(queue, LMQ_QUEUE_ID, view.queue_range(queue, LMQ_QUEUE_ID).min, ReadMode::Blocking)?;
+    let first = view.first_entry_in_log(queue, LMQ_QUEUE_ID)?;
     Ok(first.is_some_and(|entry| entry.physical_offset < deletion_offset))
 }
 

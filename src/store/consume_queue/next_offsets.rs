@@ -66,6 +66,8 @@ pub(crate) fn scan_next_offsets(
         if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost_message_placeholder(record) {
             metadata_changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
         }
+        // The new master serves reads before it has dispatched these records, and their floors may be acknowledged.
+        shared.floors.on_record(record);
         if record.topic == TOPIC_TOMBSTONES
             && let Some(topic) = tombstones::deleted_topic(record)
         {

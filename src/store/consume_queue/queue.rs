@@ -45,7 +45,7 @@ pub struct ConsumeQueueEntry {
 
 impl ConsumeQueueEntry {
     /// Filler for offsets without a message, such as those before the first entry of a queue that does not start at 0.
-    pub(super) const BLANK: ConsumeQueueEntry =
+    pub(in crate::store) const BLANK: ConsumeQueueEntry =
         ConsumeQueueEntry { physical_offset: PhysicalOffset(0), size: i32::MAX, tags_code: 0 };
 
     /// Returns whether this is a filler entry without a message.
@@ -82,10 +82,19 @@ impl ConsumeQueueEntry {
 /// The offset range of a queue: `min` is the first readable message, and `max` is the offset of the next message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueRange {
-    /// Offset of the oldest message whose record is still in the log.
+    /// Offset of the oldest message that has not expired.
     pub min: QueueOffset,
     /// Offset of the newest message plus one.
     pub max: QueueOffset,
+}
+
+/// A topic's floor (`store/floors`), translated for one of its queues.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct QueueFloor {
+    /// The queue offset of the first message that the floor does not hide.
+    pub(crate) offset: i64,
+    /// The topic's floor can rise to this position without changing `offset`.
+    pub(crate) valid_up_to: PhysicalOffset,
 }
 
 /// A consume queue.
@@ -106,6 +115,8 @@ struct State {
     /// Commit log offset of the record at `min`, which shows whether retention may have deleted that record. It is 0 if
     /// the offset is unknown (see `set_min`).
     min_physical: i64,
+    /// Kept apart from `min`, because recovery and truncation must still see the hidden entries.
+    floor: QueueFloor,
     /// Queue offset after the last entry that is in a file.
     written_end: i64,
     tail: Tail,
@@ -236,6 +247,7 @@ impl Queue {
         let state = State {
             min: on_disk.min,
             min_physical: on_disk.min_physical,
+            floor: QueueFloor::default(),
             written_end: on_disk.end,
             tail: Tail::default(),
             first_file_start: on_disk.first_file_start,
@@ -251,6 +263,27 @@ impl Queue {
         Queue { topic, id, serial, state: Mutex::new(state) }
     }
 
+    /// Returns the offsets that readers see.
+    pub(crate) fn readable_range(&self) -> QueueRange {
+        let state = self.lock();
+        let max = state.max();
+        QueueRange { min: QueueOffset(state.min.max(state.floor.offset)), max: QueueOffset(max) }
+    }
+
+    pub(crate) fn floor(&self) -> QueueFloor {
+        self.lock().floor
+    }
+
+    /// Sets the floor, unless the truncation count is no longer `truncations`. A queue without local data has nothing
+    /// to hide, and its offsets may still move back.
+    pub(crate) fn set_floor(&self, floor: QueueFloor, truncations: u32) {
+        let mut state = self.lock();
+        if state.truncations == truncations && !state.has_no_data() && floor.offset <= state.max() {
+            state.floor = floor;
+        }
+    }
+
+    /// Returns the offsets of the messages that are in the log, including those that a floor hides.
     pub(crate) fn range(&self) -> QueueRange {
         let state = self.lock();
         QueueRange { min: QueueOffset(state.min), max: QueueOffset(state.max()) }
@@ -384,6 +417,7 @@ impl Queue {
             false => return,
         };
         (state.min, state.written_end, state.next_offset) = (end, end, end);
+        state.floor = QueueFloor::default();
     }
 
     /// Returns the max offset, using the reported one for a queue without local data.
@@ -615,6 +649,7 @@ impl State {
     fn restart(&mut self, offset: i64) {
         self.tail.clear();
         self.min = offset;
+        self.floor = QueueFloor::default();
         self.written_end = offset;
         self.first_file_start = None;
         self.truncations = self.truncations.wrapping_add(1);
@@ -626,6 +661,7 @@ impl State {
         self.tail.truncate(entries_to_keep);
         self.written_end = self.written_end.min(offset);
         self.min = self.min.min(offset);
+        self.floor = QueueFloor { offset: self.floor.offset.min(offset), ..QueueFloor::default() };
         if self.first_file_start.is_some_and(|first| first > offset) {
             self.first_file_start = None;
         }

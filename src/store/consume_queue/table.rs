@@ -142,9 +142,21 @@ impl QueueTable {
     }
 
     /// The queues of a topic.
-    pub(super) fn queues_for_topic(&self, topic: &str) -> Vec<Arc<Queue>> {
+    pub(in crate::store) fn queues_for_topic(&self, topic: &str) -> Vec<Arc<Queue>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         table.get(topic).into_iter().flat_map(TopicQueues::iter).cloned().collect()
+    }
+
+    /// Returns the queues of these topics and of their lite topics, in the order of their creation.
+    pub(in crate::store) fn of_topics_and_their_lite_topics(&self, topics: &BTreeSet<Arc<str>>) -> Vec<Arc<Queue>> {
+        let mut queues: Vec<_> = topics.iter().flat_map(|topic| self.queues_for_topic(topic)).collect();
+        if self.lmq_count.load(Ordering::Relaxed) > 0 {
+            let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+            let is_child = |name: &str| lite::split(name).is_some_and(|(parent, _)| topics.contains(parent));
+            queues.extend(table.iter().filter(|(name, _)| is_child(name)).flat_map(|(_, lite)| lite.iter().cloned()));
+        }
+        queues.sort_by_key(|queue| queue.serial);
+        queues
     }
 
     /// Returns the sorted names of the topics that have queues.
@@ -332,7 +344,7 @@ impl QueueTable {
     pub(crate) fn retained_messages(&self, includes_topic: impl Fn(&str) -> bool) -> i64 {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let topics = table.iter().filter(|(topic, _)| includes_topic(topic));
-        let ranges = topics.flat_map(|(_, queues)| queues.iter()).map(|queue| queue.range());
+        let ranges = topics.flat_map(|(_, queues)| queues.iter()).map(|queue| queue.readable_range());
         ranges.map(|range| range.max - range.min).sum()
     }
 

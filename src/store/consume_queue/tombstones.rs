@@ -16,21 +16,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hashbrown::HashMap;
 
 use super::queue::OffsetSource;
-use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use crate::protocol::record::RecordView;
 use crate::protocol::topic_name::TOPIC_TOMBSTONES;
-use crate::store::commit_log::segments::ReadMode;
-use crate::store::error::{Error, ReadError};
-use crate::store::read::queue_scan::ScanLimit;
+use crate::store::error::Error;
 use crate::store::read::view::View;
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
 /// Maximum number of tombstones kept in memory. If more are written within the retention time, the oldest are dropped.
 const TOMBSTONES_MAX: usize = 200_000;
-
-/// Size of each read when the tombstones are loaded at startup.
-const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 4_096, bytes: 1 << 20 };
 
 /// Returns the topic that a tombstone names, or `None` if the record is corrupt.
 pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
@@ -70,20 +65,10 @@ struct State {
 impl Tombstones {
     /// Loads the tombstones from their consume queue after recovery. Blocks on I/O.
     pub(crate) fn load(view: &View) -> Result<(), Error> {
-        let mut from = QueueOffset(0);
-        loop {
-            let scan = match view.scan_queue(TOPIC_TOMBSTONES, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
-                Ok(scan) if scan.next > from => scan,
-                Ok(_) | Err(ReadError::WouldBlock) => return Ok(()),
-                Err(ReadError::Failed(error)) => return Err(error),
-            };
-            for bytes in scan.entries.iter().filter_map(|entry| entry.record.as_ref()) {
-                if let Ok(record) = RecordView::parse(bytes, BodyCrc::Trust) {
-                    view.shared.tombstones.add(&record, view.shared.log.start());
-                }
-            }
-            from = scan.next;
-        }
+        let shared = &view.shared;
+        view.for_each_record(TOPIC_TOMBSTONES, QueueOffset(0), |record| {
+            shared.tombstones.add(record, shared.log.start())
+        })
     }
 
     /// Adds a dispatched tombstone and drops those before `log_start`.

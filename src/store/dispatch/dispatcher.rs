@@ -192,6 +192,7 @@ impl DispatchHashes {
                 | topic_name::DLEDGER_TABLES
                 | topic_name::DLEDGER_OFFSETS
                 | topic_name::TOPIC_TOMBSTONES
+                | topic_name::TOPIC_FLOORS
                 | topic_name::LITE_JOURNAL
         );
         let is_plain = !is_special && dispatch_list(properties).is_none();

@@ -230,6 +230,7 @@ impl Reput {
                     if record.topic == topic_name::TOPIC_TOMBSTONES {
                         shared.tombstones.add(&record, shared.log.start());
                     }
+                    shared.floors.on_record(&record);
                     output.handle_metadata_changes(shared, &record, &bytes, origin.source_at(position));
                     self.advance_past_record(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
                     records_left -= 1;

@@ -125,7 +125,7 @@ impl View {
         let Some(queue) = self.shared.queues.get(request.topic, request.queue) else {
             return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), QueueRange::default()));
         };
-        let range = queue.range();
+        let range = queue.readable_range();
         if range.max.0 == 0 {
             return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), range));
         } else if from < range.min {
@@ -145,17 +145,17 @@ impl View {
             Some(_) => FILTERED_ENTRIES_MAX.max(request.max_messages),
             None => limits.largest_message_limit().max(1),
         };
-        let entries = self.shared.queues.read(&queue, from.0, entries_max, read_mode)?;
+        let entries = self.visible_entries(&queue, from, entries_max, read_mode)?;
         if entries.is_empty() {
             // Retention deleted the queue file after the range check.
-            let range = queue.range();
+            let range = queue.readable_range();
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
         let selection = self.select_entries(request, &entries, &limits);
         let batch = self.load_records(selection, range, read_mode)?;
         if self.shared.log.truncations() != truncation_count_before {
             // The log was truncated, so the entries may now point to different records.
-            return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.range()));
+            return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.readable_range()));
         }
         Ok(batch)
     }

@@ -23,7 +23,7 @@ const TOPIC_BYTES_MAX: usize = 2 + 255;
 pub enum MessageLookup {
     /// The record of the message that starts at the offset.
     Found(Bytes),
-    /// The bytes at the offset name a topic that was deleted later. Its queues are gone, so nothing can be proved.
+    /// The bytes at the offset name a topic that was deleted later, or whose floor lies above them. Nothing is proved.
     TopicDeleted,
     /// No readable message starts at the offset.
     NotFound,
@@ -98,6 +98,7 @@ impl View {
         }
         let store_time = super::view::store_time_of(&head).unwrap_or_default();
         let is_deleted = self.is_deleted_after(topic, position) == Some(true)
+            || position < self.shared.floors.of(topic)
             || self.shared.deleted_topics.covers(topic, position, store_time);
         Ok(if is_deleted { MessageLookup::TopicDeleted } else { MessageLookup::NotFound })
     }

@@ -6,10 +6,14 @@ use bytes::Bytes;
 use super::gather::RecordGatherer;
 use super::view::View;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::ConsumeQueueEntry;
-use crate::store::error::ReadError;
+use crate::store::error::{Error, ReadError};
 use crate::store::recovery::corruption;
+
+/// The size of each read of [`View::for_each_record`].
+const REPLAY_LIMIT: ScanLimit = ScanLimit { messages: 4_096, bytes: 1 << 20 };
 
 /// The size limits of one scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,13 +62,13 @@ impl View {
         let truncations_before = self.shared.log.truncations();
         let empty_scan = |next| Ok(QueueScan { entries: Vec::new(), next });
         let Some(queue) = self.shared.queues.get(topic, queue) else { return empty_scan(from) };
-        let range = queue.range();
+        let range = queue.readable_range();
         let first_offset = from.max(range.min);
         let count = usize::try_from(range.max - first_offset).unwrap_or(0).min(limit.messages);
         if count == 0 {
             return empty_scan(first_offset);
         }
-        let entries = self.shared.queues.read(&queue, first_offset.0, count, read_mode)?;
+        let entries = self.visible_entries(&queue, first_offset, count, read_mode)?;
         let (mut records, lengths) = self.gather_records(&entries, limit.bytes, read_mode)?;
         if self.shared.log.truncations() != truncations_before {
             // The log was truncated, so the entries may now point to different records.
@@ -84,6 +88,25 @@ impl View {
             scan.next = scan.next + 1;
         }
         Ok(scan)
+    }
+
+    /// Visits the readable records in queue 0 of a system topic, from `from` on. Blocks on I/O.
+    pub(in crate::store) fn for_each_record(
+        &self,
+        topic: &str,
+        mut from: QueueOffset,
+        mut visit: impl FnMut(&RecordView<'_>),
+    ) -> Result<(), Error> {
+        loop {
+            let scan = match self.scan_queue(topic, QueueId(0), from, REPLAY_LIMIT, ReadMode::Blocking) {
+                Ok(scan) if scan.next > from => scan,
+                Ok(_) | Err(ReadError::WouldBlock) => return Ok(()),
+                Err(ReadError::Failed(error)) => return Err(error),
+            };
+            let records = scan.entries.iter().filter_map(|entry| entry.record.as_ref());
+            records.flat_map(|bytes| RecordView::parse(bytes, BodyCrc::Trust)).for_each(|record| visit(&record));
+            from = scan.next;
+        }
     }
 
     /// Reads the records of `entries` until `max_bytes` is reached. Returns the concatenated records and the length of

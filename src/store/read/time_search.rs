@@ -28,7 +28,7 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<QueueOffset, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
-        let range = queue.range();
+        let range = queue.readable_range();
         // An entry whose message was deleted has no store time and counts as older than all remaining messages.
         let is_before = |entry: ConsumeQueueEntry| -> Result<bool, ReadError> {
             Ok(self.entry_store_time(&entry, read_mode)?.is_none_or(|store_time| match boundary {

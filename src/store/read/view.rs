@@ -105,7 +105,7 @@ impl View {
     /// Returns a queue's min and max offsets, or zeros if the queue does not exist.
     #[must_use]
     pub fn queue_range(&self, topic: &str, queue: QueueId) -> QueueRange {
-        self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default()
+        self.shared.queues.get(topic, queue).map(|queue| queue.readable_range()).unwrap_or_default()
     }
 
     /// Returns the offset that the queue's next message gets while this store is the master. Accounts for undispatched
@@ -162,6 +162,12 @@ impl View {
     pub fn log_range(&self) -> (PhysicalOffset, PhysicalOffset) {
         let written = self.shared.log.written();
         (self.shared.log.start().min(written), written)
+    }
+
+    /// Returns how often the log has been truncated. While this stays the same, no commit log offset is reused.
+    #[must_use]
+    pub fn truncations(&self) -> u64 {
+        self.shared.log.truncations()
     }
 
     /// Returns the offset up to which the log is durable.
@@ -228,11 +234,11 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(None) };
-        let range = queue.range();
+        let range = queue.readable_range();
         if offset < range.min || offset >= range.max {
             return Ok(None);
         }
-        let entries = self.shared.queues.read(&queue, offset.0, 1, read_mode)?;
+        let entries = self.visible_entries(&queue, offset, 1, read_mode)?;
         Ok(entries.first().copied().filter(|entry| !entry.is_blank()))
     }
 
@@ -271,7 +277,7 @@ impl View {
     }
 
     /// Returns the store time of the record that a queue entry points to.
-    pub(super) fn entry_store_time(
+    pub(in crate::store) fn entry_store_time(
         &self,
         entry: &ConsumeQueueEntry,
         read_mode: ReadMode,
@@ -296,6 +302,8 @@ impl View {
         };
         let max = query.max.min(QUERY_RECORDS_MAX);
         let mut lookup = self.shared.index.query(hash, max, query.begin, query.end)?;
+        let floor = self.shared.floors.of(query.topic);
+        lookup.positions.retain(|position| *position >= floor);
         lookup.positions.sort();
         let mut records = Vec::with_capacity(lookup.positions.len());
         for position in lookup.positions {

@@ -28,6 +28,7 @@ use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::Queue;
 use crate::store::error::{AppendError, Error, ReadError};
 use crate::store::files::layout;
+use crate::store::floors::load::reload_after_truncation;
 use crate::store::job::Work;
 use crate::store::read::view::store_time_of;
 use crate::store::recovery::checkpoint::{Checkpoint, CheckpointExtension};
@@ -187,7 +188,7 @@ impl Store {
 
 /// Performs the truncation. Nothing else may write to the store meanwhile.
 pub(crate) fn truncate(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     disk: &dyn Disk,
     to: PhysicalOffset,
     checkpoint: Checkpoint,
@@ -203,6 +204,7 @@ pub(crate) fn truncate(
         shared.queues.erase_stale_entries(disk, queue)?;
     }
     let (truncated_index_files, deleted_index_files) = truncate_index(&shared.index, disk, end)?;
+    reload_after_truncation(shared, disk, end)?;
     Ok(TruncationResult { end, checkpoint, dropped_queue_entries, truncated_index_files, deleted_index_files })
 }
 

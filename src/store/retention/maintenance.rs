@@ -316,7 +316,7 @@ impl Store {
             self.maintenance.last_tail_write = now.steady;
             return Some(Work::WriteTails(self.plan_tail_write(now, with_checkpoint)));
         }
-        None
+        self.shared.floors.has_unapplied().then_some(Work::ApplyFloors)
     }
 
     fn is_tail_write_due(&self, now: Moment) -> bool {

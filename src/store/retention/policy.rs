@@ -77,6 +77,14 @@ impl ClockJumps {
         self.last_observed.map_or(now, |last_observed| last_observed.wall.min(now))
     }
 
+    /// Returns the time before which data is older than `age_millis`, not counting the clock jumps since then.
+    pub(crate) fn time_before(&self, now: Millis, age_millis: i64) -> Millis {
+        self.forward.iter().rev().fold(now.plus(-age_millis), |time, (before, after)| match time < *after {
+            true => time.plus(-after.since(*before)),
+            false => time,
+        })
+    }
+
     /// Returns the age in milliseconds of a file that was modified at `modified`, not counting later clock jumps.
     fn age(&self, modified: Millis, now: Millis) -> i64 {
         let later_jumps = self.forward.iter().filter(|(before, _)| modified <= *before);

@@ -8,6 +8,7 @@ mod corruption;
 mod end_offsets;
 mod faults;
 mod files;
+mod floors;
 mod light_queues;
 mod log_loss;
 mod quarantine;
