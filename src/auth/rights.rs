@@ -213,6 +213,7 @@ fn topic_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
         DELETE_TOPIC_IN_BROKER | GET_TOPIC_STATS_INFO | QUERY_TOPIC_CONSUME_BY_WHO => {
             from_header!(command, topic_admin::TopicRequest, |h| [topic(h.topic)])
         }
+        own::PURGE_TOPIC | own::PREVIEW_PURGE => from_header!(command, topic_admin::PurgeRequest, |h| [topic(h.topic)]),
         QUERY_CONSUME_TIME_SPAN => {
             from_header!(command, topic_admin::ConsumeTimeSpanRequest, |h| topic_and_group(h.topic, h.group))
         }

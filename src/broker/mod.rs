@@ -13,6 +13,7 @@
 //! scheduled/     delay/ (levels) and timer/        clients/    heartbeats, queue locks, calls to clients
 //! responses/     responses that await durability   admin/      broker settings, statistics, message queries
 //! access/        users, policies, their replication
+//! retention/     the retention of single topics, and purges
 //! ha/            replication/, slave_sync/, acting_master/, dledger/, controller_mode/
 //! ```
 //!
@@ -63,6 +64,7 @@ pub mod pop;
 pub mod pull;
 pub mod requests;
 pub mod responses;
+pub mod retention;
 pub mod retry;
 pub mod runtime;
 pub mod scheduled;

@@ -49,6 +49,11 @@ pub mod own {
     /// (broker/ha/slave_sync/handler/restore.rs).
     pub const RESTORE_ENTRIES: i32 = 990_110;
 
+    /// Removes a topic's oldest messages, or all of them (headers/topic_admin.rs).
+    pub const PURGE_TOPIC: i32 = 990_430;
+    /// Query for the number of messages that the same [`PURGE_TOPIC`] request would remove.
+    pub const PREVIEW_PURGE: i32 = 990_431;
+
     /// A message from one Controller to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;
     /// Query for the reason why a user may or may not do something on a broker (ports/access/explain.rs).

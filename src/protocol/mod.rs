@@ -37,6 +37,7 @@ pub mod raft;
 pub mod recall;
 pub mod record;
 pub mod requests;
+pub(crate) mod retention;
 mod scan;
 pub mod short_text;
 pub mod sql92;

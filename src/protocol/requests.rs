@@ -318,6 +318,8 @@ table! {
         own::WATCH_TABLES                        | ClusterGet    | Control | Source;
         own::QUEUE_ENDS                          | ClusterGet    | Control | Source;
         own::RESTORE_ENTRIES                     | ClusterUpdate | Control | Tables;
+        own::PURGE_TOPIC                         | Delete        | Control | Tables;
+        own::PREVIEW_PURGE                       | Get           | Control | Nothing;
         own::STEP_DOWN                           | ClusterUpdate | Control | Nothing;
         GET_ALL_MESSAGE_REQUEST_MODE             | List          | Control | Nothing;
         GET_TIMER_CHECK_POINT                    | ClusterGet    | Control | Nothing;

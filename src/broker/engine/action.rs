@@ -326,6 +326,8 @@ pub enum AfterAppend {
     /// A record of the lite topic journal, a system topic that records the lifecycle of lite topics. No request waits
     /// for it.
     LiteJournal,
+    /// A record that raises a topic's floor, for a purge or for the topic's retention.
+    Floor(Option<crate::broker::retention::PendingPurge>),
     /// A record that ends a transaction, or a new copy of its half message.
     Transaction(Box<crate::broker::transactions::TransactionWrite>),
     /// A consumer's reply message (request-reply).

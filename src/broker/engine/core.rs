@@ -64,6 +64,7 @@ use crate::broker::responses::PendingResponses;
 use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::responses::slave_sync_waiters::SlaveSyncWaiters;
 use crate::broker::responses::waiters::DurabilityWaiters;
+use crate::broker::retention;
 use crate::broker::retry::handler::send_back::{stored_response, warn_dead_letter_failed};
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::{count_delivery, on_escaped};
@@ -114,6 +115,7 @@ pub struct Core {
     pub(crate) clients: Clients,
     pub(crate) transactions: Transactions,
     pub(crate) lite: Lite,
+    pub(crate) retention_sweeps: retention::Sweeps,
     pub(crate) lmq_reservations: LmqReservations,
     pub(crate) consumer_state: ConsumerState,
     pub(crate) pop: PopState,
@@ -210,6 +212,7 @@ impl Core {
             responses,
             transactions: Transactions::default(),
             lite: Lite::default(),
+            retention_sweeps: retention::Sweeps::default(),
             lmq_reservations: LmqReservations::default(),
             stats: Stats::default(),
             turn_budget: TurnBudget::default(),
@@ -243,6 +246,7 @@ impl Core {
             Event::RecallLookedUp { recall, status } => recall::on_lookup_done(self, recall, status, actions),
             Event::TraceScanned(result) => actions.push(self.on_trace_scanned(*result)),
             Event::LiteRead(read_result) => lite::handler::on_read_result(self, *read_result, actions),
+            Event::FloorSearched(searched) => retention::handler::on_searched(self, *searched, actions),
             Event::ReplyPushed { reply, response } => {
                 on_reply_pushed(&self.ha, &mut self.stats, &self.context, reply, response, actions)
             }
@@ -319,6 +323,7 @@ impl Core {
             }
             AfterAppend::Pop(tag) => pop::handler::on_appended(self, tag, result, actions),
             AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.context, result),
+            AfterAppend::Floor(purge) => retention::handler::on_appended(self, purge, result, actions),
             AfterAppend::Offsets { table } => match result {
                 Ok(_) => self.consumer_state.offsets.on_offset_record_appended(),
                 Err(_) => retry_offsets_append(&mut self.consumer_state, &mut self.ha, &self.context, &table),
@@ -386,6 +391,7 @@ impl Core {
         transactions::handler::maintain(self, actions);
         pop::handler::run_maintenance(self, actions);
         lite::handler::tick(self, actions);
+        retention::handler::tick(self, actions);
         self.ha.queue_ends_fetcher.query_if_due(&self.context, actions);
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.context, actions);
         if self.ha.may_start_deliveries(&self.context) {
@@ -443,6 +449,7 @@ impl Core {
             self.ha.pre_online_deadline(),
             self.transactions.next_deadline(&self.context),
             self.lite.next_deadline(),
+            self.retention_sweeps.next_deadline(self.metadata.topics.with_retention()),
             self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.context.view.log_range().1)),
             deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.context),
             self.ha.queue_ends_fetcher.next_deadline(),

@@ -87,6 +87,8 @@ pub enum Event {
     LiteRead(Box<crate::broker::lite::LiteReadResult>),
     /// The index search for a TRACE_MESSAGE request has finished.
     TraceScanned(Box<TraceScanResult>),
+    /// The search for a topic's floor finished.
+    FloorSearched(Box<crate::broker::retention::FloorSearched>),
     /// The push of a reply message to the requesting client finished.
     ReplyPushed {
         /// The reply.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::broker::error::Error;
+use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
 
 /// Attributes by name.
 pub type Attributes = BTreeMap<String, String>;
@@ -52,7 +53,10 @@ const TOPIC_ATTRIBUTES: &[AttributeSpec] = &[
             &[],
         ),
     },
-    AttributeSpec { name: "reserve.time", changeable: true, values: AllowedValues::Number(-1, i64::MAX) },
+    AttributeSpec { name: RESERVE_TIME, changeable: true, values: AllowedValues::Number(-1, i64::MAX) },
+    // Java lacks these two. The minimums refuse a number that was meant in a larger unit, such as hours or gigabytes.
+    AttributeSpec { name: RETENTION_MILLIS, changeable: true, values: AllowedValues::Number(1_000, i64::MAX) },
+    AttributeSpec { name: RETENTION_BYTES, changeable: true, values: AllowedValues::Number(1_024, i64::MAX) },
     // The maximum is 30 days, in minutes.
     AttributeSpec { name: "lite.topic.expiration", changeable: true, values: AllowedValues::Number(-1, 43_200) },
 ];

@@ -2,6 +2,7 @@
 //!
 //! A revision is the number of changes that the topic table has had since the broker started.
 
+use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use hashbrown::HashMap;
 
 use super::snapshot::Entries;
 use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::retention::TopicRetention;
 
 /// Two indexes that always hold the same topics.
 #[derive(Debug, Default)]
@@ -17,6 +19,8 @@ pub(super) struct TopicIndex {
     /// send looks up its topic, and a lookup in `sorted` needs 14 string comparisons for 10,000 topics.
     by_hash: HashMap<Arc<str>, (Arc<TopicConfig>, u64)>,
     sorted: Entries<TopicConfig>,
+    /// The limits of those topics that have any, so that retention need not visit the others.
+    pub(super) retention: BTreeMap<Arc<str>, TopicRetention>,
 }
 
 impl TopicIndex {
@@ -63,11 +67,16 @@ impl TopicIndex {
         topic: Arc<TopicConfig>,
         revision: u64,
     ) -> Option<Arc<TopicConfig>> {
+        match TopicRetention::of(&topic.attributes) {
+            retention if retention.is_limited() => self.retention.insert(Arc::clone(&name), retention),
+            _ => self.retention.remove(&name),
+        };
         self.sorted.insert_mut(Arc::clone(&name), Arc::clone(&topic));
         self.by_hash.insert(name, (topic, revision)).map(|(previous, _)| previous)
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Option<Arc<TopicConfig>> {
+        self.retention.remove(name);
         self.sorted.remove_mut(name);
         self.by_hash.remove(name).map(|(previous, _)| previous)
     }

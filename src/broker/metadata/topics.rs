@@ -24,6 +24,7 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
+use crate::protocol::retention::TopicRetention;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
@@ -167,6 +168,11 @@ impl Topics {
             }
         }
         snapshot
+    }
+
+    /// Returns the topics that have their own retention, with their limits.
+    pub(crate) fn with_retention(&self) -> &BTreeMap<Arc<str>, TopicRetention> {
+        &self.table.retention
     }
 
     /// Iterates over all topic names in arbitrary order.

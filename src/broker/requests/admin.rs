@@ -20,6 +20,7 @@ use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::handler::{groups, topics};
 use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
+use crate::broker::retention;
 use crate::broker::scheduled::timer::handler as timer_handler;
 
 /// The admin requests that also change in-flight POP messages and retries. The broker writes those changes as commit
@@ -54,6 +55,7 @@ impl Core {
             request::DELETE_SUBSCRIPTIONGROUP | request::DELETE_SUBSCRIPTION_GROUP_LIST => {
                 Ok(groups::delete_groups(self, to, command, actions)?.into())
             }
+            own::PURGE_TOPIC | own::PREVIEW_PURGE => retention::handler::purge(self, to, command, actions),
             request::CLONE_GROUP_OFFSET => Ok(groups::clone_group_offset(self, to, command, actions)?.into()),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
             request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),

@@ -30,6 +30,27 @@ header! {
 }
 
 header! {
+    /// 990430 PURGE_TOPIC and 990431 PREVIEW_PURGE. Without a limit, the request removes nothing.
+    PurgeRequest<'a> = "PurgeRequest" {
+        /// Topic.
+        topic: &'a str => "topic",
+        /// Removes the messages that were stored before this time, in milliseconds since the Unix epoch.
+        stored_before: Option<i64> => "storedBefore",
+        /// Removes the oldest messages until at most this many bytes remain. 0 removes all messages.
+        bytes_to_keep: Option<i64> => "bytesToKeep",
+    }
+}
+
+header! {
+    /// Response to 990430 PURGE_TOPIC and 990431 PREVIEW_PURGE.
+    PurgeResponse = "PurgeResponse" {
+        /// The number of removed messages. If it is absent, the broker has only measured a further part of a large
+        /// topic, and the request must be repeated.
+        messages: Option<i64> => "messages",
+    }
+}
+
+header! {
     /// A request that names only a topic: 202 GET_TOPIC_STATS_INFO, 215 DELETE_TOPIC_IN_BROKER, 300
     /// QUERY_TOPIC_CONSUME_BY_WHO, 217 REGISTER_TOPIC_IN_NAMESRV.
     TopicRequest<'a> = "GetTopicStatsInfoRequestHeader, DeleteTopicRequestHeader, QueryTopicConsumeByWhoRequestHeader, \

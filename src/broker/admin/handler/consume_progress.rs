@@ -124,6 +124,8 @@ impl ConsumeStatsReader {
             for queue_id in 0..*queue_count {
                 let queue = MessageQueue { broker_name: self.broker_name.clone(), queue_id, topic: topic.to_string() };
                 let consumer_offset = self.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
+                // Java's tools compute the lag from this offset alone.
+                let consumer_offset = consumer_offset.max(view.floor_offset(topic, QueueId(queue_id)));
                 let pull_offset = self.offsets.pull_offset(topic, group, QueueId(queue_id)).unwrap_or_default();
                 let offsets = OffsetWrapper {
                     broker_offset: view.queue_range(topic, QueueId(queue_id)).max.0,

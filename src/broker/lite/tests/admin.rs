@@ -76,3 +76,18 @@ fn recreated_group_inherits_no_state() {
     subscribe(broker, "one", "COMPLETE_ADD", "a", "");
     assert_eq!(["two", "one"].map(|client| pop(broker, client, &[])), [POLLING_TIMEOUT, "a0 a1"]);
 }
+
+#[test]
+fn a_purge_of_the_parent_topic_empties_its_lite_topics() {
+    let broker = &mut lite_fixture("", "");
+    assert_eq!(subscribe(broker, "one", "PARTIAL_ADD", "ab", ""), 0);
+    send(broker, "aa");
+    assert_eq!(pop(broker, "one", &[("maxMsgNum", "1")]), "a0");
+    send(broker, "b");
+    let purge = broker.call(crate::protocol::codes::own::PURGE_TOPIC, &[("topic", "t"), ("bytesToKeep", "0")], "");
+    assert_eq!(purge.ext.get("messages"), Some("3"));
+    send(broker, "ab");
+    assert_eq!(consume(broker, "one"), "b1");
+    assert_eq!(ack_or_change_time(broker, "a0", &[]), 0);
+    assert_eq!(consume(broker, "one"), "a2");
+}

@@ -25,6 +25,7 @@ use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pull::handler::not_found_response;
 use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
+use crate::broker::retention::handler::check_new_retention;
 use crate::broker::retry::handler::admin::RetryTopics;
 use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
@@ -240,6 +241,7 @@ fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: Topic
     }
     let current = metadata.topics.get(&topic.topic_name).map(|(_, existing)| &existing.attributes);
     topic.attributes = apply_topic_attribute_changes(current, &topic.attributes)?;
+    check_new_retention(metadata, context, &topic)?;
     Ok(topic)
 }
 

@@ -370,3 +370,16 @@ fn a_delayed_retry_does_not_outlive_its_group_and_retry_topic() {
     test_broker.advance_millis(RETRY_DELAY_MILLIS);
     assert_eq!(pull(test_broker, "g", "%RETRY%g"), "new");
 }
+
+#[test]
+fn a_purged_message_in_flight_can_be_acknowledged_but_is_not_redelivered() {
+    for order in [[("order", "false")], [("order", "true")]] {
+        let test_broker = &mut broker("", &["a", "b"]);
+        let popped = pop(test_broker, &order);
+        call_ok(test_broker, crate::protocol::codes::own::PURGE_TOPIC, &[("topic", "t"), ("bytesToKeep", "0")]);
+        ack(test_broker, &popped[0]);
+        test_broker.produce("t", 0, "c", "");
+        advance_in_steps(test_broker, 15_000);
+        assert_eq!(bodies_with_retry_marks(&pop(test_broker, &order)), "c");
+    }
+}

@@ -65,13 +65,18 @@ impl World {
 /// Runs one seed, the `number`th of those whose scenario never loses acknowledged writes, and checks the client's
 /// invariants. Returns the client for its statistics.
 fn run(number: u64) -> Result<AdminClient, String> {
+    run_with(number, |seed| AdminClient::new(seed, None))
+}
+
+fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<AdminClient, String> {
     let (mut world, seed) = World::durable_without_faults(number);
     // Disable lost and late messages and random crashes. They could cost a master its lease or its power at any time,
     // and a slave that lacks its metadata could then replace it.
     world.scenario.lost_or_late_percent = 0;
     world.may_crash_in_disk_jobs = false;
     world.is_tracing = crate::runner::is_replay();
-    let (mut client, mut all_up_since) = (AdminClient::new(seed, None), 0);
+    let mut client = client_for_seed(seed);
+    let mut all_up_since = 0;
     let responses = Rc::new(RefCell::new(Vec::new()));
     while world.now < RECOVERY_DEADLINE && (world.now < ADMIN_OPERATIONS_UNTIL || client.check_done().is_err()) {
         let pause = 1 + world.random_below(20);
@@ -132,4 +137,9 @@ fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
 #[test]
 fn a_topic_created_again_after_a_failover_starts_at_offset_zero() {
     assert_eq!([100_068, 100_078].map(|seed| run(seed).err()), [None, None]);
+}
+
+#[test]
+fn purge_seeds_under_controllers() {
+    run_seeds(SEEDS, |number| run_with(number, AdminClient::that_purges));
 }

@@ -26,11 +26,15 @@ impl World {
 }
 
 fn run(seed: u64) -> Result<AdminClient, String> {
+    run_with(seed, AdminClient::new(seed, None))
+}
+
+fn run_with(seed: u64, client: AdminClient) -> Result<AdminClient, String> {
     let mut world = new_world(seed, None);
     // Exclude clock jumps, because invisibility deadlines pass between leaders as wall clock times. Exclude corruption
     // and retention, because they can destroy a message before it is popped.
     world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
-    world.pop_admin = Some(AdminClient::new(seed, None));
+    world.pop_admin = Some(client);
     world.schedule(500, SimEvent::AdministerPops);
     let outcome = run_world(&mut world);
     let client = world.pop_admin.unwrap();
@@ -79,4 +83,9 @@ fn a_slow_offset_reset_does_not_undo_a_later_one() {
 #[test]
 fn an_old_topic_deletion_keeps_the_consumer_offsets_of_the_recreated_topic() {
     assert_eq!(run(101_525).err(), None);
+}
+
+#[test]
+fn purge_seeds_of_a_group() {
+    run_seeds(SEEDS, |seed| run_with(seed, AdminClient::that_purges(seed)));
 }

@@ -7,12 +7,14 @@
 //! new offset of a reset is still delivered. An ack with a receipt handle from before an operation changes none of
 //! this.
 //!
+//! In the `purge_seeds`, the client also purges the topics. A purged message may return only as a retry.
+//!
 //! `SIM_SEEDS=n cargo test --test simulation pop_admin_seeds` runs n seeds in each of three setups: a single master, a
 //! DLedger group and Controller mode. `SIM_SEED=n` runs only seed n.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::pop::PopResponse;
 use mqcontainer::protocol::ids::Millis;
@@ -48,6 +50,7 @@ pub enum PopAdminBug {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     DeleteTopic,
+    Purge,
     SetQueues(i32),
     DeleteGroup {
         with_offsets: bool,
@@ -71,6 +74,7 @@ enum MessageState {
     /// An ack was sent, whether or not it succeeded.
     Consumed,
     Skipped,
+    Purged,
     Deleted,
 }
 
@@ -101,6 +105,8 @@ pub struct AdminClient {
     rng: SeededRng,
     bug: Option<PopAdminBug>,
     is_tracing: bool,
+    /// Whether purges replace the resets of single queues, whose target offsets they would remove.
+    purges: bool,
     /// Operations that have not succeeded yet, each with the index of its pair in `GROUP_TOPIC_PAIRS`.
     plan: VecDeque<(usize, Operation)>,
     /// The sequence number of the last request.
@@ -128,6 +134,7 @@ impl AdminClient {
             rng: SeededRng::new(seed ^ 0xAD31),
             bug,
             is_tracing: crate::runner::is_replay(),
+            purges: false,
             plan: (0..GROUP_TOPIC_PAIRS.len()).flat_map(|pair| setup.map(|operation| (pair, operation))).collect(),
             requests: 0,
             waiting: None,
@@ -139,6 +146,10 @@ impl AdminClient {
             operations_with_in_flight: 0,
             late_acks: 0,
         }
+    }
+
+    pub fn that_purges(seed: u64) -> AdminClient {
+        AdminClient { purges: true, ..AdminClient::new(seed, None) }
     }
 
     /// Fails if an operation has not succeeded yet or a message must still be delivered.
@@ -183,6 +194,7 @@ impl AdminClient {
             1 => vec![DeleteGroup { with_offsets: true }, CreateGroup],
             2 => vec![DeleteGroup { with_offsets: false }, CreateGroup],
             3 => vec![SetQueues(1 + self.queues[pair] % QUEUES)],
+            4 | 6 if self.purges => vec![Purge],
             4 => vec![Skip],
             5 => vec![ResetToStart],
             6 => vec![QueryOffset],
@@ -200,6 +212,7 @@ impl AdminClient {
         };
         match operation {
             Operation::DeleteTopic => command(request::DELETE_TOPIC_IN_BROKER, &[("topic", &topic)]),
+            Operation::Purge => command(own::PURGE_TOPIC, &[("topic", &topic), ("bytesToKeep", &0)]),
             Operation::SetQueues(queues) => {
                 let mut update = command(
                     request::UPDATE_AND_CREATE_TOPIC,
@@ -322,6 +335,7 @@ impl AdminClient {
             Operation::SetQueues(queues) => return self.queues[pair] = queues,
             Operation::CreateGroup | Operation::QueryOffset => return,
             Operation::DeleteTopic => (QUEUES, Some(MessageState::Deleted)),
+            Operation::Purge => (QUEUES, Some(MessageState::Purged)),
             Operation::DeleteGroup { with_offsets } => (QUEUES, with_offsets.then_some(MessageState::Expected)),
             Operation::Skip => (self.queues[pair], Some(MessageState::Skipped)),
             Operation::ResetToStart => (self.queues[pair], Some(MessageState::Expected)),
@@ -336,7 +350,7 @@ impl AdminClient {
         self.operations_with_in_flight += usize::from(self.stale_deliveries.len() > before);
         self.stale_deliveries.drain(..self.stale_deliveries.len().saturating_sub(STALE_DELIVERIES_MAX));
         for message in self.messages.iter_mut().filter(|message| is_affected(message)) {
-            if !matches!(message.state, MessageState::Unknown | MessageState::Deleted) {
+            if !matches!(message.state, MessageState::Unknown | MessageState::Deleted | MessageState::Purged) {
                 message.state = new_state.unwrap_or(message.state);
             }
         }
@@ -353,7 +367,9 @@ impl AdminClient {
             if message.pair != pair {
                 return Err(format!("message {number} was delivered to the wrong group: {handle}"));
             }
-            if matches!(message.state, MessageState::Skipped | MessageState::Deleted) {
+            let (group, topic) = GROUP_TOPIC_PAIRS[pair];
+            let is_purged = message.state == MessageState::Purged && handle.source.topic(topic, group) == topic;
+            if is_purged || matches!(message.state, MessageState::Skipped | MessageState::Deleted) {
                 return Err(format!("message {number} was delivered although it is {:?}: {handle}", message.state));
             }
             // A new delivery normally replaces the earlier one of its message. After an offset reset, however, one
@@ -383,10 +399,15 @@ pub fn run_seeds(full_count: u64, run: impl Fn(u64) -> Result<AdminClient, Strin
 }
 
 fn run(seed: u64, bug: Option<PopAdminBug>) -> Result<AdminClient, String> {
+    run_with(seed, AdminClient::new(seed, bug))
+}
+
+fn run_with(seed: u64, mut client: AdminClient) -> Result<AdminClient, String> {
     const FAULT_PHASE_STEPS: usize = 600;
     let (flush, crash) = [("ASYNC_FLUSH", Crash::Process), ("SYNC_FLUSH", Crash::Power)][seed as usize % 2];
     let mut broker = Broker::new(seed, &format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 100"));
-    let (mut client, mut rng, mut pending) = (AdminClient::new(seed, bug), SeededRng::new(seed), None);
+    let mut rng = SeededRng::new(seed);
+    let mut pending = None;
     for step in 0..3 * FAULT_PHASE_STEPS {
         for (id, response) in broker.replies.drain(..) {
             if let Some((_, request)) = pending.filter(|(pending_id, _)| *pending_id == id) {
@@ -429,4 +450,9 @@ fn injected_pop_admin_bugs_are_caught() {
         let is_caught = |seed| run(seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation));
         assert!((0..super::BUG_SEEDS).any(is_caught), "{bug:?} is not caught");
     }
+}
+
+#[test]
+fn purge_seeds_of_one_master() {
+    run_seeds(4, |seed| run_with(seed, AdminClient::that_purges(seed)));
 }

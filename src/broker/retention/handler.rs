@@ -1,0 +1,193 @@
+//! Connects sweeps and purges to the broker.
+
+use std::sync::Arc;
+
+use smallvec::smallvec;
+
+use super::{FloorSearch, FloorSearched, PendingPurge, Purpose, log_retention_millis};
+use crate::broker::engine::action::{Action, AfterAppend};
+use crate::broker::engine::context::BrokerContext;
+use crate::broker::engine::core::Core;
+use crate::broker::engine::internal_messages::system_message;
+use crate::broker::engine::request::{RequestId, ok};
+use crate::broker::error::Error;
+use crate::broker::metadata::Metadata;
+use crate::broker::requests::{Outcome, check_requirements};
+use crate::broker::responses::{GatedResponse, ResponseGate};
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::codes::own;
+use crate::protocol::command::Command;
+use crate::protocol::headers::topic_admin::{PurgeRequest, PurgeResponse};
+use crate::protocol::ids::Millis;
+use crate::protocol::requests::Requirement;
+use crate::protocol::retention::{RETENTION_MILLIS, TopicRetention};
+use crate::protocol::topic_name;
+use crate::store::{Append, Appended, FloorLimits, FoundFloor, TopicFloor};
+
+/// Checks the retention of a topic that is being created or changed.
+pub(crate) fn check_new_retention(
+    metadata: &Metadata,
+    context: &BrokerContext,
+    topic: &TopicConfig,
+) -> Result<(), Error> {
+    let new = TopicRetention::of(&topic.attributes);
+    if !new.is_limited() {
+        return Ok(());
+    }
+    check_may_have_floor(metadata, &topic.topic_name)?;
+    let old = metadata.topics.with_retention().get(topic.topic_name.as_str()).copied().unwrap_or_default();
+    let log_millis = log_retention_millis(context);
+    if new.millis != old.millis && new.millis > Some(log_millis) {
+        let reason = format!(
+            "{RETENTION_MILLIS} is longer than fileReservedTime ({} hours), after which this broker deletes the \
+             messages of all topics; raise fileReservedTime first",
+            log_millis / 3_600_000
+        );
+        return Err(Error::InvalidParameter { reason });
+    }
+    Ok(())
+}
+
+fn check_may_have_floor(metadata: &Metadata, topic: &str) -> Result<(), Error> {
+    let kind = if metadata.is_system_topic(topic) {
+        "a system topic"
+    } else if topic.starts_with(topic_name::LMQ_PREFIX) {
+        "a light message queue"
+    } else if topic_name::is_retry(topic) {
+        "a retry topic, which can hold the retries of several groups"
+    } else {
+        return Ok(());
+    };
+    Err(Error::InvalidParameter { reason: format!("{topic} cannot be purged or have its own retention: it is {kind}") })
+}
+
+/// Handles PURGE_TOPIC and PREVIEW_PURGE.
+pub(crate) fn purge(
+    core: &Core,
+    request_id: RequestId,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Outcome, Error> {
+    let Core { metadata, context, .. } = core;
+    let PurgeRequest { topic, stored_before, bytes_to_keep } = PurgeRequest::decode(&command.ext)?;
+    check_may_have_floor(metadata, topic)?;
+    metadata.topic_or_lmq(context, topic)?;
+    if bytes_to_keep.is_some_and(i64::is_negative) {
+        return Err(Error::InvalidParameter { reason: "bytesToKeep must not be negative".to_owned() });
+    }
+    let is_preview = command.code == own::PREVIEW_PURGE;
+    let search = FloorSearch {
+        purpose: if is_preview { Purpose::Preview(request_id) } else { Purpose::Purge(request_id) },
+        topic: topic.into(),
+        limits: FloorLimits { stored_before: stored_before.map(Millis), bytes_to_keep },
+        // A send can be acknowledged before its message is dispatched.
+        log_end: context.view.log_range().1,
+        truncations: context.view.truncations(),
+    };
+    actions.push(Action::Scan(Arc::new(search)));
+    Ok(Outcome::Deferred)
+}
+
+/// Starts the next search of a sweep if it is due.
+pub(crate) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
+    let Core { retention_sweeps, metadata, context, ha, .. } = core;
+    let is_master = || !context.is_slave() && ha.performs_master_duties(context);
+    if let Some(search) = retention_sweeps.next_search(metadata.topics.with_retention(), context, is_master) {
+        actions.push(Action::Scan(Arc::new(search)));
+    }
+}
+
+pub(crate) fn on_searched(core: &mut Core, FloorSearched { search, result }: FloorSearched, actions: &mut Vec<Action>) {
+    let result = result.map_err(|reason| Error::Read { reason });
+    let reply = |to, response| Action::Reply { to, response };
+    actions.push(match (search.purpose, result) {
+        (Purpose::Sweep(retention), result) => return continue_sweep(core, &search, retention, result, actions),
+        (Purpose::Purge(to), Ok(Some(floor))) => {
+            // Append the floor even if it hides nothing new. It may repeat one that has not become durable.
+            let purge = PendingPurge { request_id: to, topic: Arc::clone(&search.topic), messages: floor.messages };
+            append_floor(core, &search, floor, Some(purge)).unwrap_or_else(|error| reply(to, error.to_response()))
+        }
+        (Purpose::Purge(to) | Purpose::Preview(to), Ok(floor)) => {
+            reply(to, purge_response(floor.map(|floor| floor.messages)))
+        }
+        (Purpose::Purge(to) | Purpose::Preview(to), Err(error)) => reply(to, error.to_response()),
+    });
+}
+
+fn continue_sweep(
+    core: &mut Core,
+    search: &FloorSearch,
+    retention: TopicRetention,
+    result: Result<Option<FoundFloor>, Error>,
+    actions: &mut Vec<Action>,
+) {
+    core.retention_sweeps.is_searching = false;
+    if core.metadata.topics.with_retention().get(&search.topic) != Some(&retention) {
+        return;
+    }
+    let append = match result {
+        Ok(None) => {
+            // The next sweep continues to measure the topic, as soon as the other topics have had their turn.
+            core.retention_sweeps.next_sweep_at = core.context.time.steady;
+            return;
+        }
+        Ok(Some(floor)) if floor.messages == 0 => return,
+        Ok(Some(floor)) => append_floor(core, search, floor, None),
+        Err(error) => Err(error),
+    };
+    match append {
+        Ok(append) => actions.push(append),
+        Err(error) => tracing::warn!(broker = %core.context.label, topic = %search.topic, %error,
+            "cannot remove a topic's expired messages; they stay readable until a later attempt succeeds"),
+    }
+}
+
+fn append_floor(
+    core: &Core,
+    search: &FloorSearch,
+    floor: FoundFloor,
+    purge: Option<PendingPurge>,
+) -> Result<Action, Error> {
+    let Core { metadata, context, ha, responses, .. } = core;
+    check_may_have_floor(metadata, &search.topic)?;
+    check_requirements(metadata, ha, responses, context, own::PURGE_TOPIC, Requirement::Tables)?;
+    if context.view.truncations() != search.truncations {
+        return Err(Error::Busy { reason: "a failover has interrupted the search; try again".to_owned() });
+    }
+    if !context.view.has_space_for_floor(&search.topic) {
+        let reason = "too many topics have expired or purged messages; wait until old commit log files are deleted";
+        return Err(Error::Failed { reason: reason.to_owned() });
+    }
+    let body = TopicFloor { topic: &search.topic, position: floor.position }.to_string().into();
+    let message =
+        system_message(topic_name::TOPIC_FLOORS, context.time.wall, context.store_host(), String::new(), body);
+    Ok(Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::Floor(purge) })
+}
+
+/// Responds to a purge once its record is durable. A sweep needs nothing: the next one repeats a failed append, and the
+/// store reports its cause.
+pub(crate) fn on_appended(
+    core: &mut Core,
+    purge: Option<PendingPurge>,
+    result: Result<Appended, Error>,
+    actions: &mut Vec<Action>,
+) {
+    let Some(PendingPurge { request_id, topic, messages }) = purge else { return };
+    let response = result.and_then(|appended| {
+        tracing::info!(broker = %core.context.label, %topic, messages, "topic purged");
+        let wait_store_ok = true;
+        let mut durability = core.ha.required_durability(&core.context, wait_store_ok)?;
+        // Flush even with ASYNC_FLUSH, or a power failure would bring the messages back.
+        durability.flush = !durability.commit;
+        actions.push(Action::FlushLog);
+        let gate = ResponseGate::Stored { durability, end: appended.end };
+        Ok(GatedResponse { response: purge_response(Some(messages)), gate })
+    });
+    core.respond(request_id, response.unwrap_or_else(|error| error.to_response().into()), actions);
+}
+
+fn purge_response(messages: Option<i64>) -> Command {
+    let mut response = ok();
+    PurgeResponse { messages }.encode(&mut response.ext);
+    response
+}

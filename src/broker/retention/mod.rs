@@ -1,0 +1,133 @@
+//! Retention per topic, and purges. Both raise a topic's floor (`store/floors`), and only a master decides on them.
+//!
+//! In every cleaning interval, a *sweep* searches the floor of each topic that has `retention.ms` or `retention.bytes`.
+//! A purge is one such search with the limits of its request. The handler appends what a search has found.
+//!
+//! Invariants:
+//! - A sweep's result is dropped if the topic's limits were changed while it ran.
+//! - No result is used after a truncation, because its position may then lie beyond newer messages.
+//! - A purge is acknowledged only when its record is on disk and on the replicas that a message needs.
+
+pub(crate) mod handler;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use super::engine::context::BrokerContext;
+use super::engine::event::Event;
+use super::engine::request::RequestId;
+use super::engine::scan::Scan;
+use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::protocol::retention::TopicRetention;
+use crate::store::{ClockJumps, FloorLimits, FoundFloor, ReadError, ReadMode, View};
+
+/// The schedule of the sweeps. A sweep searches one topic at a time, in name order.
+#[derive(Default)]
+pub(crate) struct Sweeps {
+    next_sweep_at: Moment,
+    /// The topic that the current sweep has searched last, or `None` between sweeps.
+    last_topic: Option<Arc<str>>,
+    is_searching: bool,
+    clock_jumps: ClockJumps,
+}
+
+impl Sweeps {
+    /// Returns when the next sweep starts, or `None` while one is running or no topic needs one.
+    pub(super) fn next_deadline(&self, topics: &BTreeMap<Arc<str>, TopicRetention>) -> Option<Moment> {
+        (!topics.is_empty() && !self.is_searching).then_some(self.next_sweep_at)
+    }
+
+    /// Returns the next search, if one is due. A slave searches nothing, but watches the clock for its time as master.
+    fn next_search(
+        &mut self,
+        topics: &BTreeMap<Arc<str>, TopicRetention>,
+        context: &BrokerContext,
+        is_master: impl FnOnce() -> bool,
+    ) -> Option<FloorSearch> {
+        let now = context.time;
+        let deadline = self.next_deadline(topics)?;
+        if self.last_topic.is_none() {
+            if now.steady < deadline {
+                return None;
+            }
+            let interval = context.config.store.retention.clean_interval;
+            self.next_sweep_at = now.steady.plus(i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).max(1));
+        }
+        self.clock_jumps.observe(now, log_retention_millis(context));
+        let after_last = self.last_topic.take().map_or(Unbounded, Excluded);
+        let (topic, retention) = topics.range((after_last, Unbounded)).next().filter(|_| is_master())?;
+        self.last_topic = Some(Arc::clone(topic));
+        self.is_searching = true;
+        let stored_before = retention.millis.map(|age| self.clock_jumps.time_before(now.wall, age));
+        Some(FloorSearch {
+            purpose: Purpose::Sweep(*retention),
+            topic: Arc::clone(topic),
+            limits: FloorLimits { stored_before, bytes_to_keep: retention.bytes },
+            log_end: context.view.dispatched(),
+            truncations: context.view.truncations(),
+        })
+    }
+}
+
+/// Returns `fileReservedTime`.
+fn log_retention_millis(context: &BrokerContext) -> i64 {
+    i64::try_from(context.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    /// A step of a sweep, with the topic's limits at its start.
+    Sweep(TopicRetention),
+    Purge(RequestId),
+    Preview(RequestId),
+}
+
+#[derive(Clone, Debug)]
+struct FloorSearch {
+    purpose: Purpose,
+    topic: Arc<str>,
+    limits: FloorLimits,
+    /// Messages from this offset on are kept, however long the search takes.
+    log_end: PhysicalOffset,
+    truncations: u64,
+}
+
+/// A finished search for a topic's floor.
+#[derive(Debug)]
+pub struct FloorSearched {
+    search: FloorSearch,
+    /// See [`View::find_floor`].
+    result: Result<Option<FoundFloor>, String>,
+}
+
+impl Scan for FloorSearch {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        if read_mode == ReadMode::CacheOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        if view.dispatched() < self.log_end {
+            return Ok(self.failure_event("this broker's queues are behind its log; try again".to_owned()));
+        }
+        let floor = view.find_floor(&self.topic, self.limits, self.log_end)?;
+        Ok(Event::FloorSearched(Box::new(FloorSearched { search: self.clone(), result: Ok(floor) })))
+    }
+
+    fn message_to_await(&self) -> Option<PhysicalOffset> {
+        Some(self.log_end + -1)
+    }
+
+    fn failure_event(&self, reason: String) -> Event {
+        Event::FloorSearched(Box::new(FloorSearched { search: self.clone(), result: Err(reason) }))
+    }
+}
+
+/// A purge whose record is being appended.
+#[derive(Debug)]
+pub struct PendingPurge {
+    request_id: RequestId,
+    topic: Arc<str>,
+    messages: i64,
+}
