@@ -13,7 +13,7 @@ use crate::auth::Credentials;
 use crate::env::{Clock, SystemClock, Tasks};
 use crate::protocol::body::oversized;
 use crate::protocol::body::route::TopicRouteData;
-use crate::protocol::codes::{request, response};
+use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::headers::namesrv::RouteRequest;
 use crate::protocol::ids::Millis;
@@ -258,6 +258,7 @@ fn is_metadata_change(code: i32) -> bool {
         code,
         request::UPDATE_AND_CREATE_TOPIC
             | request::DELETE_TOPIC_IN_BROKER
+            | own::PURGE_TOPIC
             | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
             | request::DELETE_SUBSCRIPTIONGROUP
             | request::SET_MESSAGE_REQUEST_MODE

@@ -18,6 +18,7 @@ use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest};
 use crate::protocol::headers::group_admin::GroupForbiddenRequest;
+use crate::protocol::retention::TopicRetention;
 use crate::protocol::{json, topic_name};
 
 impl AdminClient {
@@ -44,6 +45,16 @@ impl AdminClient {
         let Difference { key, current, desired } = &step.difference;
         let affected_queues = match (current, desired) {
             (Some(Definition::Topic(_)), None) => 0..i32::MAX,
+            (Some(Definition::Topic(old)), Some(Definition::Topic(new)))
+                if TopicRetention::of(&new.attributes).is_lower_than(TopicRetention::of(&old.attributes)) =>
+            {
+                let messages =
+                    self.messages_beyond(&step.broker, &key.name, TopicRetention::of(&new.attributes)).await?;
+                let queues =
+                    if new.queues < old.queues { ", and hides the messages of the removed queues" } else { "" };
+                step.risk = step.risk.take().map(|risk| format!("{risk} ({messages} now){queues}"));
+                return Ok(());
+            }
             (Some(Definition::Topic(old)), Some(Definition::Topic(new))) if new.queues < old.queues => {
                 new.queues..old.queues
             }

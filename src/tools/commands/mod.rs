@@ -23,6 +23,7 @@ mod message_json;
 mod output;
 mod position;
 mod read;
+mod retention;
 mod send;
 mod status;
 mod support_bundle;

@@ -1,4 +1,4 @@
-//! `mqcontainer topic`: lists, shows, creates, updates and deletes topics.
+//! `mqcontainer topic`: lists, shows, creates, updates, purges and deletes topics.
 //!
 //! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_take_value`
 //! warns about those errors and returns the value.
@@ -9,11 +9,13 @@ use clap::{Args, Subcommand, ValueEnum, value_parser};
 use serde::Serialize;
 
 use super::output::Table;
+use super::retention::{self, RetentionOptions};
 use super::values::{ScopeOptions, parse_pair};
 use super::{Error, Output, format};
 use crate::admin::{
     AdminClient, Applied, Change, MESSAGE_TYPE, Partial, PendingWork, Scope, Topic, TopicOnBroker, TopicSettings,
 };
+use crate::protocol::retention::{RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
 use crate::protocol::sys_flag::perm;
 
 #[derive(Args)]
@@ -52,10 +54,12 @@ enum Action {
         settings: SettingOptions,
         #[command(flatten)]
         scope: ScopeOptions,
-        /// Do not ask before removing queues that hold messages
+        /// Do not ask before lowering the retention or removing queues that hold messages
         #[arg(short, long)]
         yes: bool,
     },
+    /// Remove a topic's messages, and keep the topic and its consumer offsets
+    Purge(retention::Purge),
     /// Delete a topic with its messages and consumer offsets
     Delete {
         /// The topic
@@ -81,6 +85,8 @@ struct SettingOptions {
     /// The topic's message type, by default normal for a new topic; a Proxy rejects messages of other types
     #[arg(long = "type", value_name = "TYPE", value_parser = ["normal", "fifo", "delay", "transaction", "lite", "mixed"])]
     message_type: Option<String>,
+    #[command(flatten)]
+    retention: RetentionOptions,
     /// Set an attribute, or remove it with an empty value; can be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_pair)]
     attributes: Vec<(String, String)>,
@@ -106,7 +112,12 @@ impl From<SettingOptions> for TopicSettings {
                 Permission::Write => perm::WRITE,
                 Permission::None => 0,
             }),
-            attributes: options.attributes.into_iter().chain(message_type).collect(),
+            attributes: options
+                .attributes
+                .into_iter()
+                .chain(message_type)
+                .chain(options.retention.into_attributes())
+                .collect(),
         }
     }
 }
@@ -116,6 +127,8 @@ struct TopicWithGroups {
     #[serde(flatten)]
     topic: Topic,
     groups: Vec<String>,
+    /// The store time of the oldest message, in milliseconds since the Unix epoch.
+    oldest_stored_at: Option<i64>,
 }
 
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
@@ -135,7 +148,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             if topic.errors.is_empty() {
                 topic.errors = groups.errors;
             }
-            let details = TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value };
+            let oldest_stored_at = admin.oldest_store_time(&topic.value).await.map(|time| time.0);
+            let details =
+                TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value, oldest_stored_at };
             out.show(&details, |out| print_topic(&details, out))
         }
         Action::Create { topic, settings, scope } => {
@@ -143,11 +158,13 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             settings.read_queues = settings.read_queues.or(settings.write_queues);
             let current_read_queues = 0;
             check_queues(&settings, current_read_queues)?;
+            retention::warn_about_reserve_time(&settings.attributes, out);
             print_applied(&format!("topic {topic}"), admin.create_topic(&topic, &settings, &scope.into()).await?, out)
         }
         Action::Update { topic, settings, scope, yes } => {
             update(&topic, &settings.into(), &scope.into(), yes, admin, out).await
         }
+        Action::Purge(arguments) => retention::purge(arguments, admin, out).await,
         Action::Delete { topic, yes } => {
             let Partial { value: current, errors } = admin.topic(&topic).await?;
             let at_least = if errors.is_empty() { "" } else { "at least " };
@@ -169,7 +186,7 @@ fn check_queues(settings: &TopicSettings, current_read_queues: i32) -> Result<()
     }
 }
 
-/// Updates the topic. Unless `yes` is set, asks for confirmation before it removes queues that hold messages.
+/// Updates the topic. Unless `yes` is set, asks for confirmation if the change can remove messages.
 async fn update(
     topic: &str,
     settings: &TopicSettings,
@@ -184,12 +201,16 @@ async fn update(
     let (current, masters) = tokio::try_join!(admin.topic(topic), admin.masters(scope))?;
     // Count the messages in the read queues that the update removes. Consumers can no longer read those messages.
     let mut hidden_messages = 0;
-    for on_broker in current
-        .value
-        .brokers
-        .iter()
-        .filter(|candidate| masters.value.iter().any(|master| master.name == candidate.broker))
-    {
+    // This is `None` unless the retention becomes lower somewhere.
+    let mut expiring_messages = None;
+    for on_broker in &current.value.brokers {
+        let Some(master) = masters.value.iter().find(|master| master.name == on_broker.broker) else { continue };
+        let mut attributes = on_broker.attributes.clone();
+        attributes.extend(settings.attributes.clone());
+        let retention = TopicRetention::of(&attributes);
+        if !yes && retention.is_lower_than(TopicRetention::of(&on_broker.attributes)) {
+            *expiring_messages.get_or_insert(0) += admin.messages_beyond(master, topic, retention).await?;
+        }
         check_queues(settings, on_broker.read_queues)?;
         let removed_queue_ids = settings.read_queues.unwrap_or(i32::MAX)..on_broker.read_queues;
         hidden_messages += on_broker
@@ -199,12 +220,21 @@ async fn update(
             .map(|queue| queue.messages())
             .sum::<i64>();
     }
+    let mut effects = Vec::new();
     if hidden_messages > 0 {
-        out.confirm(
-            yes,
-            format_args!("hide {} in the removed queues from consumers", format::count(hidden_messages, "message")),
-        )?;
+        effects
+            .push(format!("hide {} in the removed queues from consumers", format::count(hidden_messages, "message")));
     }
+    if let Some(messages) = expiring_messages {
+        effects.push(format!("lower the retention and remove {} for good", format::count::<i64>(messages, "message")));
+    }
+    if !current.errors.is_empty() && TopicRetention::of(&settings.attributes).is_limited() {
+        effects.push("set the retention on brokers whose messages could not be counted".to_owned());
+    }
+    if !effects.is_empty() {
+        out.confirm(yes, effects.join(", and "))?;
+    }
+    retention::warn_about_reserve_time(&settings.attributes, out);
     print_applied(&format!("topic {topic}"), admin.update_topic(topic, settings, scope).await?, out)
 }
 
@@ -276,15 +306,22 @@ pub(super) fn list_table(topics: &[Topic]) -> Table {
     table
 }
 
-fn print_topic(TopicWithGroups { topic, groups }: &TopicWithGroups, out: &mut Output) -> Result<(), Error> {
+fn print_topic(
+    TopicWithGroups { topic, groups, oldest_stored_at }: &TopicWithGroups,
+    out: &mut Output,
+) -> Result<(), Error> {
     out.line(format!("Topic:     {}", topic.name))?;
     out.line(format!("Messages:  {}", topic.messages))?;
+    if let Some(time) = oldest_stored_at {
+        out.line(format!("Oldest:    {}", format::time(*time)))?;
+    }
     let pending = pending_work(topic);
     if !pending.is_empty() {
         out.line(format!("Pending:   {}", pending.join(", ")))?;
     }
     out.line(format!("Groups:    {}", format::value_or_dash((!groups.is_empty()).then(|| groups.join(", ")))))?;
-    let mut settings = Table::new(&["BROKER", "TYPE", ">QUEUES", ">WRITE QUEUES", "PERMISSION", "ATTRIBUTES"]);
+    let mut settings =
+        Table::new(&["BROKER", "TYPE", ">QUEUES", ">WRITE QUEUES", "PERMISSION", "RETENTION", "ATTRIBUTES"]);
     let mut queues = Table::new(&["BROKER", ">QUEUE", ">MIN OFFSET", ">MAX OFFSET", ">MESSAGES", "LAST MESSAGE"]);
     for on_broker in &topic.brokers {
         let permission = match (perm::is_readable(on_broker.permission), perm::is_writable(on_broker.permission)) {
@@ -293,7 +330,10 @@ fn print_topic(TopicWithGroups { topic, groups }: &TopicWithGroups, out: &mut Ou
             (false, true) => "write",
             (false, false) => "none",
         };
-        let other_attributes = on_broker.attributes.iter().filter(|(name, _)| *name != MESSAGE_TYPE);
+        let other_attributes = on_broker
+            .attributes
+            .iter()
+            .filter(|(name, _)| ![MESSAGE_TYPE, RETENTION_MILLIS, RETENTION_BYTES].contains(&name.as_str()));
         let attributes = other_attributes.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
         settings.row(&[
             &on_broker.broker,
@@ -301,6 +341,7 @@ fn print_topic(TopicWithGroups { topic, groups }: &TopicWithGroups, out: &mut Ou
             &on_broker.read_queues,
             &on_broker.write_queues,
             &permission,
+            &retention::describe(&on_broker.attributes),
             &attributes,
         ]);
         for queue in &on_broker.queues {

@@ -66,3 +66,41 @@ async fn a_topic_is_created_updated_and_deleted() -> TestResult<()> {
     assert_eq!(shell.run("topic create u --queues 2").expect(INCOMPLETE, "exists on a"), "Created topic u on b.\n");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_counts_and_asks_before_it_removes_messages() -> TestResult<()> {
+    let (_running, shell) = two_masters().await?;
+    shell.ok("topic create t --queues 1");
+    shell.ok("send t old --count 4");
+    shell.await_messages("t", 4);
+    shell.run("topic purge t").expect(FAILED, "remove everything from topic t for good, now 4 messages; add --yes");
+    assert_eq!(column(&shell.json("topic purge t --dry-run"), "messages"), json!([2, 2]));
+    assert_eq!(column(&shell.json("topic purge t --before 1d --yes"), "messages"), json!([0, 0]));
+    assert_eq!(shell.ok("topic purge t --broker a --yes"), "Removed 2 messages of topic t on a.\n");
+    assert_eq!(column(&shell.json("topic purge t --before now --yes"), "messages"), json!([0, 2]));
+    shell.ok("send t new");
+    shell.json_when("topic show t", |topic| topic["messages"] == 1 && topic["oldest_stored_at"].is_i64());
+    assert_eq!(shell.ok("read t"), "new\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lowering_the_retention_asks_and_says_how_many_messages_go() -> TestResult<()> {
+    let (_running, shell, _) = one_master("cleanResourceInterval = 100").await?;
+    shell.ok("topic create t --queues 2 --retention 1d --max-size 1GiB");
+    shell.ok(&format!("send t {} --count 5", "x".repeat(4_000)));
+    shell.await_messages("t", 5);
+    shell.run("topic update t --retention 12h").expect(FAILED, "lower the retention and remove 0 messages");
+    shell.run("topic update t --max-size 10KiB").expect(FAILED, "remove 3 messages for good; add --yes");
+    shell.run("topic update t --retention 30d").expect(FAILED, "raise fileReservedTime first");
+    let file = br#"topic = [{ name = "t", queues = 2, attributes = { "retention.bytes" = "10240" } }]"#;
+    shell.run_with_input("definitions apply -", file).expect(FAILED, "older messages for good (3 now)");
+
+    shell.ok("topic update t --max-size 10KiB --retention 2d --yes");
+    shell.json_when("topic show t", |topic| topic["messages"] == 2);
+    assert!(shell.ok("topic show t").contains("2d00h, 10KiB"));
+    shell.ok("topic update t --max-size none --retention none");
+    assert_eq!(shell.json("topic show t")["brokers"][0]["attributes"], json!({}));
+    shell.run("topic update t --attribute reserve.time=5").expect(0, "reserve.time has no effect");
+    Ok(())
+}

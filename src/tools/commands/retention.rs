@@ -1,0 +1,108 @@
+//! `mqcontainer topic purge`, and the retention options of `topic create` and `topic update`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+
+use super::position::{PositionOption, parse_position};
+use super::values::ScopeOptions;
+use super::{Error, Output, format};
+use crate::admin::{AdminClient, Partial, Position, Purged, Scope};
+use crate::config::units::{parse_bytes, show_bytes};
+use crate::protocol::ids::Millis;
+use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
+use crate::tools::durations::parse_duration;
+
+/// The value of an option that removes a limit.
+const NO_LIMIT: &str = "none";
+
+// Each value is that of the attribute, which is empty to remove it.
+#[derive(Args)]
+pub(super) struct RetentionOptions {
+    /// The age at which messages expire, such as 12h, at most the broker's fileReservedTime; none removes the limit
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    retention: Option<String>,
+    /// The size on each broker above which the oldest messages expire, such as 50GiB; none removes the limit
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    max_size: Option<String>,
+}
+
+impl RetentionOptions {
+    pub(super) fn into_attributes(self) -> impl Iterator<Item = (String, String)> {
+        let attributes = [(RETENTION_MILLIS, self.retention), (RETENTION_BYTES, self.max_size)];
+        attributes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
+    }
+}
+
+fn parse_age(text: &str) -> Result<String, String> {
+    if text == NO_LIMIT { Ok(String::new()) } else { parse_duration(text).map(|age| age.as_millis().to_string()) }
+}
+
+fn parse_size(text: &str) -> Result<String, String> {
+    match parse_bytes(text) {
+        Some(bytes) if bytes > 0 && text.ends_with(char::is_alphabetic) => Ok(bytes.to_string()),
+        _ if text == NO_LIMIT => Ok(String::new()),
+        _ => Err("expected a whole positive number with a unit: KiB, MiB, GiB or TiB, as in 50GiB".to_owned()),
+    }
+}
+
+/// Describes a topic's limits, as in "12h00m, 50GiB".
+pub(super) fn describe(attributes: &BTreeMap<String, String>) -> String {
+    let TopicRetention { millis, bytes } = TopicRetention::of(attributes);
+    let limits: Vec<String> = millis.map(format::duration).into_iter().chain(bytes.map(show_bytes)).collect();
+    format::value_or_dash((!limits.is_empty()).then(|| limits.join(", ")))
+}
+
+pub(super) fn warn_about_reserve_time(attributes: &BTreeMap<String, String>, out: &mut Output) {
+    if attributes.get(RESERVE_TIME).is_some_and(|hours| !hours.is_empty()) {
+        out.note(format_args!("warning: {RESERVE_TIME} has no effect on an mqcontainer broker; use --retention"));
+    }
+}
+
+#[derive(Args)]
+pub(super) struct Purge {
+    /// The topic
+    topic: String,
+    /// Only the messages stored before this time, such as 2026-03-01T14:30, or older than this age, such as 2h
+    #[arg(long, value_name = "TIME", value_parser = parse_position)]
+    before: Option<PositionOption>,
+    #[command(flatten)]
+    scope: ScopeOptions,
+    /// Count the messages without removing them
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(super) async fn purge(arguments: Purge, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let Purge { topic, before, scope, dry_run, yes } = arguments;
+    let scope = Scope::from(scope);
+    let before = match before.map(|option| option.resolve(admin.now())).transpose()? {
+        None | Some(Position::Last) => None,
+        Some(Position::Time(time)) => Some(time),
+        Some(_) => Some(Millis(0)),
+    };
+    if dry_run {
+        return print("Would remove", &topic, admin.preview_purge(&topic, before, &scope).await?, out);
+    }
+    if !yes {
+        let preview = admin.preview_purge(&topic, before, &scope).await?;
+        let at_least = if preview.errors.is_empty() { "" } else { "at least " };
+        let messages = format::count(preview.value.iter().map(|purged| purged.messages).sum::<i64>(), "message");
+        let which =
+            before.map_or("everything".to_owned(), |time| format!("what was stored before {}", format::time(time.0)));
+        out.confirm(yes, format_args!("remove {which} from topic {topic} for good, now {at_least}{messages}"))?;
+    }
+    print("Removed", &topic, admin.purge_topic(&topic, before, &scope).await?, out)
+}
+
+fn print(verb: &str, topic: &str, result: Partial<Vec<Purged>>, out: &mut Output) -> Result<(), Error> {
+    let purged = out.warn_and_take_value(result);
+    out.show(&purged, |out| {
+        purged.iter().try_for_each(|Purged { broker, messages, .. }| {
+            out.line(format!("{verb} {} of topic {topic} on {broker}.", format::count(*messages, "message")))
+        })
+    })
+}
