@@ -97,10 +97,18 @@ pub(crate) struct Tracer<'a> {
 impl<'a> Tracer<'a> {
     /// Fails if no NameServer responds or the topic does not exist.
     pub async fn new(admin: &'a AdminClient, topic: &'a str, groups: &'a [String]) -> Result<Tracer<'a>, Error> {
-        let Partial { value: hosts, errors } = admin.brokers_to_query_for(topic, &Scope::default()).await?;
+        let Partial { value: hosts, mut errors } = admin.brokers_to_query_for(topic, &Scope::default()).await?;
         // Clients and acting masters also send retries and dead letters to brokers that do not have the topic.
         let mut brokers = admin.brokers_to_query().await?.value;
         brokers.retain(|broker| hosts.iter().any(|host| host.cluster == broker.cluster));
+        if !groups.is_empty() && errors.is_empty() {
+            // A broker that does not list its groups to this user may have any group.
+            let tables = concurrently(brokers.iter().map(|broker| admin.group_configs(broker)).collect()).await;
+            let is_unknown =
+                |group: &&String| tables.iter().all(|table| table.as_ref().is_ok_and(|it| !it.contains_key(*group)));
+            let unknown = groups.iter().filter(is_unknown);
+            errors.extend(unknown.map(|group| Error::not_found("group", group)));
+        }
         Ok(Tracer { admin, topic, groups, brokers, has_lost_broker: false, errors })
     }
 

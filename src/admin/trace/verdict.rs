@@ -219,6 +219,8 @@ fn of_delivery(evidence: &Evidence, copy: &StoredCopy) -> Option<Verdict> {
         (Place::Topic, Progress::Passed) if evidence.subscription.is_none() => {
             State::Passed.because("it was consumed or skipped; the brokers know no filter of the group")
         }
+        (Place::Retry, Progress::Passed) => State::Passed
+            .because(format!("{subject} was consumed or skipped, or became a dead letter that has since been removed")),
         (_, Progress::Passed) => State::Passed.because(format!("{subject} was consumed or skipped")),
         (_, Progress::PassedOrPopped) => State::Passed.because(format!(
             "the offset is past {subject}; this broker does not say whether a POP consumer has acknowledged it"

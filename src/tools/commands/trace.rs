@@ -66,6 +66,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         }
     }
     out.warn_and_take_value(Partial { value: (), errors: tracer.into_errors() });
+    let is_id_malformed = id.as_ref().is_some_and(|id| !id.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let hint = if is_id_malformed { "; an id is hexadecimal, so try --key" } else { "" };
     match is_first {
         false => Ok(()),
         true if out.is_incomplete() => {
@@ -73,8 +75,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             Ok(())
         }
         true => Err(Error::Failed(format!(
-            "no registered broker has such a message of topic {topic} in its index; it was never stored, retention has \
-             deleted it, or its broker is down"
+            "no registered broker has such a message of topic {topic} in its index; it was never stored, it has expired \
+             or was purged, or its broker is down{hint}"
         ))),
     }
 }

@@ -130,6 +130,8 @@ async fn a_dead_letter_is_found_without_its_original_and_only_for_its_topic() ->
     let trace = shell.json("trace t --key k --group g");
     assert_eq!([&trace["state"], &trace["groups"]["g"]["state"]], ["expired", "dead_letter"]);
     shell.run("trace other --key k --group g").expect(FAILED, "no registered broker has such a message");
+    shell.run("trace t --key k --group typo").expect(super::INCOMPLETE, "group typo does not exist");
+    shell.run("trace t --id k").expect(FAILED, "try --key");
     Ok(())
 }
 
