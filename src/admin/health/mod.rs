@@ -34,6 +34,9 @@ pub struct Health {
     /// The broker name for each problem or warning that concerns only one.
     #[serde(skip)]
     subjects: BTreeMap<String, String>,
+    /// The number of replicas that should exist, but are not among `brokers`.
+    #[serde(skip)]
+    pub(crate) missing_replicas: usize,
 }
 
 impl Health {

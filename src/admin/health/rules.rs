@@ -87,6 +87,7 @@ impl Health {
         if replicas.master_broker_id.is_some() {
             self.warnings.push(format!("the Controller knows a master of {name}, which is not registered here"));
         } else {
+            self.missing_replicas += replicas.in_sync_replicas.len() + replicas.not_in_sync_replicas.len();
             self.problems.push(format!(
                 "{name} has no master, so its messages are unavailable; \"mqcontainer broker show {name} --controller \
                  ADDRESS\" lists its replicas, and \"broker forget\" with --all removes a retired name"
@@ -124,6 +125,8 @@ impl Health {
     fn check_replicas_exist(&mut self, primary: &Report, registered: usize, replicas: Option<&ReplicasInfo>) {
         let name = &primary.broker.name;
         let known = replicas.iter().flat_map(|info| info.in_sync_replicas.iter().chain(&info.not_in_sync_replicas));
+        let expected = known.clone().count().max(primary.required_replicas().unwrap_or(0));
+        self.missing_replicas += expected.saturating_sub(registered);
         let dead: Vec<_> = known.filter(|replica| !replica.alive).collect();
         let is_more_than_registered = |count: &usize| *count > registered;
         if !dead.is_empty() {

@@ -71,7 +71,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
         problem_count,
         problems,
         not_checked,
-        brokers: health.brokers.len(),
+        brokers: health.brokers.len() + health.missing_replicas,
         brokers_serving: health.reachable_brokers().len(),
         remote_brokers: health.brokers.iter().filter(|state| !local.contains(&state.broker.address)).count(),
         // Only masters count, so that no replicated message counts twice.

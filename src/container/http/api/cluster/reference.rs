@@ -12,7 +12,7 @@ const OVERVIEW: &[(&str, &str)] = &[
     ("problems[].subject", "The name of what has the problem."),
     ("problems[].description", "A description for people. Its wording may change."),
     ("not_checked", "Up to 20 sentences about checks that could not be made."),
-    ("brokers", "The number of registered masters and slaves."),
+    ("brokers", "The number of masters and slaves that are registered or should be."),
     ("brokers_serving", "The number of those that have reported their statistics."),
     ("remote_brokers", "The number of registered brokers in other processes."),
     ("in_per_second", "Messages stored per second, including those of system topics."),
