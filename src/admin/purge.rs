@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::client::{command, concurrently, malformed_response_error};
 use super::error::successes_or_error;
-use super::{AdminClient, Broker, Error, Partial, Scope, Topic};
+use super::{AdminClient, Broker, Error, Partial, Scope, Topic, TopicOnBroker};
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::headers::offset::{EarliestStoreTimeResponse, QueueRequest};
 use crate::protocol::headers::topic_admin::{PurgeRequest, PurgeResponse};
@@ -50,6 +50,16 @@ impl AdminClient {
         scope: &Scope,
     ) -> Result<Partial<Vec<Purged>>, Error> {
         self.purge_or_preview(own::PREVIEW_PURGE, topic, before, scope).await
+    }
+
+    /// Returns a topic's limits on a broker. Without an age of its own, the topic has `fileReservedTime`, if the broker
+    /// reveals that.
+    pub(crate) async fn retention_in_force(&self, broker: &Broker, topic: &TopicOnBroker) -> TopicRetention {
+        let own = TopicRetention::of(&topic.attributes);
+        let config = self.broker_config(broker).await.unwrap_or_default();
+        let of_broker =
+            config.get("fileReservedTime").and_then(|hours| hours.parse::<i64>().ok()?.checked_mul(3_600_000));
+        TopicRetention { millis: own.millis.or(of_broker), ..own }
     }
 
     /// Counts the messages that would expire on a broker at once if the topic had this retention.

@@ -81,6 +81,12 @@ pub(super) async fn purge(arguments: Purge, admin: &AdminClient, out: &mut Outpu
     let scope = Scope::from(scope);
     let before = match before.map(|option| option.resolve(admin.now())).transpose()? {
         None | Some(Position::Last) => None,
+        Some(Position::Time(time)) if time > admin.now() => {
+            return Err(Error::Failed(format!(
+                "{} is in the future; check the time zone, or omit --before to remove all messages",
+                format::time(time.0)
+            )));
+        }
         Some(Position::Time(time)) => Some(time),
         Some(_) => Some(Millis(0)),
     };

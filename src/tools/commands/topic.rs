@@ -208,7 +208,8 @@ async fn update(
         let mut attributes = on_broker.attributes.clone();
         attributes.extend(settings.attributes.clone());
         let retention = TopicRetention::of(&attributes);
-        if !yes && retention.is_lower_than(TopicRetention::of(&on_broker.attributes)) {
+        if !yes && retention.is_limited() && retention.is_lower_than(admin.retention_in_force(master, on_broker).await)
+        {
             *expiring_messages.get_or_insert(0) += admin.messages_beyond(master, topic, retention).await?;
         }
         check_queues(settings, on_broker.read_queues)?;

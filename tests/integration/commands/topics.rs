@@ -74,6 +74,8 @@ async fn a_purge_counts_and_asks_before_it_removes_messages() -> TestResult<()> 
     shell.ok("send t old --count 4");
     shell.await_messages("t", 4);
     shell.run("topic purge t").expect(FAILED, "remove everything from topic t for good, now 4 messages; add --yes");
+    let next_hour = shell.json("topic show t")["oldest_stored_at"].as_i64().unwrap() + 3_600_000;
+    shell.run(&format!("topic purge t --before {next_hour} --yes")).expect(FAILED, "is in the future");
     assert_eq!(column(&shell.json("topic purge t --dry-run"), "messages"), json!([2, 2]));
     assert_eq!(column(&shell.json("topic purge t --before 1d --yes"), "messages"), json!([0, 0]));
     assert_eq!(shell.ok("topic purge t --broker a --yes"), "Removed 2 messages of topic t on a.\n");
@@ -101,6 +103,7 @@ async fn lowering_the_retention_asks_and_says_how_many_messages_go() -> TestResu
     assert!(shell.ok("topic show t").contains("2d00h, 10KiB"));
     shell.ok("topic update t --max-size none --retention none");
     assert_eq!(shell.json("topic show t")["brokers"][0]["attributes"], json!({}));
+    shell.run("topic update t --retention 30d").expect(FAILED, "raise fileReservedTime first");
     shell.run("topic update t --attribute reserve.time=5").expect(0, "reserve.time has no effect");
     Ok(())
 }
