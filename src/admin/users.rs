@@ -413,7 +413,8 @@ impl AdminClient {
         let has_old_password = |target: &Target| target.old_password_expiry().is_some();
         if targets.value.iter().any(|target| has_old_password(target) && gets_new_password(target)) {
             return Err(Error::Invalid(format!(
-                "user {name} already has an old password, and only one is kept; revoke it or wait until it expires"
+                "user {name} already has an old password, and only one is kept; revoke it or wait until it expires. \
+                 If you have lost the new password, \"definitions export --with-passwords\" shows it"
             )));
         }
         if expiry > self.now() && !targets.value.iter().any(|it| has_old_password(it) || gets_new_password(it)) {
