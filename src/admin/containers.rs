@@ -1,8 +1,10 @@
 //! Adding brokers to a running container, and removing them.
 
 use super::client::command;
+use super::error::none_if_rejected_with;
 use super::{AdminClient, Error};
-use crate::protocol::codes::request;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
 use crate::protocol::headers::container::{AddBrokerRequest, RemoveBrokerRequest};
 use crate::protocol::ids::BrokerId;
 
@@ -15,7 +17,7 @@ impl AdminClient {
     pub async fn add_broker(&self, container: &str, config_path: &str) -> Result<Option<String>, Error> {
         let header = AddBrokerRequest { config_path: Some(config_path) };
         let add = command(request::ADD_BROKER, |ext| header.encode(ext));
-        Ok(self.call_server("container", container, add).await?.remark)
+        self.call_container(container, add).await
     }
 
     /// Stops a broker of the container at `container`, and keeps its store. `id` is the configured `brokerId`, or a
@@ -32,6 +34,13 @@ impl AdminClient {
     ) -> Result<Option<String>, Error> {
         let header = RemoveBrokerRequest { broker_name: name, broker_cluster_name: cluster, broker_id: BrokerId(id) };
         let remove = command(request::REMOVE_BROKER, |ext| header.encode(ext));
-        Ok(self.call_server("container", container, remove).await?.remark)
+        self.call_container(container, remove).await
+    }
+
+    async fn call_container(&self, address: &str, command: Command) -> Result<Option<String>, Error> {
+        let result = self.call_server("container", address, command).await;
+        let wrong_port =
+            || Error::Invalid(format!("{address} is not the admin port of a container, which is 10811 by default"));
+        Ok(none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?.ok_or_else(wrong_port)?.remark)
     }
 }
