@@ -284,7 +284,7 @@ mod tests {
     fn a_full_queue_drops_and_counts_records_and_a_batch_fits_into_a_message() {
         let (mut queue, mut writer) = channel(&ProcessMetrics::new(Vec::new()));
         let dropped = Arc::new(AtomicU64::new(0));
-        queue.dropped = Counter::from_arc(Arc::clone(&dropped));
+        queue.dropped = Counter::from_arc(dropped.clone());
         let tracer = TopicTracer { queue: &queue, topic: "t", now: Millis(0) };
         tracer.recalled(&"€\u{2}€".repeat(properties::LENGTH_MAX));
         (0..QUEUED_RECORDS_MAX + 2).for_each(|number| tracer.recalled(&format!("{number:0100}")));
