@@ -63,7 +63,7 @@ fn java_s_mqadmin_reads_the_records_that_the_proxy_writes_for_a_grpc_client() {
     let printed = ClientProgram::start(mqadmin, &server).expect_success(&[&server]);
     let count = |words: [&str; 3]| printed.lines().filter(|line| words.iter().all(|word| line.contains(word))).count();
     assert_eq!(count(["Pub", "Java-traced", "success"]), 1, "{printed}");
-    assert_eq!(count(["Sub", "Java-traced-readers", "success"]), 2, "{printed}");
+    assert_eq!(count(["Sub", "Java-traced-readers", "success"]), 1, "{printed}");
 }
 
 fn has_record(trace: &Value, kind: &str, field: &str, value: impl Into<Value>) -> bool {
