@@ -38,10 +38,11 @@ const WITHOUT_TLS: &str =
 
 pub struct Site {
     uses_tls: bool,
-    dir: TempDir,
     pub namesrvs: Vec<String>,
     pub admin_ports: [u16; 3],
     processes: [Option<Process>; 3],
+    /// Declared last, so that the processes end before their files are removed.
+    dir: TempDir,
 }
 
 impl Site {
@@ -132,7 +133,7 @@ impl Site {
     /// Creates a user who may use the topic `t` (steps 9 and 10), and returns its password.
     pub fn create_application_user(&self, name: &str) -> String {
         let created = self.json(&format!("user create {name}"));
-        self.shell(&format!("acl create {name} Topic:t Pub,Sub")).ok();
+        self.change(&format!("acl create {name} Topic:t Pub,Sub"));
         created["password"].as_str().unwrap().to_owned()
     }
 
@@ -165,6 +166,19 @@ impl Site {
     /// Runs a shell command as the super user.
     pub fn shell(&self, line: &str) -> Exited {
         Shell::new(&self.namesrvs.join(";")).run(&format!("{line} {}", self.connection_options()))
+    }
+
+    /// Makes a change, and repeats it while its result is incomplete. A busy machine can cause an election at any time.
+    #[track_caller]
+    pub fn change(&self, line: &str) {
+        const INCOMPLETE: i32 = 4;
+        let started = Instant::now();
+        let mut exited = self.shell(line);
+        while exited.code == INCOMPLETE && started.elapsed() < DEADLINE {
+            self.await_health();
+            exited = self.shell(line);
+        }
+        exited.ok();
     }
 
     /// Runs a shell command with `--json`, which must succeed.

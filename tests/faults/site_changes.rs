@@ -44,7 +44,7 @@ async fn send_timer(client: &TestClient, broker: &str, body: &'static str, delay
 async fn ten_steps_secure_three_nodes() -> TestResult<()> {
     let mut site = Site::with_tls()?;
     site.start();
-    site.shell("topic create t --queues 1").ok();
+    site.change("topic create t --queues 1");
     let password = site.create_application_user("app");
     let anonymous = site.anonymous_client();
     let load = Load::start_with(&site.namesrvs[0], "load", &BROKER_NAMES, || anonymous.signing_as("app", &password));
@@ -63,10 +63,10 @@ async fn ten_steps_secure_three_nodes() -> TestResult<()> {
 async fn a_broker_is_added_and_later_retired_with_its_timers() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
-    site.shell("topic create t --queues 1").ok();
-    site.shell("group create examples --max-retries 3").ok();
+    site.change("topic create t --queues 1");
+    site.change("group create examples --max-retries 3");
     let password = site.create_application_user("app");
-    site.shell("acl create app Group:examples Sub").ok();
+    site.change("acl create app Group:examples Sub");
     let new_client = || site.anonymous_client().signing_as("app", &password);
     let load = Load::start_with(&site.namesrvs[0], "load", &BROKER_NAMES, new_client);
     let load_on_added = Load::start_with(&site.namesrvs[0], "load", &["added"], new_client);
@@ -129,7 +129,7 @@ async fn roll_out_secrets(site: &mut Site, load: &Load) -> TestResult<()> {
 async fn the_passwords_of_a_client_and_of_the_cluster_are_rotated_without_a_refusal() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
-    site.shell("topic create t --queues 1").ok();
+    site.change("topic create t --queues 1");
     let start_load = |site: &Site, phase, password: &str| {
         Load::start_with(&site.namesrvs[0], phase, &BROKER_NAMES, || {
             site.anonymous_client().signing_as("app", password)

@@ -7,7 +7,7 @@ use crate::support::TestResult;
 async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
-    site.shell("topic create t --queues 1").ok();
+    site.change("topic create t --queues 1");
     site.shell("user create shipping").ok();
     let load = Load::start(&site, 0, "before");
     let mut acknowledged = load.advance().await;
@@ -32,7 +32,7 @@ async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<
 async fn a_lost_disk_is_replaced_without_losing_a_message() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
-    site.shell("topic create t --queues 1").ok();
+    site.change("topic create t --queues 1");
     let load = Load::start(&site, 1, "load");
     load.advance().await;
     site.back_up(0);

@@ -14,8 +14,8 @@ use crate::support::{TestResult, pull_command, send_command};
 async fn a_dead_letter_is_found_in_every_ha_mode() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
-    site.shell("topic create t --queues 1").ok();
-    site.shell("group create billing").ok();
+    site.change("topic create t --queues 1");
+    site.change("group create billing");
     let load = Load::start(&site, 0, "load");
     load.advance().await;
     let client = site.client();
