@@ -269,6 +269,7 @@ fn run_store_command(
             disk: Arc::new(SystemDisk),
             host_env: &host_env,
             brokers: &config.brokers,
+            controller_file: config.controller.as_ref().map(config::Controller::file),
             local_namesrv: namesrv_address(&config),
             now: Millis(SystemClock::new().now_millis()),
         })),

@@ -36,6 +36,7 @@ mod state_files;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 pub(crate) use arguments::{BackupArguments, RestoreArguments};
@@ -52,6 +53,8 @@ pub(crate) struct Context<'a> {
     pub(crate) host_env: &'a HostEnv,
     /// The brokers of the configuration.
     pub(crate) brokers: &'a [Broker],
+    /// The state file of the configuration's Controller.
+    pub(crate) controller_file: Option<PathBuf>,
     /// The NameServers of the configuration, which are used unless the user names others.
     pub(crate) local_namesrv: Option<String>,
     pub(crate) now: Millis,

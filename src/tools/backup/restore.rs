@@ -68,6 +68,16 @@ pub(crate) fn run_restore(arguments: &RestoreArguments, context: &Context<'_>) -
                 ));
             }
         }
+        if arguments.new_group
+            && targets.iter().any(|target| target.broker.controller_mode.is_some())
+            && let Some(file) = context.controller_file.as_ref().filter(|file| context.disk.exists(file))
+        {
+            out.note(format_args!(
+                "warning: the Controller still has its state in {}, so it will wait for the old replicas and elect no \
+                 master; to restore a whole site, give every Controller an empty controllerStorePath",
+                file.display()
+            ));
+        }
         out.show(&report, |out| print(&report, out))
     })
 }
