@@ -160,6 +160,15 @@ async fn plan_for_copy(to: &[String], from: &[String], admin: &AdminClient, out:
             out.note(format_args!("{key} {reason} and is not copied."));
         }
     }
+    let users = admin.users(None, &Scope::default()).await.map(|users| users.value).unwrap_or_default();
+    let in_rotation: BTreeSet<_> =
+        users.iter().filter(|it| it.old_password_expires_at.is_some()).map(|it| &it.name).collect();
+    for user in in_rotation {
+        out.warn_incomplete(format_args!(
+            "the old password of user {user} is not copied, so a new broker refuses the clients that still use it; \
+             give them the new password"
+        ));
+    }
     let options = PlanOptions { brokers: to, prunes: false, caller: admin.access_key() };
     let plan = build_plan(&cluster, &document, options, Vec::new(), admin, out).await?;
     // There is no file in which the new broker's own definitions could be missing.
