@@ -68,6 +68,13 @@ pub(crate) fn run_restore(arguments: &RestoreArguments, context: &Context<'_>) -
                 ));
             }
         }
+        if let Some(started_at) = report.started_at.filter(|_| arguments.new_group) {
+            out.note(format_args!(
+                "A consumer that keeps running can skip new messages, because they reuse queue offsets. After the \
+                 start, run \"mqcontainer group reset\" with --to {} for its group.",
+                format::time(started_at)
+            ));
+        }
         if arguments.new_group
             && targets.iter().any(|target| target.broker.controller_mode.is_some())
             && let Some(file) = context.controller_file.as_ref().filter(|file| context.disk.exists(file))
