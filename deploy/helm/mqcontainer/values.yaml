@@ -48,6 +48,8 @@ security:
   tls: true
   # A second Secret whose container.secret the pods also accept, while you rotate that file.
   alternateSecretName: ""
+  # Lets an upgrade remove secretName from a release that has one.
+  allowTurningOff: false
 
 persistence:
   # With false, a pod loses its data when it is deleted.

@@ -17,6 +17,9 @@ too, but without advice, and only after Helm has changed the other resources.
   {{- if or (ne .metadata.name $.volume) (not $persistence.enabled) }}
     {{- fail "topology and persistence.enabled cannot be changed. Repeat the values of the installed release." }}
   {{- end }}
+  {{- if ne (.spec.storageClassName | default "") ($persistence.storageClassName | default "") }}
+    {{- fail "persistence.storageClassName cannot be changed. Repeat the value of the installed release." }}
+  {{- end }}
   {{- $installedSize := .spec.resources.requests.storage }}
   {{- $installed := include "mqcontainer.bytes" $installedSize | int64 }}
   {{- $wanted := include "mqcontainer.bytes" $persistence.size | int64 }}

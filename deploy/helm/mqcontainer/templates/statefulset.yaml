@@ -6,6 +6,14 @@ three could elect an empty replica as the master of broker-a.
 */}}
 {{- $dataVolume := printf "data-%s" .Values.topology }}
 {{- include "mqcontainer.checkVolumeChange" (dict "root" . "volume" $dataVolume) }}
+{{- /* An upgrade without --reuse-values resets security.secretName, which would open every port. */}}
+{{- if not (or .Values.security.secretName .Values.security.allowTurningOff) }}
+  {{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "spec" "volumes" list }}
+    {{- if eq .name "secrets" }}
+      {{- fail "This upgrade would turn off access control. Add --reuse-values, or set security.allowTurningOff=true." }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

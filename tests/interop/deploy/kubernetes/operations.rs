@@ -39,6 +39,7 @@ fn the_procedures_of_the_manual_work() {
     cluster.exec(&format!("helm uninstall mq --wait --cascade foreground {TIMEOUT}")).ok();
 
     install_with_access_control(&cluster);
+    cluster.upgrade("--set security.secretName=").expect(1, "would turn off access control");
     renew_certificate(&cluster);
     // This client outlives every pod without fetching a route, which works only if its routes name the Service.
     let settings = ClientSettings { route_refresh: RouteRefresh::Never, ..as_shipping(PROXY_REMOTING) };
@@ -80,6 +81,8 @@ fn reject_bad_values(cluster: &Cluster) {
     cluster.upgrade("--set definitions.document.topics[0].name=orders").expect(1, "unknown key");
     cluster.upgrade("--set topology=colocated").expect(1, "cannot be changed");
     cluster.upgrade("--set persistence.size=59Gi").expect(1, "cannot shrink");
+    cluster.upgrade("--set persistence.size=200GB").expect(1, "persistence/size");
+    cluster.upgrade("--set persistence.storageClassName=fast").expect(1, "storageClassName cannot be changed");
     assert_eq!(installed(), before);
 }
 
