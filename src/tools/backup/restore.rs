@@ -34,6 +34,8 @@ struct RestoredStore {
     dir: String,
     /// The store in the backup. `None` with `--in-place`.
     from: Option<StoreSummary>,
+    /// Whether the store held data that the backup replaces.
+    has_old_data: bool,
     /// The directory to which the store's old data was moved.
     set_aside: Option<String>,
 }
@@ -45,6 +47,7 @@ impl RestoredStore {
             id: target.broker.identity.id.0,
             dir: target.broker.store.root.display().to_string(),
             from: from.map(|saved| saved.summary.clone()),
+            has_old_data: false,
             set_aside: None,
         }
     }
@@ -113,6 +116,9 @@ fn restore_from_backup(
     let stores = targets.iter().zip(&sources).map(|(target, saved)| RestoredStore::new(target, Some(saved))).collect();
     let mut report = Report { dry_run: arguments.dry_run, started_at: Some(manifest.started_at), stores };
     if arguments.dry_run {
+        for (target, restored) in targets.iter().zip(&mut report.stores) {
+            restored.has_old_data = target.has_old_data()?;
+        }
         return Ok(report);
     }
     raise_file_limit();
@@ -121,6 +127,7 @@ fn restore_from_backup(
     targets.iter_mut().try_for_each(|target| target.begin(context.now))?;
     for ((target, saved), restored) in targets.iter_mut().zip(sources).zip(&mut report.stores) {
         restored.set_aside = target.clear()?.map(|dir| dir.display().to_string());
+        restored.has_old_data = restored.set_aside.is_some();
         target.copy(backup, saved, arguments.new_group)?;
         let log_end = target.rebuild(saved, context.now, &mut |line| out.note(line))?;
         if log_end.0 < saved.summary.log_end {
@@ -273,7 +280,8 @@ fn print(report: &Report, out: &mut Output) -> Result<(), commands::Error> {
     let mut table = Table::new(&["BROKER", "FROM", "DIRECTORY", "OLD DATA"]);
     for store in &report.stores {
         let from = store.from.as_ref().map_or_else(|| "-".to_owned(), StoreSummary::label);
-        let set_aside = store.set_aside.as_deref().unwrap_or("-");
+        let set_aside =
+            store.set_aside.as_deref().unwrap_or(if store.has_old_data { "would be set aside" } else { "-" });
         table.row(&[&format!("{}/{}", store.broker, store.id), &from, &store.dir, &set_aside]);
     }
     out.section(&table)

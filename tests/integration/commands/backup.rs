@@ -109,7 +109,8 @@ fn a_restore_asks_first_and_keeps_the_data_that_it_replaces() -> TestResult<()> 
     host.run("backup a/inside").expect(FAILED, "inside the store");
     host.run("backup other --broker b").expect(FAILED, "no broker b, only a/0");
     host.run("restore saved").expect(FAILED, "add --yes");
-    assert!(host.run("restore saved --dry-run").ok().starts_with("Would restore"));
+    let dry_run = host.run("restore saved --dry-run").ok();
+    assert!(dry_run.starts_with("Would restore") && dry_run.contains("would be set aside"), "{dry_run}");
     let process = host.start()?;
     host.run("restore saved --yes").expect(FAILED, "stop a/0 first");
     assert_eq!(host.shell.ok("read t"), "one\ntwo\n");
