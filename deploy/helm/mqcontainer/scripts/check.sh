@@ -13,7 +13,8 @@ for broker in $REMOVED_BROKERS; do
   grep -qsFx "brokerName = \"$broker\"" /etc/mqcontainer/installed/*.toml || continue
   if ! mqcontainer broker drain "$broker" --wait "$DRAIN_TIMEOUT" ${DRAIN_IGNORE:+--ignore "$DRAIN_IGNORE"}; then
     echo "error: $broker was not removed. Run \"mqcontainer broker drain $broker --wait\" in a pod and repeat the" \
-      "upgrade, or keep the broker with \"mqcontainer broker resume $broker\"." >&2
+      "upgrade, or keep the broker with \"mqcontainer broker resume $broker\". Untracked messages and dead" \
+      "letters stay until brokerRemoval.ignore names them." >&2
     exit 1
   fi
 done
