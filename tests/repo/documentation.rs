@@ -149,8 +149,9 @@ fn is_in_camel_case(word: &str) -> bool {
     word.chars().take(2).all(is_lowercase) && word.contains(|ch: char| ch.is_ascii_uppercase())
 }
 
-/// Camel-case names that belong to other products, currently only Kubernetes.
-const THIRD_PARTY_NAMES: [&str; 2] = ["publishNotReadyAddresses", "terminationGracePeriodSeconds"];
+/// Camel-case names that belong to other products: Kubernetes and the Java client.
+const THIRD_PARTY_NAMES: [&str; 3] =
+    ["pollNameServerInterval", "publishNotReadyAddresses", "terminationGracePeriodSeconds"];
 
 /// Each camel-case name must be a configuration key or a value of the Helm chart, or occur in the source code or in the
 /// scripts that drive Java's tools in tests. The source code and the scripts cover the names of files, requests and
