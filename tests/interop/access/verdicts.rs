@@ -124,6 +124,7 @@ fn acl1_relation(spec: RequestSpec) -> Relation {
         | 200_070
         | 200_071
         | 200_151 => Relation::Stricter,
+        DELETE_TOPIC_IN_BROKER_LIST | DELETE_SUBSCRIPTION_GROUP_LIST => Relation::Stricter,
         18 | 225 | 306 | 316 | 329 | 905 | 906 | 908 | 1008 | 3001..=3010 | 990_000.. => Relation::Stricter,
         _ => Relation::Same,
     }
