@@ -39,6 +39,11 @@ const OWNER: &str = "http";
 /// Maximum number of topics, groups, queues and clients in the inventory, counted once for each broker name.
 const INVENTORY_ITEMS_MAX: usize = 250_000;
 
+/// The time limit of a query for topics or groups is the sum of these two. It grows with the cluster, because brokers that
+/// share a process delay each other, and a large cluster's incomplete result is reused for minutes.
+const TABLE_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+const TABLE_QUERY_TIMEOUT_PER_BROKER: Duration = Duration::from_millis(200);
+
 /// How long a request waits for a value that has not been collected yet.
 const FIRST_VALUE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -156,7 +161,7 @@ impl ClusterState {
         let health = Arc::clone(health);
         self.inventory.refresh(&self.env, move || async move {
             let Partial { value: brokers, errors } = health.brokers_to_query();
-            let mut inventory = admin.inventory(&brokers, INVENTORY_ITEMS_MAX).await;
+            let mut inventory = for_tables(&admin, &health).inventory(&brokers, INVENTORY_ITEMS_MAX).await;
             inventory.errors.extend(errors);
             let cost = CollectionCost { brokers: brokers.len(), entries: inventory.value.items };
             state.reading(inventory, cost.reuse_time())
@@ -256,7 +261,7 @@ impl ClusterState {
         // A list of users has their passwords, so a routine check requests it only over TLS.
         let compares_users = self.config.tls.is_enabled && admin.access_key().is_some();
         let kinds = Kind::ALL.into_iter().filter(|kind| compares_users || !kind.is_access_control()).collect();
-        admin.definition_drift(&health.reachable_brokers(), &kinds).await
+        for_tables(admin, health).definition_drift(&health.reachable_brokers(), &kinds).await
     }
 
     /// Returns a client for the current NameServers.
@@ -284,4 +289,11 @@ impl ClusterState {
     fn reading<T>(&self, value: T, reuse_time: Duration) -> Reading<T> {
         Reading { value, collected_at: self.env.clock.monotonic(), reuse_time }
     }
+}
+
+/// Returns a client with the time limit for topics and groups. The health check keeps the usual limit, so that it notices
+/// a hung broker promptly.
+fn for_tables(admin: &AdminClient, health: &Health) -> AdminClient {
+    let brokers = u32::try_from(health.brokers.len()).unwrap_or(u32::MAX);
+    admin.clone().with_timeout(TABLE_QUERY_TIMEOUT + TABLE_QUERY_TIMEOUT_PER_BROKER * brokers)
 }
