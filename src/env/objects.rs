@@ -1,0 +1,101 @@
+//! Storage for whole objects, in a directory or in a bucket.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Disk;
+
+/// One object of a listing.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectEntry {
+    /// The whole name, whose parts are separated by `/`.
+    pub name: String,
+    /// The size in bytes.
+    pub len: u64,
+}
+
+/// A set of named objects. Every call blocks, for a bucket up to its time limit, so none may run on the runtime or on
+/// the I/O pool. A call that fails may still have its effect, even later.
+pub trait ObjectStore: Send + Sync {
+    /// Creates or replaces an object atomically and durably.
+    fn put(&self, name: &str, content: Bytes) -> io::Result<()>;
+
+    /// Reads exactly these bytes of an object. Fails with `NotFound` only if the object is known to be missing, and
+    /// with `UnexpectedEof` if it is known to be too short.
+    fn get(&self, name: &str, range: Range<u64>) -> io::Result<Bytes>;
+
+    /// Lists all objects below `dir`, at any depth, sorted by name. `dir` has no trailing `/`, and may be empty.
+    fn list(&self, dir: &str) -> io::Result<Vec<ObjectEntry>>;
+
+    /// Deletes an object. A missing object is not an error.
+    fn delete(&self, name: &str) -> io::Result<()>;
+
+    /// Makes the running and all later calls through this value fail soon, so that a shutdown does not wait for them.
+    fn cancel(&self) {}
+}
+
+/// Objects as files below a directory.
+pub struct ObjectDirectory {
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+}
+
+impl ObjectDirectory {
+    /// Uses the directory `root`, which is created with the first object.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, root: PathBuf) -> ObjectDirectory {
+        ObjectDirectory { disk, root }
+    }
+
+    fn create_durable_dir(&self, dir: &Path) -> io::Result<()> {
+        let Some(parent) = dir.parent().filter(|_| !self.disk.exists(dir)) else { return Ok(()) };
+        self.create_durable_dir(parent)?;
+        self.disk.create_dir(dir)?;
+        self.disk.sync_dir(parent)
+    }
+
+    fn list_into(&self, dir: &str, objects: &mut Vec<ObjectEntry>) -> io::Result<()> {
+        for entry in self.disk.list(&self.root.join(dir))? {
+            let name = if dir.is_empty() { entry.name } else { format!("{dir}/{}", entry.name) };
+            match entry.is_dir {
+                true => self.list_into(&name, objects)?,
+                false => objects.push(ObjectEntry { name, len: entry.len }),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ObjectStore for ObjectDirectory {
+    fn put(&self, name: &str, content: Bytes) -> io::Result<()> {
+        let path = self.root.join(name);
+        self.create_durable_dir(path.parent().unwrap_or(&self.root))?;
+        self.disk.replace(&path, &content, None)
+    }
+
+    fn get(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
+        let mut bytes = vec![0; usize::try_from(range.end - range.start).map_err(io::Error::other)?];
+        self.disk.open_to_read(&self.root.join(name))?.read_exact_at(range.start, &mut bytes)?;
+        Ok(bytes.into())
+    }
+
+    fn list(&self, dir: &str) -> io::Result<Vec<ObjectEntry>> {
+        let mut objects = Vec::new();
+        self.list_into(dir, &mut objects)?;
+        objects.sort();
+        Ok(objects)
+    }
+
+    fn delete(&self, name: &str) -> io::Result<()> {
+        let path = self.root.join(name);
+        self.disk.remove(&path)?;
+        match path.parent().filter(|dir| *dir != self.root) {
+            Some(dir) if self.disk.list(dir)?.is_empty() => self.disk.remove_dir(dir),
+            _ => Ok(()),
+        }
+    }
+}
