@@ -64,6 +64,7 @@
 //! This module must not depend on topic configuration, consumers or the network, and does not know which requests wait
 //! for a flush.
 
+mod archive;
 mod commit_log;
 mod consume_queue;
 mod dispatch;
@@ -84,6 +85,7 @@ mod shared;
 mod store;
 pub mod timers;
 
+pub use archive::status::{ArchiveRequests, ArchiveStatus};
 pub(crate) use commit_log::durable_offset;
 pub use commit_log::prehashed::PrehashedMessages;
 pub(crate) use commit_log::record;
