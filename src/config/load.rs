@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::checked::{Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
+use super::checked::{ArchiveOptions, Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
 use super::declarations::{BrokerDeclaration, BrokerDeclarations};
 use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation, Warnings};
@@ -25,7 +25,7 @@ use super::rules::{
     warn_broker, warn_unreachable_brokers, wildcard_address_error, wildcard_address_keys,
 };
 use super::values::{Entry, Value, Values};
-use super::{access, controller, memory_limit, proxy, secrets, security, security_directory, time_zone, tls};
+use super::{access, archive, controller, memory_limit, proxy, secrets, security, security_directory, time_zone, tls};
 
 /// The key of a `[[broker]]` table that names a `.conf` file. The path is relative to the file that contains the key.
 pub(super) const INCLUDE: &str = "include";
@@ -86,7 +86,8 @@ impl Config {
             .map_err(|error| diagnostics.errors.push(error))
             .ok()
             .map(|table| BrokerSource::from_conf(table.clone(), table.location, path.to_owned()));
-        let broker = source.and_then(|source| build_broker(&source, &self.defaults, host_env, &mut diagnostics));
+        let broker =
+            source.and_then(|source| build_broker(&source, &self.defaults, &self.archive, host_env, &mut diagnostics));
         let broker = diagnostics.errors.into_result(broker)?;
         let added_brokers = std::slice::from_ref(&broker);
         warn_overridden_name_servers(&self.container, added_brokers, &mut diagnostics.warnings);
@@ -145,7 +146,8 @@ pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Erro
 /// Converts a properties file that is known to configure `section`.
 pub(super) fn document_for_section(section: Section, mut table: RawTable) -> Document {
     let location = table.location.clone();
-    let security = security::take_security_keys(&mut table);
+    let security = table.take_prefixed(security::PREFIX);
+    let archive = table.take_prefixed(archive::PREFIX);
     let document = match section {
         Section::Namesrv => Document { namesrv: Some(table), ..Document::default() },
         Section::Controller => Document { controller: Some(table), ..Document::default() },
@@ -173,7 +175,7 @@ pub(super) fn document_for_section(section: Section, mut table: RawTable) -> Doc
         Section::Proxy => Document { proxy: Some(table), ..Document::default() },
         _ => Document { container: Some(table), ..Document::default() },
     };
-    Document { security, ..document }
+    Document { security, archive, ..document }
 }
 
 /// Builds the configuration and adds all problems to `diagnostics`. Returns `None` if a part that others depend on is
@@ -188,6 +190,8 @@ pub(super) fn build(
     let defaults = document.defaults.as_ref().map_or_else(Vec::new, |table| table.entries.clone());
     let process = build_process_config(file_start, document, host_env, diagnostics);
     let security = security::build(document.security.as_ref(), file_start, host_env, diagnostics);
+    // If the table is invalid, loading fails. The defaults let it find the problems of the brokers too.
+    let archive = archive::build(document.archive.as_ref(), host_env, diagnostics).unwrap_or_default();
     let sources = broker_sources(document, process.as_ref(), host_env, diagnostics);
     if sources.is_empty() {
         check_defaults_without_brokers(file_start, &defaults, host_env, diagnostics);
@@ -196,7 +200,7 @@ pub(super) fn build(
     let brokers: Vec<Broker> = sources
         .iter()
         .filter_map(|source| {
-            let broker = build_broker(source, &defaults, host_env, diagnostics)?;
+            let broker = build_broker(source, &defaults, &archive, host_env, diagnostics)?;
             declarations.insert(&broker.identity, source.declaration());
             let (is_standalone, is_only_broker) = (document.standalone_broker.is_some(), sources.len() == 1);
             Some(Broker { is_standalone, is_only_broker, ..broker })
@@ -235,6 +239,7 @@ pub(super) fn build(
         proxy,
         security,
         tls,
+        archive,
         brokers,
         declarations,
         defaults,
@@ -243,6 +248,7 @@ pub(super) fn build(
     config.record_update_constraints();
     check_process_ports(&config, &mut diagnostics.errors);
     warn_unreachable_brokers(&config.container, &config.brokers, &mut diagnostics.warnings);
+    archive::warn_short_retention(document.archive.as_ref(), &config.brokers, &mut diagnostics.warnings);
     time_zone::warn_missing_zone(&config.brokers, host_env, &mut diagnostics.warnings);
     for (index, broker) in config.brokers.iter().enumerate() {
         let earlier = &config.brokers[..index];
@@ -532,6 +538,7 @@ pub(super) fn read_conf(
 fn build_broker(
     source: &BrokerSource,
     defaults: &[RawEntry],
+    archive: &ArchiveOptions,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<Broker> {
@@ -564,7 +571,7 @@ fn build_broker(
         }
     }
     warn_broker(&values, &mut diagnostics.warnings);
-    Some(Broker::from_values(values, source.conf_file.clone()))
+    Some(Broker::from_values(values, source.conf_file.clone(), archive.clone()))
 }
 
 /// Corrects the table name in errors about unknown keys of `[defaults]`. The errors would otherwise say `[[broker]]`,
@@ -600,5 +607,5 @@ fn check_defaults_without_brokers(
         conf_file: None,
         has_inline_keys: true,
     };
-    drop(build_broker(&source, defaults, host_env, diagnostics));
+    drop(build_broker(&source, defaults, &ArchiveOptions::default(), host_env, diagnostics));
 }

@@ -57,14 +57,16 @@ pub fn is_local_mode(table: &RawTable) -> bool {
     text_value(table, "proxyMode").is_some_and(|mode| mode.eq_ignore_ascii_case("local"))
 }
 
-/// Adds the contents of a Proxy's JSON file to `document`. The file's security keys go to the `security` table, and all
-/// other keys become the `proxy` table.
+/// Adds the contents of a Proxy's JSON file to `document`. The keys of `[security]` and `[archive]` go to those
+/// tables, and all other keys become the `proxy` table.
 pub fn add_to_document(mut document: Document, mut table: RawTable) -> Document {
-    match (&mut document.security, security::take_security_keys(&mut table)) {
+    let mut move_keys = |prefix: &str, target: &mut Option<RawTable>| match (target, table.take_prefixed(prefix)) {
         (Some(from_conf), Some(from_json)) => from_conf.entries.extend(from_json.entries),
         (unset, Some(from_json)) => *unset = Some(from_json),
         (_, None) => {}
-    }
+    };
+    move_keys(security::PREFIX, &mut document.security);
+    move_keys(super::archive::PREFIX, &mut document.archive);
     Document { proxy: Some(table), ..document }
 }
 

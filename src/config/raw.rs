@@ -80,6 +80,22 @@ pub struct RawTable {
     pub entries: Vec<RawEntry>,
 }
 
+impl RawTable {
+    /// Moves the keys that begin with `prefix` out of a Java file's table, into a table of their own.
+    ///
+    /// Unknown keys are tolerated in Java formats, but ignoring a misspelled key of `[security]` or `[archive]` could
+    /// leave a port open or lose messages. The keys therefore lose their `properties_info`, which marks an entry as
+    /// coming from a Java file, so that they are checked as strictly as in TOML.
+    pub(super) fn take_prefixed(&mut self, prefix: &str) -> Option<RawTable> {
+        let entries: Vec<RawEntry> = self
+            .entries
+            .extract_if(.., |entry| entry.key.starts_with(prefix))
+            .map(|entry| RawEntry { key: entry.key[prefix.len()..].to_owned(), properties_info: None, ..entry })
+            .collect();
+        Some(RawTable { location: entries.first()?.location.clone(), entries })
+    }
+}
+
 /// The tables of `container.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
@@ -97,6 +113,8 @@ pub struct Document {
     pub security: Option<RawTable>,
     /// `[tls]`.
     pub tls: Option<RawTable>,
+    /// `[archive]`.
+    pub archive: Option<RawTable>,
     /// `[defaults]`.
     pub defaults: Option<RawTable>,
     /// `[[broker]]` in their order.
@@ -107,8 +125,8 @@ pub struct Document {
     pub java_options: Option<JavaOptions>,
 }
 
-const TABLES: [&str; 9] =
-    ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller", "security", "tls"];
+const TABLES: [&str; 10] =
+    ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller", "security", "tls", "archive"];
 
 /// Splits a TOML file into its tables and adds any problems to `errors`. Returns `None` on a syntax error.
 pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
@@ -138,6 +156,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
             "controller" => &mut document.controller,
             "security" => &mut document.security,
             "tls" => &mut document.tls,
+            "archive" => &mut document.archive,
             "defaults" => &mut document.defaults,
             "broker" => {
                 document.brokers = source.broker_tables(name, value, errors);

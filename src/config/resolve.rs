@@ -11,7 +11,7 @@ use super::host_env::HostEnv;
 use super::keys::{Default, Key, Kind, Section};
 use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
-use super::{access, secrets, security};
+use super::{access, archive, secrets, security};
 
 /// Errors and warnings collected while loading.
 #[derive(Default)]
@@ -100,9 +100,9 @@ fn select_implemented_entries<'a>(
         } else if section.unimplemented_java_keys().any(|known| known == name) {
             const WARNING: &str = "known to Java, not implemented here";
             diagnostics.warnings.push(&entry.location, name, WARNING);
-        } else if name.starts_with(security::PREFIX) || name == "security" {
+        } else if let Some(table) = process_wide_table(name) {
             let message = format!(
-                "{name} is not read here: set it in the file passed with -c, under [security] or as security.KEY"
+                "{name} is not read here: set it in the file passed with -c, under [{table}] or as {table}.KEY"
             );
             diagnostics.errors.push(Error::Contradiction { place: entry.location.clone(), what: message });
         } else if is_java_format && name.starts_with("tls") && section != Section::Proxy {
@@ -125,6 +125,12 @@ fn select_implemented_entries<'a>(
         }
     }
     explicit_entries
+}
+
+/// Returns `security` or `archive` if `key` is that word or has it as its prefix.
+fn process_wide_table(key: &str) -> Option<&'static str> {
+    let tables = [security::PREFIX, archive::PREFIX].map(|prefix| prefix.trim_end_matches('.'));
+    tables.into_iter().find(|table| key.split('.').next() == Some(table))
 }
 
 /// Returns whether `value` is the boolean, word or number that `text` spells.

@@ -5,7 +5,7 @@ use super::checked::Security;
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::keys::Section;
-use super::raw::{RawEntry, RawTable};
+use super::raw::RawTable;
 use super::resolve::{Diagnostics, resolve};
 use super::secrets;
 use super::values::{Value, Values};
@@ -22,20 +22,6 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
     "raft.require_credentials",
     "http.require_credentials",
 ];
-
-/// Moves the keys of `[security]` out of a Java file's table.
-///
-/// Unknown keys are tolerated in Java formats, but ignoring a misspelled security key could leave a port accessible
-/// without credentials. The keys therefore lose their `properties_info`, which marks an entry as coming from a Java
-/// file, so that they are checked as strictly as in TOML.
-pub(super) fn take_security_keys(table: &mut RawTable) -> Option<RawTable> {
-    let entries: Vec<RawEntry> = table
-        .entries
-        .extract_if(.., |entry| entry.key.starts_with(PREFIX))
-        .map(|entry| RawEntry { key: entry.key[PREFIX.len()..].to_owned(), properties_info: None, ..entry })
-        .collect();
-    Some(RawTable { location: entries.first()?.location.clone(), entries })
-}
 
 /// Builds the options. Returns `None` after adding the errors to `diagnostics` if a value is invalid.
 pub(super) fn build(

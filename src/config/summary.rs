@@ -36,6 +36,9 @@ pub fn summary(config: &Config) -> String {
             write_labeled_line(&mut out, "proxy", &format!("{}:{} (remoting)", proxy.bind, proxy.remoting_port));
         }
     }
+    if let Some(bucket) = &config.archive.bucket {
+        write_labeled_line(&mut out, "archive", &format!("{} at {}", bucket.url(), bucket.endpoint));
+    }
     let registration = match container.namesrv_addrs.as_slice() {
         [] => "nowhere".to_owned(),
         addrs => format!("at {}", addrs.join(" and ")),

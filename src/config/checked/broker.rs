@@ -151,7 +151,11 @@ impl Broker {
     }
 
     /// Builds the options. The caller must also check the values with `config::rules` and discard the result on errors.
-    pub(in crate::config) fn from_values(values: Values, origin: Option<PathBuf>) -> Broker {
+    pub(in crate::config) fn from_values(
+        values: Values,
+        origin: Option<PathBuf>,
+        archive: super::ArchiveOptions,
+    ) -> Broker {
         let main: u16 = values.number("listenPort");
         let dledger = Dledger::from_values(&values);
         let controller_mode = ControllerMode::from_values(&values);
@@ -181,7 +185,7 @@ impl Broker {
                 client: ip_or_unspecified(&values, "brokerIP1"),
                 ha: ip_or_unspecified(&values, "brokerIP2"),
             },
-            store: StoreOptions::from_values(&values),
+            store: StoreOptions::from_values(&values, archive),
             replication: Replication::from_values(&values),
             group: Group::from_values(&values),
             dledger,

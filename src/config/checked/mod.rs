@@ -5,6 +5,7 @@
 //! component. The options are immutable. A run-time change builds a new [`Broker`] (see `super::update`).
 
 mod access;
+mod archive;
 mod broker;
 mod container;
 mod controller_mode;
@@ -25,6 +26,7 @@ use super::declarations::BrokerDeclarations;
 use super::raw::RawEntry;
 
 pub use access::{BrokerAccess, Whitelist};
+pub use archive::ArchiveOptions;
 pub(super) use broker::parse_network_addresses;
 pub use broker::{
     Addresses, Broker, BrokerLimits, DelayLevels, Ports, Registration, Requests, Role, STORE_OPEN_FILES_MAX, Topics,
@@ -60,6 +62,8 @@ pub struct Config {
     pub security: Security,
     /// `[tls]`.
     pub tls: super::Tls,
+    /// `[archive]`. Each broker has a copy in its [`StoreOptions`].
+    pub archive: ArchiveOptions,
     /// The brokers: first the `[[broker]]` tables in file order, then the files in `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.

@@ -2,6 +2,7 @@
 //! of docs/reference/configuration.md. A test checks `container.toml` against it.
 
 mod access;
+mod archive;
 mod broker;
 mod container;
 mod controller;
@@ -41,11 +42,13 @@ pub enum Section {
     Security,
     /// `[tls]`.
     Tls,
+    /// `[archive]`.
+    Archive,
 }
 
 impl Section {
     /// All sections, in the order of `container.toml`.
-    pub const ALL: [Section; 8] = [
+    pub const ALL: [Section; 9] = [
         Section::Container,
         Section::Http,
         Section::Namesrv,
@@ -54,6 +57,7 @@ impl Section {
         Section::Controller,
         Section::Security,
         Section::Tls,
+        Section::Archive,
     ];
 
     /// Returns the table header as it appears in errors and warnings.
@@ -68,6 +72,7 @@ impl Section {
             Section::Proxy => "[proxy]",
             Section::Security => "[security]",
             Section::Tls => "[tls]",
+            Section::Archive => "[archive]",
         }
     }
 
@@ -81,6 +86,7 @@ impl Section {
             Section::Namesrv => &[container::NAMESRV, tls::USE_TLS],
             Section::Controller => &[controller::KEYS, tls::USE_TLS],
             Section::Tls => &[tls::KEYS],
+            Section::Archive => &[archive::KEYS],
             Section::Broker => &[
                 broker::KEYS,
                 store::KEYS,

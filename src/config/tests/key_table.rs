@@ -126,6 +126,7 @@ fn commented_lines_of_container_toml_show_defaults() {
                 "container.log" => (Some(Section::Container), "log."),
                 "http" => (Some(Section::Http), ""),
                 "security" => (Some(Section::Security), ""),
+                "archive" => (Some(Section::Archive), ""),
                 "proxy" => (Some(Section::Proxy), ""),
                 "namesrv" => (Some(Section::Namesrv), ""),
                 "defaults" | "broker" => (Some(Section::Broker), ""),

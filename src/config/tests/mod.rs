@@ -1,6 +1,7 @@
 //! Tests of the `config` module through its interface: file contents in; options, errors and warnings out.
 
 mod access;
+mod archive;
 mod conf_files;
 mod dledger;
 mod java_options;
