@@ -44,7 +44,7 @@ mod usage;
 mod write_access;
 
 pub use acceptor::{AcceptError, AcceptedConnection, Acceptor, ConnectionLimit, Permit, WhenFull, listen};
-pub use bucket::{AccessKey, BucketCredentials, BucketOptions, InstanceCredentials};
+pub use bucket::{AccessKey, Bucket, BucketCredentials, BucketOptions, InstanceCredentials, probe_bucket};
 pub use calendar::{local_day, local_hour, local_timestamp};
 pub use child_process::{ChildProcess, TemporaryDir, claim_port, raise_file_limit};
 pub(crate) use clock::sleep_or_pending;
