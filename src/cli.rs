@@ -17,7 +17,7 @@ use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser
 
 use crate::config::{self, Config, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
-use crate::env::{Clock, HandshakeLimiter, SystemClock, SystemDisk};
+use crate::env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, probe_bucket};
 use crate::java_commands::{self, CommandOutcome};
 use crate::observe::{build_info, catalogue, logs};
 use crate::protocol::ids::Millis;
@@ -71,9 +71,12 @@ enum Command {
     /// Start and serve until SIGTERM, SIGINT or SIGHUP (the default)
     #[command(arg(config_option()))]
     Run,
-    /// Validate the configuration and show what would run; exit code 0 or 1
+    /// Validate the configuration, test the archive's bucket and show what would run; exit code 0 or 1
     #[command(arg(config_option()))]
     Check {
+        /// Make no request to the archive's bucket; use this before a start, which must work during an outage
+        #[arg(long)]
+        skip_bucket: bool,
         /// Instead of validating, print every key with its default and meaning as Markdown
         #[arg(long)]
         keys: bool,
@@ -120,7 +123,7 @@ pub fn main() -> ExitCode {
         Command::Check { ignored_keys: true, .. } => print(&config::ignored_keys()),
         Command::Check { metrics: true, .. } => print(&catalogue::metrics_reference()),
         Command::Check { built_in: true, .. } => print(config::BUILT_IN),
-        Command::Check { .. } => check(file),
+        Command::Check { skip_bucket, .. } => check(file, skip_bucket),
         Command::Shell(command) => run_shell_command(*command, file, log_filter),
         Command::Bench(arguments) => run_bench(*arguments, file, log_filter),
         Command::Import(arguments) => import(&arguments),
@@ -165,16 +168,21 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
         return fail(&error, EXIT_CONFIG);
     }
     let host_env = container::host_env();
-    let local_namesrv = || match load_config(file, &host_env) {
-        Ok((config, _)) => Ok(namesrv_address(&config)),
-        Err(errors) => {
-            let first = errors.0.first().map(ToString::to_string).unwrap_or_default();
-            Err(format!("cannot take the NameServer from the configuration, so name it with --namesrv: {first}"))
+    let local_config = || match load_config(file, &host_env) {
+        Ok((config, _)) => Ok(config),
+        Err(errors) => Err(errors.0.first().map(ToString::to_string).unwrap_or_default()),
+    };
+    let local_namesrv = || match local_config() {
+        Ok(config) => Ok(namesrv_address(&config)),
+        Err(error) => {
+            Err(format!("cannot take the NameServer from the configuration, so name it with --namesrv: {error}"))
         }
     };
+    let local_bucket = || local_config().map(|config| config.archive.bucket);
     let context = commands::CommandContext {
         host_env: &host_env,
         local_namesrv: &local_namesrv,
+        local_bucket: &local_bucket,
         command_line: Arguments::command,
     };
     shell_exit_code(commands::run(command, &context))
@@ -351,8 +359,9 @@ fn report_config_errors(errors: &config::Errors) -> ExitCode {
     ExitCode::from(EXIT_CONFIG)
 }
 
-/// Runs the `check` subcommand, which validates the configuration, its store directories and its TLS files.
-fn check(file: Option<&Path>) -> ExitCode {
+/// Runs the `check` subcommand, which validates the configuration, its store directories, its TLS files and the
+/// archive's bucket.
+fn check(file: Option<&Path>, skips_bucket: bool) -> ExitCode {
     match load_config(file, &container::host_env()) {
         Ok((config, warnings)) => {
             for warning in &warnings.0 {
@@ -361,6 +370,7 @@ fn check(file: Option<&Path>) -> ExitCode {
             let mut problems: Vec<_> =
                 container::check_store_dirs(&config, &SystemDisk).iter().map(ToString::to_string).collect();
             problems.extend(tls_problem(&config));
+            problems.extend(bucket_problem(&config, skips_bucket));
             for problem in &problems {
                 logs::print_error(problem);
             }
@@ -377,6 +387,13 @@ fn tls_problem(config: &Config) -> Option<String> {
     }
     let error = proxy::load_certificate(config.proxy.as_ref()?, &SystemDisk, &HandshakeLimiter::for_tls()).err()?;
     Some(error.to_string())
+}
+
+/// Tests the archive's bucket. With `skips_requests`, it only creates the client, as the server does at startup.
+fn bucket_problem(config: &Config, skips_requests: bool) -> Option<String> {
+    let bucket = config.archive.bucket.as_ref()?;
+    let result = if skips_requests { Bucket::connect(bucket).map(drop) } else { probe_bucket(bucket, &SystemEntropy) };
+    result.err().map(|error| error.to_string())
 }
 
 /// Writes `text` to stdout. A broken pipe, as caused by `head`, is not an error.

@@ -359,6 +359,7 @@ fn create_example_files(root: &Path) {
         ("etc/mq/fullchain.pem", pem("CERTIFICATE", generated.cert.der())),
         ("etc/mq/ca.pem", pem("CERTIFICATE", generated.cert.der())),
         ("etc/mq/key.pem", pem("PRIVATE KEY", &generated.signing_key.serialize_der())),
+        ("etc/mqcontainer/archive.credentials", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n".to_owned()),
         ("opt/rocketmq/conf/broker.conf", "brokerName=broker-a\nlistenPort=10911\n".to_owned()),
     ] {
         let path = root.join(name);
@@ -381,7 +382,12 @@ fn toml_examples_pass_check() {
         // Move absolute paths into the temporary directory, so that the result does not depend on the machine's files.
         fs::write(root.join("container.toml"), example.replace("\"/", &format!("\"{}/", root.display()))).unwrap();
         let mut program = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        program.args(["check", "-c", "container.toml"]).current_dir(root).env_clear().env("HOME", root);
+        // The examples name buckets that are not ours.
+        program
+            .args(["check", "--skip-bucket", "-c", "container.toml"])
+            .current_dir(root)
+            .env_clear()
+            .env("HOME", root);
         program.output().unwrap()
     };
     let mut errors = Vec::new();

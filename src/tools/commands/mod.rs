@@ -42,6 +42,7 @@ pub(super) use self::output::{Output, Table};
 use super::connection::{ConnectionOptions, ConnectionSettings, InvalidConnectionSettings};
 use crate::admin::{self, AdminClient};
 use crate::config::HostEnv;
+use crate::env::BucketOptions;
 
 #[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Subcommand)]
@@ -130,6 +131,8 @@ pub struct CommandContext<'a> {
     pub host_env: &'a HostEnv,
     /// Returns the NameServer address from the local configuration file. It is used if the user has specified none.
     pub local_namesrv: &'a dyn Fn() -> Result<Option<String>, String>,
+    /// Returns the archive's bucket from the local configuration file, or the first error in that file.
+    pub local_bucket: &'a dyn Fn() -> Result<Option<BucketOptions>, String>,
     /// Returns the definition of the whole command line.
     pub command_line: fn() -> clap::Command,
 }
@@ -154,7 +157,9 @@ pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Er
         Command::Definitions(command) => command.run(context, definitions::run),
         Command::Status(command) => command.run(context, status::run),
         Command::Top(command) => command.run(context, top::run),
-        Command::Doctor(command) => command.run(context, doctor::run),
+        Command::Doctor(command) => {
+            command.run(context, async |arguments, admin, out| doctor::run(arguments, context, admin, out).await)
+        }
         Command::SupportBundle(command) => command.run(context, support_bundle::run),
         Command::Completions(arguments) => {
             Output::run_command(IS_JSON, |out| help_files::completions(&arguments, (context.command_line)(), out))

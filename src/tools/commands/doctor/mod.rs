@@ -2,6 +2,7 @@
 //!
 //! `facts` queries the cluster and this machine, and `rules` turns the facts into findings without any I/O.
 
+mod bucket;
 mod definitions;
 pub(super) mod facts;
 mod rules;
@@ -10,7 +11,7 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 pub(super) use self::rules::diagnose;
-use super::{Error, Output, format};
+use super::{CommandContext, Error, Output, format};
 use crate::admin::AdminClient;
 
 #[derive(Args)]
@@ -34,6 +35,7 @@ pub(super) enum Check {
     Retention,
     Authentication,
     Definitions,
+    Bucket,
 }
 
 impl Check {
@@ -57,11 +59,19 @@ pub(super) struct Report {
     not_checked: Vec<Finding>,
 }
 
-pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+pub(super) async fn run(
+    arguments: Arguments,
+    context: &CommandContext<'_>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
     let facts = facts::collect(admin, &arguments.skip, out).await?;
     let mut report = diagnose(&facts);
     if !arguments.skip.contains(&Check::Definitions) {
         definitions::check(&facts, admin, &mut report).await;
+    }
+    if !arguments.skip.contains(&Check::Bucket) {
+        bucket::check(context, &mut report);
     }
     for list in [&mut report.findings, &mut report.not_checked] {
         list.retain(|finding| !arguments.skip.contains(&finding.check));
