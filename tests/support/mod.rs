@@ -7,6 +7,7 @@
 pub mod consumer;
 pub mod faulty_disk;
 pub mod light_queues;
+pub mod minio;
 pub mod namespaces;
 pub mod ports;
 pub mod process;

@@ -269,3 +269,26 @@ struct Part {
     object_len: u64,
     bytes: Bytes,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn virtual_hosted_requests_have_the_bucket_in_the_host_name() {
+        let path_style = BucketOptions {
+            name: "b".to_owned(),
+            prefix: String::new(),
+            endpoint: "https://s3.example:9000".to_owned(),
+            region: "r".to_owned(),
+            is_virtual_hosted: false,
+            ca_file: None,
+            credentials: BucketCredentials::File("keys".into()),
+            read_timeout: Duration::ZERO,
+            write_timeout: Duration::ZERO,
+        };
+        assert_eq!(bucket_endpoint(&path_style), "https://s3.example:9000");
+        let virtual_hosted = BucketOptions { is_virtual_hosted: true, ..path_style };
+        assert_eq!(bucket_endpoint(&virtual_hosted), "https://b.s3.example:9000");
+    }
+}
