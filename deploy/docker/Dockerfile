@@ -23,6 +23,9 @@ ENV ROCKETMQ_HOME=/home/rocketmq/rocketmq-${ROCKETMQ_VERSION}
 ENV HOME=/home/rocketmq
 ENV PATH=${PATH}:${ROCKETMQ_HOME}/bin
 
+# The slim image has no CA certificates, which are needed to verify the archive's bucket.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+
 RUN --mount=target=/mnt/source --mount=from=build,source=/mqcontainer,target=/mnt/mqcontainer \
     /mnt/source/deploy/docker/install.sh /mnt/mqcontainer
 

@@ -22,6 +22,8 @@ config:
   proxy: {}
   security: {}
   tls: {}
+  # For a bucket, set url: s3://bucket/prefix. See docs/deployment/archive-bucket.md.
+  archive: {}
   # Keys for every broker, such as flushDiskType: SYNC_FLUSH or fileReservedTime: 168h.
   defaults: {}
 
@@ -50,6 +52,13 @@ security:
   alternateSecretName: ""
   # Lets an upgrade remove secretName from a release that has one.
   allowTurningOff: false
+
+# Files for the bucket that config.archive names.
+archive:
+  # A Secret whose key `credentials` has the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...
+  secretName: ""
+  # A Secret whose key `ca.crt` has the issuer of the endpoint's certificate, if that is a private CA.
+  caSecretName: ""
 
 persistence:
   # With false, a pod loses its data when it is deleted.
@@ -95,6 +104,7 @@ nodeSelector: {}
 tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
+serviceAccountName: ""  # an existing account, for example one with a cloud role for the bucket
 podAnnotations: {}
 podLabels: {}
 

@@ -1,10 +1,12 @@
 //! Tests of the Helm chart that need no cluster.
 
+use std::fs;
 use std::process::Command;
 
 use serde_json::Value;
 
 use super::{items, repository_path, run, text};
+use crate::support::minio;
 use crate::support::shell::Exited;
 use crate::toolchain::is_installed;
 
@@ -53,7 +55,7 @@ fn the_chart_passes_lint_and_rejects_unknown_values() {
     }
     lint("topology=single,persistence.enabled=false,security.secretName=keys,security.tls=false").ok();
     lint("topology=colocated,serviceMonitor.enabled=true,security.secretName=keys,antiAffinity=preferred").ok();
-    for values in ["topology=three", "replicas=5", "security.secret=keys"] {
+    for values in ["topology=three", "replicas=5", "security.secret=keys", "archive.url=s3://b"] {
         assert_ne!(lint(values).code, 0, "{values}");
     }
 }
@@ -116,4 +118,56 @@ fn no_service_or_disruption_budget_selects_the_pod_of_a_hook() {
         assert!(selects_pods_of("StatefulSet", "mq-mqcontainer"));
         assert!(!selects_pods_of("Job", "mq-mqcontainer-check") && !selects_pods_of("Job", "mq-mqcontainer-apply"));
     }
+}
+
+#[test]
+fn the_servers_and_the_check_hook_get_the_files_of_the_bucket() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    assert!(!Release::render("topology=colocated").config_of_second_pod().contains_key("archive"));
+    let release = Release::render(
+        "topology=colocated,config.archive.url=s3://b/p,archive.secretName=keys,archive.caSecretName=issuer,\
+         serviceAccountName=role",
+    );
+    let archive = &release.config_of_second_pod()["archive"];
+    assert_eq!(archive["url"].as_str(), Some("s3://b/p"));
+    for resource in [release.named("StatefulSet", "mq-mqcontainer"), release.named("Job", "mq-mqcontainer-check")] {
+        let pod = &resource["spec"]["template"]["spec"];
+        assert_eq!(pod["serviceAccountName"], "role");
+        let archive_entry = |list| items(list).iter().find(|entry| entry["name"] == "archive").unwrap();
+        let dir = text(&archive_entry(&pod["containers"][0]["volumeMounts"])["mountPath"]);
+        let sources = items(&archive_entry(&pod["volumes"])["projected"]["sources"]);
+        for (key, secret) in [("credentials_file", "keys"), ("ca_file", "issuer")] {
+            let source = sources.iter().find(|source| source["secret"]["name"] == secret).unwrap();
+            assert_eq!(
+                archive[key].as_str().unwrap(),
+                format!("{dir}/{}", text(&source["secret"]["items"][0]["path"]))
+            );
+        }
+    }
+}
+
+#[test]
+fn the_check_hook_passes_while_the_bucket_is_down() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let endpoint = format!("http://127.0.0.1:{}", crate::support::free_port());
+    let release = Release::render(&format!("config.archive.url=s3://b,config.archive.endpoint={endpoint}"));
+    let dir = tempfile::tempdir().unwrap();
+    for (name, content) in release.named("Secret", "mq-mqcontainer-check")["stringData"].as_object().unwrap() {
+        fs::write(dir.path().join(name), text(content).replace("/home/rocketmq", dir.path().to_str().unwrap()))
+            .unwrap();
+    }
+    let program_dir = std::path::Path::new(env!("CARGO_BIN_EXE_mqcontainer")).parent().unwrap();
+    let mut hook = Command::new("/bin/sh");
+    hook.arg("check.sh").current_dir(&dir).env_clear().env("PATH", program_dir);
+    hook.env("AWS_ACCESS_KEY_ID", minio::ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", minio::SECRET_KEY);
+    let container = &release.named("Job", "mq-mqcontainer-check")["spec"]["template"]["spec"]["containers"][0];
+    for variable in items(&container["env"]).iter().filter(|variable| variable["value"].is_string()) {
+        hook.env(text(&variable["name"]), text(&variable["value"]));
+    }
+    run(&mut hook);
+    Exited::run(hook.env("HAS_BUCKET", ""), b"").expect(1, "cannot reach");
 }

@@ -1,17 +1,20 @@
 //! Runs our compose files with Docker Compose.
 
+use std::fs;
 use std::process::Command;
 
 use serde_json::Value;
 
 use super::clients::{ClientSettings, RemotingClient, assert_grpc_round_trip};
 use super::docker::{await_started, block_direct_access, client_in, start_host, state};
-use super::host::Host;
+use super::host::{Host, Kind, PROGRAM};
 use super::{items, run, text};
+use crate::support::{minio, skip};
 use crate::toolchain::is_installed;
 
 const SINGLE_NODE: &str = "docker compose -f /repo/deploy/docker/compose.yaml";
 const FAILOVER: &str = "docker compose -f /repo/deploy/docker/failover/compose.yaml";
+const ARCHIVE: &str = "docker compose -f /repo/deploy/docker/archive/compose.yaml";
 
 /// Returns the services of a compose file, after checking the ports and mounts of each.
 fn checked_services(host: &Host, compose: &str) -> Value {
@@ -78,6 +81,27 @@ fn three_nodes_fail_over_and_are_monitored() {
     master_of_healthy_cluster(host);
     let proxies = "127.0.0.1:8081;127.0.0.1:8082;127.0.0.1:8083";
     assert_grpc_round_trip(host, ClientSettings::on_host(proxies), "events", "readers");
+}
+
+#[test]
+fn a_node_reaches_its_bucket_and_restarts_without_it() {
+    let Some(minio) = minio::find_program() else { return skip("minio is not installed") };
+    let Some(host) = &Host::start(Kind::Docker) else { return };
+    run(host.script("base-images").arg(PROGRAM));
+    // The host reaches no registry, so the image is built from this machine's MinIO.
+    let image = text(&checked_services(host, ARCHIVE)["minio"]["image"]).to_owned();
+    host.write("/shared/minio/Dockerfile", "FROM debian:bookworm-slim\nCOPY minio /usr/bin/\n");
+    fs::copy(minio, host.shared().join("minio/minio")).unwrap();
+    host.exec(&format!("docker build --tag {image} /shared/minio")).ok();
+
+    host.exec(&format!("{ARCHIVE} up --build --wait")).ok();
+    host.exec(&format!("{ARCHIVE} exec rocketmq test -s /etc/ssl/certs/ca-certificates.crt")).ok();
+    let check = format!("{ARCHIVE} exec rocketmq mqcontainer check -c /etc/mqcontainer/container.toml");
+    host.await_exec(&check, "s3://archive at http://minio:9000");
+
+    host.exec(&format!("{ARCHIVE} stop; {ARCHIVE} up --wait rocketmq")).ok();
+    host.exec(&format!("{ARCHIVE} exec rocketmq mqcontainer send greetings Hello --timeout 1m")).ok();
+    host.exec(&check).expect(1, "cannot write a test object");
 }
 
 /// Waits until the three nodes are healthy, and returns the service that has the master.

@@ -31,7 +31,7 @@ repository=$(realpath "$(dirname "$script")/../../..")
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/mqcontainer
 address=192.0.2.2
 host_packages=systemd,systemd-sysv,dbus,docker.io,docker-cli,docker-buildx,docker-compose,containerd,runc
-host_packages+=,containernetworking-plugins,iptables,iproute2,procps,curl,conntrack,sudo,tini
+host_packages+=,containernetworking-plugins,iptables,iproute2,procps,curl,conntrack,sudo,tini,ca-certificates
 # The cgroup v1 controllers that Docker and the kubelet need. The host stays in its caller's memory cgroup.
 controllers=(cpu cpuacct cpuset devices freezer blkio pids)
 # Precedes every command on the host. It drops the capabilities that only affect the machine as a whole.
@@ -286,6 +286,8 @@ base_images() {
   install -D "$1" "$context/program"
   printf '#!/bin/sh\ninstall -D /usr/local/bin/program target/dist/mqcontainer\n' >"$context/cargo"
   printf 'FROM %s\nCOPY --chmod=755 cargo program /usr/local/bin/\n' "${images[1]}" >"$context/Dockerfile"
+  on_host cp /etc/ssl/certs/ca-certificates.crt /shared/compiler
+  echo 'COPY ca-certificates.crt /etc/ssl/certs/' >>"$context/Dockerfile"
   on_host docker build --tag "${images[0]}" /shared/compiler
 }
 

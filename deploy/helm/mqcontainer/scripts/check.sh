@@ -4,7 +4,8 @@
 set -eu
 
 for file in *.toml; do
-  mqcontainer check --config "$file" >/dev/null
+  # An outage of the bucket must not block an upgrade or a rollback. Images without the archive lack the option.
+  mqcontainer check --config "$file" ${HAS_BUCKET:+--skip-bucket} >/dev/null
 done
 [ ! -e definitions ] || mqcontainer definitions check definitions
 

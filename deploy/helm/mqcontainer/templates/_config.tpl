@@ -75,6 +75,12 @@ security:
     user: monitor
     password: file:{{ $secrets }}/monitor.password
 {{- end }}
+{{- with include "mqcontainer.archiveFiles" .root | fromYamlArray }}
+archive:
+  {{- range . }}
+  {{ .configKey }}: /etc/mqcontainer/archive/{{ .file }}
+  {{- end }}
+{{- end }}
 {{- if include "mqcontainer.requiresTls" .root }}
 tls:
   enable: true

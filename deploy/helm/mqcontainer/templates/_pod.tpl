@@ -11,7 +11,7 @@ imagePullSecrets:
   - name: {{ . | quote }}
   {{- end }}
 {{- end }}
-{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
 {{- with get $.Values $key }}
 {{- dict $key . | toYaml | nindent 0 }}
 {{- end }}
@@ -72,5 +72,29 @@ securityContext:
       - {key: server.crt, path: server.crt}
       - {key: server.key, path: server.key}
       - {key: ca.crt, path: ca.crt}
+      {{- end }}
+{{- end }}
+
+{{/* The files for the archive's bucket, as a YAML list. Each has a Secret, its name there and a key of [archive]. */}}
+{{- define "mqcontainer.archiveFiles" -}}
+{{- with dig "archive" "secretName" "" .Values.AsMap }}
+- {secret: {{ . | quote }}, file: credentials, configKey: credentials_file}
+{{- end }}
+{{- with dig "archive" "caSecretName" "" .Values.AsMap }}
+- {secret: {{ . | quote }}, file: ca.crt, configKey: ca_file}
+{{- end }}
+{{- end }}
+
+{{/* The whole directory is mounted, because Kubernetes does not update a file that is mounted with subPath. */}}
+{{- define "mqcontainer.archiveVolume" -}}
+- name: archive
+  projected:
+    defaultMode: 288  # 0440
+    sources:
+      {{- range include "mqcontainer.archiveFiles" . | fromYamlArray }}
+      - secret:
+          name: {{ .secret | quote }}
+          items:
+            - {key: {{ .file }}, path: {{ .file }}}
       {{- end }}
 {{- end }}

@@ -71,6 +71,7 @@ spec:
             {{- include "mqcontainer.env" $ | nindent 12 }}
             - {name: REMOVED_BROKERS, value: {{ join " " $removedBrokers | quote }}}
             {{- if eq $hook "check" }}
+            - {name: HAS_BUCKET, value: {{ dig "config" "archive" "url" "" $values | empty | ternary "" "true" | quote }}}
             - {name: DRAIN_IGNORE, value: {{ dig "brokerRemoval" "ignore" list $values | join "," | quote }}}
             - {name: DRAIN_TIMEOUT, value: {{ dig "brokerRemoval" "timeout" "2m" $values | quote }}}
             {{- else }}
@@ -94,6 +95,9 @@ spec:
             {{- if $.Values.security.secretName }}
             - {name: secrets, mountPath: /etc/mqcontainer/secrets, readOnly: true}
             {{- end }}
+            {{- if include "mqcontainer.archiveFiles" $ }}
+            - {name: archive, mountPath: /etc/mqcontainer/archive, readOnly: true}
+            {{- end }}
       volumes:
         - name: files
           secret:
@@ -104,5 +108,8 @@ spec:
             optional: true
         {{- if $.Values.security.secretName }}
         {{- include "mqcontainer.secretsVolume" $ | nindent 8 }}
+        {{- end }}
+        {{- if include "mqcontainer.archiveFiles" $ }}
+        {{- include "mqcontainer.archiveVolume" $ | nindent 8 }}
         {{- end }}
 {{- end }}

@@ -136,6 +136,9 @@ spec:
             {{- if .Values.security.secretName }}
             - {name: secrets, mountPath: /etc/mqcontainer/secrets, readOnly: true}
             {{- end }}
+            {{- if include "mqcontainer.archiveFiles" . }}
+            - {name: archive, mountPath: /etc/mqcontainer/archive, readOnly: true}
+            {{- end }}
       volumes:
         - name: config
           configMap:
@@ -146,6 +149,9 @@ spec:
           emptyDir: {}
         {{- if .Values.security.secretName }}
         {{- include "mqcontainer.secretsVolume" . | nindent 8 }}
+        {{- end }}
+        {{- if include "mqcontainer.archiveFiles" . }}
+        {{- include "mqcontainer.archiveVolume" . | nindent 8 }}
         {{- end }}
   {{- if not .Values.persistence.enabled }}
         - name: {{ $dataVolume }}
