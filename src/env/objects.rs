@@ -93,9 +93,8 @@ impl ObjectStore for ObjectDirectory {
     fn delete(&self, name: &str) -> io::Result<()> {
         let path = self.root.join(name);
         self.disk.remove(&path)?;
-        match path.parent().filter(|dir| *dir != self.root) {
-            Some(dir) if self.disk.list(dir)?.is_empty() => self.disk.remove_dir(dir),
-            _ => Ok(()),
-        }
+        let Some(dir) = path.parent().filter(|dir| self.disk.exists(dir)) else { return Ok(()) };
+        self.disk.sync_dir(dir)?;
+        if dir != self.root && self.disk.list(dir)?.is_empty() { self.disk.remove_dir(dir) } else { Ok(()) }
     }
 }

@@ -11,6 +11,7 @@ mod fair_task;
 mod hung_disk;
 mod socket_polling;
 mod spare_worker;
+mod waiting_threads;
 mod yielding;
 
 use std::future::Future;
@@ -28,6 +29,7 @@ use cpu_shares::{CpuShare, CpuShares};
 use fair_task::FairTask;
 use hung_disk::DiskWatchdog;
 pub use socket_polling::EVENT_INTERVAL;
+pub use waiting_threads::{ReservedThread, WaitingThreads};
 pub use yielding::{let_others_run, let_sockets_be_polled};
 
 /// The purpose of a task. This lists every kind of task in the process. In the comments, "Cancel" is the task's
@@ -55,6 +57,9 @@ pub enum TaskKind {
     /// Forwards an acting master's messages to other masters (Java: escape). Cancel: abandons the forwarding; the
     /// messages remain in the broker's store. Error: reported to the broker.
     Escape,
+    /// Waits for one step of a broker's archive. Cancel: ignored, the broker ends the step when it stops. Error: the step is
+    /// repeated.
+    Archive,
     /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull gets an error response.
     Read,
     /// Makes one call from a broker to a client or another server. Cancel: ignored, the call has a timeout. Error: the
