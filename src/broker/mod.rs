@@ -86,6 +86,9 @@ pub use ha::slave_sync::FetchedTable;
 pub use ha::upstream::MasterAddresses;
 pub use metrics::snapshot::Snapshot;
 pub use runtime::actor::LocalLinks;
+pub use runtime::archive::ArchiveResources;
 pub use runtime::handle::{Exit, Handle, StartedBroker};
 pub use runtime::replication_tasks::link_options;
-pub use runtime::startup::{NameServers, PeerChannels, StartError, needs_resync, open, start, store_owner};
+pub use runtime::startup::{
+    NameServers, PeerChannels, StartError, needs_resync, open, open_with_archive, start, store_owner,
+};

@@ -240,6 +240,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         client: Client::new(&CONTAINER_OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
         security: config.security.clone(),
         access: access.clone(),
+        archive: crate::broker::ArchiveResources::new(&config.archive),
         bind: config.container.bind,
         process_status: Arc::clone(&process_status),
         lifecycle_tasks: env.tasks.child(),

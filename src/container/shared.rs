@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::auth::SharedAccessTable;
-use crate::broker::AccessContext;
+use crate::broker::{AccessContext, ArchiveResources};
 use crate::config::{Broker, Security};
 use crate::container::process::status::ProcessStatusSource;
 use crate::env::{Env, Tasks};
@@ -42,6 +42,8 @@ pub(crate) struct Shared {
     pub(crate) security: Security,
     /// The audit log and the guards that enforce access control on the ports.
     pub(crate) access: Access,
+    /// The bucket, cache and threads of the brokers' archives.
+    pub(crate) archive: ArchiveResources,
     /// The IP address to which all broker ports bind.
     pub(crate) bind: IpAddr,
     /// Describes the process to admin tools.

@@ -45,6 +45,8 @@ pub mod own {
     pub const STEP_DOWN: i32 = 990_103;
     /// Long poll in which a slave and its master exchange their users and policies (headers/access.rs).
     pub const SYNC_USERS: i32 = 990_104;
+    /// A replica asks another for the id of the archive, or for its objects (store/archive/peer.rs).
+    pub const READ_ARCHIVE: i32 = 990_105;
     /// A replica returns to its master the topics and groups that the master has lost
     /// (broker/ha/slave_sync/handler/restore.rs).
     pub const RESTORE_ENTRIES: i32 = 990_110;

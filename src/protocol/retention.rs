@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub const RETENTION_MILLIS: &str = "retention.ms";
 /// The attribute with the size, in bytes on each broker, above which a topic's oldest messages expire.
 pub const RETENTION_BYTES: &str = "retention.bytes";
-/// Java's retention for tiered storage, in hours. It is stored, but has no effect.
+/// Java's retention for tiered storage, in hours. It has an effect only with `[archive] use_reserve_time`.
 pub const RESERVE_TIME: &str = "reserve.time";
 
 /// The limits of one topic.
@@ -16,6 +16,24 @@ pub struct TopicRetention {
     pub millis: Option<i64>,
     /// The value of [`RETENTION_BYTES`].
     pub bytes: Option<i64>,
+}
+
+/// All attributes of one topic that concern retention.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RetentionAttributes {
+    pub(crate) limits: TopicRetention,
+    /// The value of [`RESERVE_TIME`], in milliseconds.
+    pub(crate) reserve_millis: Option<i64>,
+}
+
+impl RetentionAttributes {
+    /// Returns `None` if the topic has none of the attributes.
+    pub(crate) fn of(attributes: &BTreeMap<String, String>) -> Option<RetentionAttributes> {
+        let hours = attributes.get(RESERVE_TIME).and_then(|hours| hours.parse::<i64>().ok()).filter(|hours| *hours > 0);
+        let reserve_millis = hours.map(|hours| hours.saturating_mul(3_600_000));
+        Some(RetentionAttributes { limits: TopicRetention::of(attributes), reserve_millis })
+            .filter(|found| *found != RetentionAttributes::default())
+    }
 }
 
 impl TopicRetention {

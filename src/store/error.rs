@@ -16,6 +16,12 @@ pub enum Error {
         /// The timer log file.
         path: PathBuf,
     },
+    /// Archived messages cannot be read now. They are not known to be gone.
+    #[error("the archive cannot be read; try again later: {reason}")]
+    Archive {
+        /// What happened.
+        reason: String,
+    },
     /// A file system call failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
@@ -252,7 +258,8 @@ pub enum TopicError {
 /// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The read would wait for the disk. Retry with `ReadMode::Blocking` where blocking is allowed.
+    /// The read would wait for the disk. Retry with `ReadMode::Blocking` where blocking is allowed. If that fails in the
+    /// same way, the read would wait for the archive: retry with [`super::View::with_archive_reads`].
     #[error("the bytes are not in memory")]
     WouldBlock,
     /// The read failed.

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::archive::work::{Step, StepResult};
 use super::commit_log::durable_offset;
 use super::commit_log::segments::ReadMode;
 use super::consume_queue::next_offsets::{self, NextOffsets};
@@ -98,6 +99,8 @@ pub(super) enum Work {
     Truncate { to: PhysicalOffset, checkpoint: Checkpoint },
     /// Run one batch of timer wheel work.
     TimerStep(Box<TimerStep>),
+    /// Run one step of the archive's work.
+    Archive(Box<Step>),
     /// Flush and close the store. This is the last job.
     Stop(StopWork),
 }
@@ -157,6 +160,7 @@ pub(super) enum WorkResult {
     Quarantine(Result<(), Error>),
     Truncate(Result<TruncationResult, Error>),
     TimerStep(Box<TimerStepResult>),
+    Archive(StepResult),
     Stop(Result<(), Error>),
 }
 
@@ -178,6 +182,13 @@ impl Job {
     #[must_use]
     pub fn log_sync_device(&self) -> Option<DeviceId> {
         self.log_sync_device
+    }
+
+    /// Returns whether the job can wait for a bucket or another replica, and so must not run on the I/O pool. Such a job
+    /// returns at once after [`super::Store::cancel_archive_work`].
+    #[must_use]
+    pub fn is_archive_step(&self) -> bool {
+        matches!(self.work, Work::Archive(_))
     }
 
     /// Returns how long the job can run. The jobs of a role change or a shutdown always count as short, so that they
@@ -217,6 +228,7 @@ impl Job {
             Work::Quarantine { .. } => "quarantine log",
             Work::Truncate { .. } => "truncate log",
             Work::TimerStep(_) => "turn timer wheel",
+            Work::Archive(_) => "archive",
             Work::Stop(_) => "stop",
         }
     }
@@ -277,6 +289,7 @@ impl Job {
                 WorkResult::Truncate(truncate::truncate(&self.shared, disk, to, checkpoint))
             }
             Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(disk))),
+            Work::Archive(step) => WorkResult::Archive(step.run(&self.shared, disk)),
             Work::Stop(stop) => WorkResult::Stop(stop.run(shared, disk)),
         };
         JobDone { result }
@@ -451,7 +464,7 @@ fn delete_segments(
     }
     // Try again to save the max offsets, in case the first attempt failed for lack of space.
     shared.queues.ends_file.save_expired(disk, &shared.queues, None);
-    shared.floors.forget_before(log_start);
+    shared.forget_floors_before(log_start);
     advance_result?;
     affected_queues.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
     shared.index.delete_before(disk, log_start)

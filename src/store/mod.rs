@@ -23,6 +23,7 @@
 //!   records only.
 //! - `retention/`: deletion of old files, disk space limits and background maintenance.
 //! - `floors/`: hides the messages that a topic's own retention or a purge has removed.
+//! - `archive/`: keeps the messages of topics with a long retention after their commit log files are deleted.
 //! - `recovery/`: opening a store after a shutdown or a crash, and repairing corruption.
 //! - `files/`: file names, the open file cache and the marker that records which broker owns the store.
 //! - `role.rs`: the switch between leader (master) and follower (slave), which determines whether this store assigns
@@ -56,7 +57,7 @@
 //! - The commit log offsets satisfy `dispatched <= confirmed <= written` and `flushed <= written`.
 //! - Queue offsets have no gaps.
 //! - A file is fsynced before the checkpoint covers it.
-//! - A commit log file is deleted only when everything derived from it is durable.
+//! - A commit log file is deleted only when everything derived from it is durable, including the archive.
 //! - A failed write or fsync of the log stops all writing. It is never retried, because after a failed fsync it is
 //!   unknown which data the kernel still holds.
 //! - A full disk causes appends to be rejected, and they resume when space is free.
@@ -85,7 +86,11 @@ mod shared;
 mod store;
 pub mod timers;
 
-pub use archive::status::{ArchiveRequests, ArchiveStatus};
+pub use archive::schedule::{ArchiveRole, TopicDefinitions};
+pub use archive::{
+    ARCHIVE_DIR, ArchiveAccess, ArchiveCache, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy, ArchiveRequests,
+    ArchiveStatus, PeerRequest, exercise_archive_decoders, inspect as stored_archive,
+};
 pub(crate) use commit_log::durable_offset;
 pub use commit_log::prehashed::PrehashedMessages;
 pub(crate) use commit_log::record;

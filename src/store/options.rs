@@ -1,5 +1,6 @@
 //! The options with which a store is opened.
 
+use super::ArchiveAccess;
 use super::files::owner::StoreOwner;
 use crate::config::{DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Transfer};
 
@@ -33,6 +34,8 @@ pub struct Options {
     /// replica id identifies the directory and is unrelated to the broker id. A marker file in the directory records
     /// the owner and the replica id. `None` if the store has no owner yet.
     pub owner: Option<(StoreOwner, u64)>,
+    /// The container's bucket and cache. With `None`, an archive is in the store's directory and has its own cache.
+    pub archive: Option<ArchiveAccess>,
 }
 
 /// The source of the commit offset when a replication group's log is opened.
@@ -58,6 +61,7 @@ impl Options {
             may_truncate_committed: false,
             is_resyncing: false,
             owner: None,
+            archive: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use chrono::{Local, TimeZone};
 
+use super::archive::Archive;
 use super::commit_log::segments::CommitLog;
 use super::consume_queue::deleted_topics::DeletedTopics;
 use super::consume_queue::end_offsets::QueueEndsFile;
@@ -42,6 +43,7 @@ pub(super) struct Shared {
     /// The dispatched commit log records that mark a topic as deleted.
     pub(super) tombstones: Tombstones,
     pub(super) floors: Floors,
+    pub(super) archive: Archive,
     /// Copies of the store's flushed and dispatched offsets, for other tasks. Records below the dispatched offset are
     /// in their consume queues and can be read.
     pub(super) flushed: AtomicI64,
@@ -71,6 +73,7 @@ impl Shared {
         let volume = disk.volume(root).map_err(Error::io("open", root))?;
         let store = &options.store;
         let deleted_topics = DeletedTopics::load(&*disk, store.deleted_topics())?;
+        let archive = Archive::new(&options, &disk);
         let files = Arc::new(OpenFiles::new(disk, options.open_files_max));
         let log = CommitLog::new(Arc::clone(&files), store.commit_log.clone(), options.segment_bytes(), log_start, end);
         let queues = QueueTable::new(
@@ -93,6 +96,7 @@ impl Shared {
             deleted_topics,
             tombstones: Tombstones::default(),
             floors: Floors::default(),
+            archive,
             flushed: AtomicI64::new(end),
             dispatched: AtomicI64::new(end),
             recovered_end: AtomicI64::new(end),

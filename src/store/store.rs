@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::archive::schedule::ArchiveSchedule;
 use super::commit_log::append::Writer;
 use super::commit_log::flush::FlushState;
 use super::dispatch::dispatcher::Arrival;
@@ -77,6 +78,7 @@ pub struct Store {
     pub(super) reput: Reput,
     pub(super) maintenance: Maintenance,
     pub(super) timers: timers::TimerScheduler,
+    pub(super) archive: ArchiveSchedule,
     /// DLedger metadata change records that were dispatched but not yet taken by the owner.
     metadata_changes: Vec<(PhysicalOffset, Bytes)>,
     /// Metadata change records that were still undispatched when this store became leader.
@@ -142,6 +144,7 @@ impl Store {
             reput: Reput::new(dispatched, newest_time),
             maintenance: Maintenance::new(&shared, checkpoint, dispatched, now, unsynced_files, unsynced_index_files),
             timers: timers::TimerScheduler::new(&shared),
+            archive: ArchiveSchedule::default(),
             metadata_changes: Vec::new(),
             undispatched_metadata_changes: Vec::new(),
             retained_from: None,
@@ -397,6 +400,7 @@ impl Store {
             self.maintenance.is_job_running = true;
             jobs.push(self.job(work));
         }
+        jobs.extend(self.start_archive_step_if_due(steady).map(|step| self.job(Work::Archive(step))));
         jobs
     }
 
@@ -496,6 +500,7 @@ impl Store {
                 self.fail(error, &mut events);
             }
             WorkResult::TimerStep(step_result) => self.on_wheel_step_done(*step_result, &mut events),
+            WorkResult::Archive(result) => self.on_archive_step_done(result),
             WorkResult::Stop(Ok(())) => events.push(Event::Stopped),
             WorkResult::Stop(Err(error)) => {
                 self.fail(error, &mut events);
@@ -566,10 +571,10 @@ impl Store {
             .as_ref()
             .is_some_and(|truncation| !matches!(truncation, Truncation::Requested { .. }) || self.poisoned.is_none());
         let is_caught_up = is_caught_up && self.maintenance.topics_to_delete.is_empty();
-        self.is_idle() && !is_truncating && (is_caught_up || self.poisoned.is_some())
+        self.is_idle() && !self.archive.is_running && !is_truncating && (is_caught_up || self.poisoned.is_some())
     }
 
-    /// Returns whether no job is running, not counting a truncation.
+    /// Returns whether no job is running, not counting a truncation or a step of the archive.
     pub(super) fn is_idle(&self) -> bool {
         let is_maintenance_running = self.maintenance.is_job_running
             || self.maintenance.is_checking_disk
@@ -585,6 +590,7 @@ impl Store {
     /// [`Store::is_drained`].
     pub fn begin_drain(&mut self) {
         self.stopping = true;
+        self.cancel_archive_work();
         self.flush.request_sync();
     }
 

@@ -449,7 +449,7 @@ impl Core {
             self.ha.pre_online_deadline(),
             self.transactions.next_deadline(&self.context),
             self.lite.next_deadline(),
-            self.retention_sweeps.next_deadline(self.metadata.topics.with_retention()),
+            self.retention_sweeps.next_deadline(&self.metadata, &self.context),
             self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.context.view.log_range().1)),
             deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.context),
             self.ha.queue_ends_fetcher.next_deadline(),

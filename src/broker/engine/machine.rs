@@ -35,6 +35,7 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_replication};
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop;
+use crate::broker::retention::handler::update_archive;
 use crate::broker::scheduled::timer::handler::dequeue::update_delivery_mode;
 use crate::broker::send::handler::fast_path::{AcceptedSend, FastPathSend};
 
@@ -264,6 +265,8 @@ impl Machine {
             Input::JobPanicked => self.failure = Some("a store job panicked; see the log".to_owned()),
             Input::Job(done) => {
                 if done.is_disk_check() {
+                    // An earlier input of this turn may have given a topic a longer retention.
+                    update_archive(&mut self.core, &mut self.store);
                     // Tell retention which part of the log POP still needs.
                     self.store.pin_pending_work_from(pop::handler::retention_pin(&self.core));
                 }
@@ -349,6 +352,7 @@ impl Machine {
     /// Tells the store which timers to deliver and which messages retention must keep, and submits its due jobs.
     fn submit_store_jobs(&mut self, now: Now, host: &mut impl Host) {
         self.update_timer_wheel();
+        update_archive(&mut self.core, &mut self.store);
         if self.store.is_disk_check_due(now.steady) {
             self.store.pin_pending_messages(oldest_pending_messages(
                 &self.core.consumer_state,

@@ -72,8 +72,8 @@ impl AfterAppend {
             // These are a DLedger leader's first record of a term and its consumer offsets. The leader needs both in
             // order to complete accepted work, so they have the same priority as that work.
             AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::PendingWork,
-            // A floor frees no space, but expired messages should not be delivered while sends are refused.
-            AfterAppend::Floor(_) => Priority::PendingWork,
+            // A floor may be the only way to free a disk that the archive has filled.
+            AfterAppend::Floor(_) => Priority::Essential,
             _ => Priority::Send,
         }
     }

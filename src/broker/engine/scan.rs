@@ -17,7 +17,7 @@ use super::event::Event;
 /// changed.
 pub trait Scan: Debug + Send + Sync {
     /// Reads the store and returns the event for the core. After [`ReadError::WouldBlock`] it is called again in
-    /// blocking mode.
+    /// blocking mode, and if necessary once more with a view that reads the archive.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -55,7 +55,7 @@ pub trait Scan: Debug + Send + Sync {
     /// Runs the scan on the caller's thread, blocking if necessary. Like a reader task, it tries the page cache first.
     fn run(&self, view: &View) -> Event {
         let read = match self.read(view, ReadMode::CacheOnly) {
-            Err(ReadError::WouldBlock) => self.read(view, ReadMode::Blocking),
+            Err(ReadError::WouldBlock) => self.read(&view.with_archive_reads(), ReadMode::Blocking),
             read => read,
         };
         read.unwrap_or_else(|error| self.failure_event(error.to_string()))

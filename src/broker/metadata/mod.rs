@@ -37,7 +37,7 @@ pub mod snapshot;
 pub mod table;
 #[cfg(test)]
 mod tests;
-mod topic_index;
+pub(crate) mod topic_index;
 pub mod topics;
 pub mod uncommitted;
 pub mod undo_log;

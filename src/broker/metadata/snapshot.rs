@@ -63,6 +63,12 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
         self.entries.size()
     }
 
+    /// Returns one entry.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&C> {
+        self.entries.get(name).map(|config| &**config)
+    }
+
     /// Iterates over all entries in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<C>)> {
         self.entries.iter()

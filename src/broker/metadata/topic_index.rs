@@ -2,7 +2,6 @@
 //!
 //! A revision is the number of changes that the topic table has had since the broker started.
 
-use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
@@ -10,7 +9,11 @@ use hashbrown::HashMap;
 
 use super::snapshot::Entries;
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::retention::TopicRetention;
+use crate::protocol::retention::RetentionAttributes;
+
+/// The retention attributes of those topics that have any. A clone shares the entries, and stays `ptr_eq` with the
+/// original until one of them changes.
+pub(crate) type RetentionTable = rpds::RedBlackTreeMapSync<Arc<str>, RetentionAttributes>;
 
 /// Two indexes that always hold the same topics.
 #[derive(Debug, Default)]
@@ -19,8 +22,8 @@ pub(super) struct TopicIndex {
     /// send looks up its topic, and a lookup in `sorted` needs 14 string comparisons for 10,000 topics.
     by_hash: HashMap<Arc<str>, (Arc<TopicConfig>, u64)>,
     sorted: Entries<TopicConfig>,
-    /// The limits of those topics that have any, so that retention need not visit the others.
-    pub(super) retention: BTreeMap<Arc<str>, TopicRetention>,
+    /// Lets retention skip the other topics.
+    pub(super) retention: RetentionTable,
 }
 
 impl TopicIndex {
@@ -67,16 +70,24 @@ impl TopicIndex {
         topic: Arc<TopicConfig>,
         revision: u64,
     ) -> Option<Arc<TopicConfig>> {
-        match TopicRetention::of(&topic.attributes) {
-            retention if retention.is_limited() => self.retention.insert(Arc::clone(&name), retention),
-            _ => self.retention.remove(&name),
-        };
+        match RetentionAttributes::of(&topic.attributes) {
+            Some(new) if self.retention.get(&name) != Some(&new) => self.retention.insert_mut(Arc::clone(&name), new),
+            Some(_) => {}
+            None => self.remove_retention(&name),
+        }
         self.sorted.insert_mut(Arc::clone(&name), Arc::clone(&topic));
         self.by_hash.insert(name, (topic, revision)).map(|(previous, _)| previous)
     }
 
+    fn remove_retention(&mut self, name: &str) {
+        // Even a removal that finds nothing would copy the root.
+        if self.retention.contains_key(name) {
+            self.retention.remove_mut(name);
+        }
+    }
+
     pub(super) fn remove(&mut self, name: &str) -> Option<Arc<TopicConfig>> {
-        self.retention.remove(name);
+        self.remove_retention(name);
         self.sorted.remove_mut(name);
         self.by_hash.remove(name).map(|(previous, _)| previous)
     }

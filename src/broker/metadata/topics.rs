@@ -16,7 +16,7 @@ use super::adoption::{Adoption, MasterTable, OfferOutcome};
 use super::change_records::{ChangeRecords, Stamp};
 use super::snapshot::{Differences, Page, RegisteredTopics, TableSnapshot};
 use super::table::{Table, VersionState};
-use super::topic_index::TopicIndex;
+use super::topic_index::{RetentionTable, TopicIndex};
 use super::undo_log::EntryChange;
 use crate::config::{Broker, Role};
 use crate::env::Computation;
@@ -24,7 +24,6 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
-use crate::protocol::retention::TopicRetention;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
@@ -171,7 +170,7 @@ impl Topics {
     }
 
     /// Returns the topics that have their own retention, with their limits.
-    pub(crate) fn with_retention(&self) -> &BTreeMap<Arc<str>, TopicRetention> {
+    pub(crate) fn with_retention(&self) -> &RetentionTable {
         &self.table.retention
     }
 

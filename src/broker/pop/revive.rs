@@ -34,7 +34,7 @@ use crate::protocol::pop::Source;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
-use crate::store::{Appended, NewMessage, ReadError, ReadMode, View};
+use crate::store::{self, Appended, NewMessage, ReadError, ReadMode, View};
 
 /// Maximum number of checkpoints that expire in one turn.
 const EXPIRIES_MAX: usize = 1_024;
@@ -54,6 +54,18 @@ pub(super) struct MessageToCopy {
     lease: Lease,
     /// The stored message. It is `None` before the read, and afterwards if the message has expired or is corrupt.
     record: Option<Bytes>,
+    /// Whether the message is in the archive and could not be read.
+    is_unreachable: bool,
+}
+
+/// Returns whether all messages of a checkpoint are read from the archive, so that they need nothing from the log.
+pub(super) fn is_archived(checkpoint: &Checkpoint, view: &View) -> bool {
+    checkpoint.min_physical_offset() < view.log_range().0
+        && checkpoint.leases.iter().all(|lease| is_lease_archived(&checkpoint.key.queue, lease, view))
+}
+
+fn is_lease_archived(queue: &GroupQueue, lease: &Lease, view: &View) -> bool {
+    view.is_archived(&queue.topic_group.topic, queue.id, lease.offset)
 }
 
 #[derive(Debug, Default)]
@@ -169,6 +181,7 @@ impl PopService {
                 queue: key.queue.clone(),
                 lease: *lease,
                 record: None,
+                is_unreachable: false,
             }));
             if to_read.len() >= COPIES_MAX {
                 break;
@@ -184,7 +197,9 @@ impl PopService {
     fn find_checkpoints_blocking_deletion(&mut self, context: &BrokerContext) -> PhysicalOffset {
         let deletion_end = context.view.pending_deletion_end().unwrap_or_default();
         let blocks_deletion = |id: &CheckpointId| {
-            self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < deletion_end)
+            self.leases.get(*id).is_some_and(|checkpoint| {
+                checkpoint.min_physical_offset() < deletion_end && !is_archived(checkpoint, &context.view)
+            })
         };
         let ReviveState { blocking_deletion, next_search_at, .. } = &mut self.revive_state;
         while blocking_deletion.pop_front_if(|id| !blocks_deletion(id)).is_some() {}
@@ -196,11 +211,19 @@ impl PopService {
     }
 
     /// Appends a copy of the message: to the retry topic if its invisible time has ended, and otherwise to `POP_KEPT`.
-    fn append_copy(&mut self, MessageToCopy { id, queue, lease, record }: MessageToCopy, cx: &mut Context<'_>) {
+    fn append_copy(&mut self, message: MessageToCopy, cx: &mut Context<'_>) {
+        let MessageToCopy { id, queue, lease, record, is_unreachable } = message;
         // The message may have been acknowledged, or its invisible time changed, during the read.
         let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else {
             return;
         };
+        if is_unreachable {
+            // The message is delivered again from its own queue, so that the retries of other groups need not wait.
+            return match checkpoint.phase {
+                Phase::Expired => self.make_visible(id),
+                _ => self.revive_state.next_read_at = cx.broker.time.steady.plus(RETRY_MILLIS),
+            };
+        }
         // After a consumer offset reset, a filter on the retry topic hides the older retries of the queues that were
         // reset. Such a retry may have been popped before the reset and still be in flight. Drop it here, because its
         // copy would look like a new retry and pass the filter.
@@ -258,7 +281,10 @@ impl PopService {
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
         // Keep retention from deleting the original until the copy is durable.
-        self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), lease.physical_offset);
+        let view = &cx.broker.view;
+        let needed_from =
+            if is_lease_archived(&queue, &lease, view) { view.log_range().1 } else { lease.physical_offset };
+        self.offset_commits.retain_until_next_commit_round(self.leases.cursor_mut(&queue), needed_from);
         self.on_cursor_moved(&queue, cx);
         self.polls.wake_for_physical_topic(&queue.topic_group);
     }
@@ -356,7 +382,13 @@ impl Scan for ReadMessagesToCopy {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let (mut to_copy, mut bytes) = (Vec::new(), 0);
         for message in &self.to_read {
-            let record = read_in_flight_message(view, &message.queue, &message.lease, read_mode)?;
+            let record = match read_in_flight_message(view, &message.queue, &message.lease, read_mode) {
+                Err(ReadError::Failed(store::Error::Archive { .. })) => {
+                    to_copy.push(MessageToCopy { is_unreachable: true, ..message.clone() });
+                    continue;
+                }
+                record => record?,
+            };
             bytes += record.as_ref().map_or(0, Bytes::len);
             to_copy.push(MessageToCopy { record, ..message.clone() });
             if bytes >= COPIED_BYTES_MAX {

@@ -168,7 +168,8 @@ impl Core {
             request::QUERY_MESSAGE
             | request::VIEW_MESSAGE_BY_ID
             | request::SEARCH_OFFSET_BY_TIMESTAMP
-            | request::GET_EARLIEST_MSG_STORETIME => {
+            | request::GET_EARLIEST_MSG_STORETIME
+            | own::READ_ARCHIVE => {
                 return Ok(decode_query(&self.context, command)?.into());
             }
             request::QUERY_CONSUMER_OFFSET => {

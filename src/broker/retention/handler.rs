@@ -1,12 +1,12 @@
-//! Connects sweeps and purges to the broker.
+//! Connects sweeps, purges and the archive to the broker.
 
 use std::sync::Arc;
 
 use smallvec::smallvec;
 
-use super::{FloorSearch, FloorSearched, PendingPurge, Purpose, log_retention_millis};
+use super::rules::RetentionRules;
+use super::{FloorSearch, FloorSearched, PendingPurge, Purpose, enforced_limits};
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::engine::request::{RequestId, ok};
@@ -20,32 +20,35 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::topic_admin::{PurgeRequest, PurgeResponse};
 use crate::protocol::ids::Millis;
 use crate::protocol::requests::Requirement;
-use crate::protocol::retention::{RETENTION_MILLIS, TopicRetention};
+use crate::protocol::retention::TopicRetention;
 use crate::protocol::topic_name;
-use crate::store::{Append, Appended, FloorLimits, FoundFloor, TopicFloor};
+use crate::store::{Append, Appended, ArchiveRole, FloorLimits, FoundFloor, Store, TopicFloor};
 
 /// Checks the retention of a topic that is being created or changed.
-pub(crate) fn check_new_retention(
-    metadata: &Metadata,
-    context: &BrokerContext,
-    topic: &TopicConfig,
-) -> Result<(), Error> {
-    let new = TopicRetention::of(&topic.attributes);
-    if !new.is_limited() {
-        return Ok(());
+pub(crate) fn check_new_retention(metadata: &Metadata, topic: &TopicConfig) -> Result<(), Error> {
+    match TopicRetention::of(&topic.attributes).is_limited() {
+        true => check_may_have_floor(metadata, &topic.topic_name),
+        false => Ok(()),
     }
-    check_may_have_floor(metadata, &topic.topic_name)?;
-    let old = metadata.topics.with_retention().get(topic.topic_name.as_str()).copied().unwrap_or_default();
-    let log_millis = log_retention_millis(context);
-    if new.millis != old.millis && new.millis > Some(log_millis) {
-        let reason = format!(
-            "{RETENTION_MILLIS} is longer than fileReservedTime ({} hours), after which this broker deletes the \
-             messages of all topics; raise fileReservedTime first",
-            log_millis / 3_600_000
-        );
-        return Err(Error::InvalidParameter { reason });
+}
+
+/// Gives the store's archive the broker's role and, if they have changed, the rules. Runs in every turn.
+pub(crate) fn update_archive(core: &mut Core, store: &mut Store) {
+    let Core { retention_sweeps, metadata, context, ha, .. } = core;
+    let options = &context.config.store;
+    if retention_sweeps.rules_in_store.as_ref().is_none_or(|rules| !rules.are_current(metadata, options)) {
+        let rules = retention_sweeps.rules_in_store.insert(RetentionRules::new(metadata, options));
+        store.set_archive_policy(Arc::new(rules.clone()));
     }
-    Ok(())
+    store.set_archive_role(match ha.follows_matching_log() {
+        true => ArchiveRole::Following,
+        false if !context.is_slave() && store.is_leading() && ha.performs_master_duties(context) => ArchiveRole::Master,
+        false => ArchiveRole::Undecided,
+    });
+    if context.view.uses_archive() && store.is_disk_check_due(context.time.steady) {
+        let topics = metadata.topics.snapshot();
+        store.set_archived_topic_definitions(Arc::new(move |topic| serde_json::to_value(topics.get(topic)?).ok()));
+    }
 }
 
 fn check_may_have_floor(metadata: &Metadata, topic: &str) -> Result<(), Error> {
@@ -92,7 +95,7 @@ pub(crate) fn purge(
 pub(crate) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     let Core { retention_sweeps, metadata, context, ha, .. } = core;
     let is_master = || !context.is_slave() && ha.performs_master_duties(context);
-    if let Some(search) = retention_sweeps.next_search(metadata.topics.with_retention(), context, is_master) {
+    if let Some(search) = retention_sweeps.next_search(metadata, context, is_master) {
         actions.push(Action::Scan(Arc::new(search)));
     }
 }
@@ -122,7 +125,7 @@ fn continue_sweep(
     actions: &mut Vec<Action>,
 ) {
     core.retention_sweeps.is_searching = false;
-    if core.metadata.topics.with_retention().get(&search.topic) != Some(&retention) {
+    if enforced_limits(&core.metadata, &core.context, &search.topic) != retention {
         return;
     }
     let append = match result {
@@ -137,6 +140,8 @@ fn continue_sweep(
     };
     match append {
         Ok(append) => actions.push(append),
+        // The archive reports its own failures, once.
+        Err(Error::Read { .. }) if core.context.view.archive_status().is_some_and(|status| status.is_impaired()) => {}
         Err(error) => tracing::warn!(broker = %core.context.label, topic = %search.topic, %error,
             "cannot remove a topic's expired messages; they stay readable until a later attempt succeeds"),
     }

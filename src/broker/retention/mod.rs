@@ -1,7 +1,8 @@
 //! Retention per topic, and purges. Both raise a topic's floor (`store/floors`), and only a master decides on them.
 //!
-//! In every cleaning interval, a *sweep* searches the floor of each topic that has `retention.ms` or `retention.bytes`.
-//! A purge is one such search with the limits of its request. The handler appends what a search has found.
+//! In every cleaning interval, a *sweep* searches the floor of each topic that has a limit or archived messages.
+//! A purge is one such search with the limits of its request. The handler appends what a search has found, and tells the
+//! store which topics to archive (`rules.rs`).
 //!
 //! Invariants:
 //! - A sweep's result is dropped if the topic's limits were changed while it ran.
@@ -9,10 +10,10 @@
 //! - A purge is acknowledged only when its record is on disk and on the replicas that a message needs.
 
 pub(crate) mod handler;
+mod rules;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
@@ -20,9 +21,11 @@ use super::engine::context::BrokerContext;
 use super::engine::event::Event;
 use super::engine::request::RequestId;
 use super::engine::scan::Scan;
-use crate::protocol::ids::{Moment, PhysicalOffset};
+use super::metadata::Metadata;
+use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 use crate::protocol::retention::TopicRetention;
 use crate::store::{ClockJumps, FloorLimits, FoundFloor, ReadError, ReadMode, View};
+use rules::RetentionRules;
 
 /// The schedule of the sweeps. A sweep searches one topic at a time, in name order.
 #[derive(Default)]
@@ -32,23 +35,26 @@ pub(crate) struct Sweeps {
     last_topic: Option<Arc<str>>,
     is_searching: bool,
     clock_jumps: ClockJumps,
+    /// The rules that the store has as its archive policy.
+    rules_in_store: Option<RetentionRules>,
 }
 
 impl Sweeps {
     /// Returns when the next sweep starts, or `None` while one is running or no topic needs one.
-    pub(super) fn next_deadline(&self, topics: &BTreeMap<Arc<str>, TopicRetention>) -> Option<Moment> {
-        (!topics.is_empty() && !self.is_searching).then_some(self.next_sweep_at)
+    pub(super) fn next_deadline(&self, metadata: &Metadata, context: &BrokerContext) -> Option<Moment> {
+        let has_topics = !metadata.topics.with_retention().is_empty() || context.view.uses_archive();
+        (has_topics && !self.is_searching).then_some(self.next_sweep_at)
     }
 
     /// Returns the next search, if one is due. A slave searches nothing, but watches the clock for its time as master.
     fn next_search(
         &mut self,
-        topics: &BTreeMap<Arc<str>, TopicRetention>,
+        metadata: &Metadata,
         context: &BrokerContext,
         is_master: impl FnOnce() -> bool,
     ) -> Option<FloorSearch> {
         let now = context.time;
-        let deadline = self.next_deadline(topics)?;
+        let deadline = self.next_deadline(metadata, context)?;
         if self.last_topic.is_none() {
             if now.steady < deadline {
                 return None;
@@ -56,15 +62,16 @@ impl Sweeps {
             let interval = context.config.store.retention.clean_interval;
             self.next_sweep_at = now.steady.plus(i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).max(1));
         }
-        self.clock_jumps.observe(now, log_retention_millis(context));
-        let after_last = self.last_topic.take().map_or(Unbounded, Excluded);
-        let (topic, retention) = topics.range((after_last, Unbounded)).next().filter(|_| is_master())?;
-        self.last_topic = Some(Arc::clone(topic));
+        self.clock_jumps.observe(now, clock_jump_memory_millis(context));
+        let last_topic = self.last_topic.take();
+        let topic = next_topic(metadata, &context.view, last_topic.as_deref()).filter(|_| is_master())?;
+        let retention = enforced_limits(metadata, context, &topic);
+        self.last_topic = Some(Arc::clone(&topic));
         self.is_searching = true;
         let stored_before = retention.millis.map(|age| self.clock_jumps.time_before(now.wall, age));
         Some(FloorSearch {
-            purpose: Purpose::Sweep(*retention),
-            topic: Arc::clone(topic),
+            purpose: Purpose::Sweep(retention),
+            topic,
             limits: FloorLimits { stored_before, bytes_to_keep: retention.bytes },
             log_end: context.view.dispatched(),
             truncations: context.view.truncations(),
@@ -72,9 +79,22 @@ impl Sweeps {
     }
 }
 
-/// Returns `fileReservedTime`.
-fn log_retention_millis(context: &BrokerContext) -> i64 {
-    i64::try_from(context.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX)
+/// Returns the next topic that has a limit of its own or archived messages.
+fn next_topic(metadata: &Metadata, view: &View, after: Option<&str>) -> Option<Arc<str>> {
+    let after = after.map_or(Unbounded, Excluded);
+    let mut with_attributes = metadata.topics.with_retention().range::<str, _>((after, Unbounded));
+    let limited = with_attributes.find(|(_, attributes)| attributes.limits.is_limited());
+    limited.map(|(topic, _)| Arc::clone(topic)).into_iter().chain(view.next_archived_topic(after)).min()
+}
+
+fn enforced_limits(metadata: &Metadata, context: &BrokerContext, topic: &str) -> TopicRetention {
+    RetentionRules::new(metadata, &context.config.store)
+        .enforced_limits(topic, context.view.last_archived_retention(topic))
+}
+
+/// Returns how long a jump of the clock can matter to a message's age.
+fn clock_jump_memory_millis(context: &BrokerContext) -> i64 {
+    if context.view.uses_archive() { i64::MAX } else { millis(context.config.store.retention.file_reserved) }
 }
 
 #[derive(Clone, Copy, Debug)]

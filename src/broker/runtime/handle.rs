@@ -227,7 +227,7 @@ impl Handle {
     fn route(&self, request: Request) {
         if UserService::serves(request.command.code) {
             self.users.serve(request);
-        } else if let Err(error) = self.users.authorize_address_change(&request.command) {
+        } else if let Err(error) = self.users.require_super_user_if_needed(&request.command) {
             request.reply.respond(error.to_response());
         } else {
             self.enqueue(request);

@@ -10,6 +10,7 @@
 //! and reports their results as events.
 
 pub(crate) mod actor;
+pub mod archive;
 pub mod handle;
 pub(crate) mod inventory;
 pub(crate) mod readers;

@@ -3,7 +3,8 @@
 //!
 //! A read is first tried from the page cache. If it would block, it is a cold read and moves to the I/O pool. At most
 //! `COLD_READS_PER_IO_WEIGHT` times `io_weight` reads of one broker wait for the disk at a time. Further reads wait for
-//! a semaphore in their reader tasks, not in the pool's queue.
+//! a semaphore in their reader tasks, not in the pool's queue. A read that needs the archive moves on to a thread for
+//! that purpose, under limits of its own.
 //!
 //! A reader either responds to the client or reports its result to the Core. A *scan* is a read that a feature, such as
 //! POP, defines for its own use. A *slot* is the handle through which the response to one request is sent. A *read
@@ -16,11 +17,13 @@ use tokio::sync::Semaphore;
 
 use crate::auth::Selection;
 use crate::env::mailbox::Sender;
-use crate::env::{Computation, ComputeQueue, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, let_sockets_be_polled};
+use crate::env::{
+    Computation, ComputeQueue, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, WaitingThreads, let_sockets_be_polled,
+};
 use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
 use crate::remoting::{Connection, ReadPermit, ReplySlot};
-use crate::store::{GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, View};
+use crate::store::{self, GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, View};
 
 use super::actor::TaskResult;
 use crate::broker::admin::handler::query_message::Query;
@@ -35,6 +38,12 @@ use crate::protocol::ids::PhysicalOffset;
 /// The maximum number of concurrent disk reads of one broker, per unit of the setting `io_weight`, which is the
 /// broker's share of the I/O pool.
 pub const COLD_READS_PER_IO_WEIGHT: usize = 16;
+
+/// The maximum number of one broker's concurrent reads from its archive.
+const ARCHIVE_READS_MAX: usize = 16;
+
+/// How long a read waits for a thread that reads the archive. Each request to a bucket has a time limit of its own.
+const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The maximum size of a pull's messages, in addition to the store's limits. Java's `MAX_PULL_MSG_SIZE` is 128 MiB, but
 /// a response must fit in a remoting frame of 16 MiB.
@@ -63,6 +72,13 @@ pub(crate) enum InlineRead {
     Deferred,
 }
 
+/// Where a broker's reads may block.
+pub(crate) struct ReaderThreads {
+    pub(crate) io_share: PoolShare,
+    pub(crate) io_weight: usize,
+    pub(crate) archive: WaitingThreads,
+}
+
 /// Spawns reader tasks for one broker.
 #[derive(Clone)]
 pub(crate) struct Readers {
@@ -70,6 +86,8 @@ pub(crate) struct Readers {
     tasks: Tasks,
     io_share: PoolShare,
     cold_read_permits: Arc<Semaphore>,
+    archive_threads: WaitingThreads,
+    archive_read_permits: Arc<Semaphore>,
     /// Held while a large response is computed. A broker computes one at a time, so that a flood of requests for its
     /// metadata tables cannot fill the queue of the compute pool, which all brokers need for saving their files.
     large_response_lock: Arc<tokio::sync::Mutex<()>>,
@@ -87,7 +105,7 @@ impl Readers {
     pub(crate) fn new(
         view: View,
         tasks: Tasks,
-        (io_share, io_weight): (PoolShare, usize),
+        ReaderThreads { io_share, io_weight, archive }: ReaderThreads,
         task_result_sender: Sender<TaskResult>,
         broker_label: Arc<str>,
     ) -> Readers {
@@ -100,6 +118,8 @@ impl Readers {
             tasks,
             io_share,
             cold_read_permits,
+            archive_threads: archive,
+            archive_read_permits: Arc::new(Semaphore::new(ARCHIVE_READS_MAX)),
             large_response_lock,
             compute_queue,
             task_result_sender,
@@ -216,7 +236,7 @@ impl Readers {
         };
         match result {
             Err(ReadError::WouldBlock) => self.read_cold(move |view| read(view, ReadMode::Blocking)).await,
-            result => result.map_err(|error| Error::Read { reason: error.to_string() }),
+            result => result.map_err(to_broker_error),
         }
     }
 
@@ -328,7 +348,7 @@ impl Readers {
                 let (pull, recipient) = (pull.clone(), recipient.cloned());
                 self.read_cold(move |view| read(view, &pull, recipient.as_ref(), ReadMode::Blocking)).await
             }
-            result => result.map_err(|error| Error::Read { reason: error.to_string() }),
+            result => result.map_err(to_broker_error),
         }
     }
 
@@ -340,7 +360,7 @@ impl Readers {
     {
         match read(&self.view, ReadMode::CacheOnly) {
             Err(ReadError::WouldBlock) => self.read_cold(move |view| read(view, ReadMode::Blocking)).await,
-            result => result.map_err(|error| Error::Read { reason: error.to_string() }),
+            result => result.map_err(to_broker_error),
         }
     }
 
@@ -348,18 +368,35 @@ impl Readers {
         &self.view
     }
 
-    /// Runs a blocking read on the I/O pool.
+    /// Runs a blocking read on the I/O pool, and repeats it on another thread if it needs the archive.
     pub(crate) async fn read_cold<T, F>(&self, read: F) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Fn(&View) -> Result<T, ReadError> + Send + 'static,
+    {
+        let stopping_error = || Error::Busy { reason: "the broker is stopping, try another one".to_owned() };
+        let permit = self.cold_read_permits.acquire().await.map_err(|_| stopping_error())?;
+        let view = self.view.clone();
+        let result = self.io_share.run(move || (read(&view), read)).await;
+        drop(permit);
+        match result.map_err(|pool_full| Error::Busy { reason: pool_full.to_string() })? {
+            (Err(ReadError::WouldBlock), read) if self.view.uses_archive() => self.read_archive(read).await,
+            (result, _) => result.map_err(to_broker_error),
+        }
+    }
+
+    async fn read_archive<T, F>(&self, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
         F: FnOnce(&View) -> Result<T, ReadError> + Send + 'static,
     {
-        let stopping_error = || Error::Busy { reason: "the broker is stopping, try another one".to_owned() };
-        let _permit = self.cold_read_permits.acquire().await.map_err(|_| stopping_error())?;
-        let view = self.view.clone();
-        let result = self.io_share.run(move || read(&view)).await;
-        let result = result.map_err(|pool_full| Error::Busy { reason: pool_full.to_string() })?;
-        result.map_err(|error| Error::Read { reason: error.to_string() })
+        let reserve = async { (self.archive_read_permits.acquire().await, self.archive_threads.reserve().await) };
+        let (_permit, thread) = tokio::time::timeout(ARCHIVE_WAIT_MAX, reserve)
+            .await
+            .map_err(|_| Error::Busy { reason: "too many reads are waiting for the archive; try again".to_owned() })?;
+        let view = self.view.with_archive_reads();
+        let result = thread.run(move || read(&view)).await;
+        result.map_err(|error| Error::Read { reason: error.to_string() })?.map_err(to_broker_error)
     }
 
     /// Sends a result to the actor, or drops it if the actor has ended.
@@ -370,6 +407,13 @@ impl Readers {
     fn spawn(&self, read: impl Future<Output = ()> + Send + 'static) {
         // The task is detached, because it delivers its own result.
         drop(self.tasks.spawn(TaskKind::Read, &self.broker_label, read));
+    }
+}
+
+fn to_broker_error(error: ReadError) -> Error {
+    match error {
+        ReadError::Failed(store::Error::Archive { .. }) => Error::Busy { reason: error.to_string() },
+        _ => Error::Read { reason: error.to_string() },
     }
 }
 
@@ -430,8 +474,9 @@ mod tests {
 
         let io_pool = IoPool::start(1, 16).unwrap();
         let (task_result_sender, _task_results) = mailbox::bounded(1);
-        let readers =
-            Readers::new(view, Tasks::new(), (io_pool.create_share(1, 1), 1), task_result_sender, "test".into());
+        let archive = WaitingThreads::new("test", 1);
+        let threads = ReaderThreads { io_share: io_pool.create_share(1, 1), io_weight: 1, archive };
+        let readers = Readers::new(view, Tasks::new(), threads, task_result_sender, "test".into());
         let (slot, response) = ReplySlot::local(&Command::default());
         let query = Query::Message { physical_offset: PhysicalOffset(0), scope: RecordScope::default() };
         readers.query(Box::new(query), slot);

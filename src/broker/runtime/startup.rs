@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
 use crate::config::{Broker, Dledger, Role};
 use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
@@ -25,13 +26,14 @@ use crate::replication::epochs::{EpochSeed, Epochs};
 use crate::replication::link::security::LinkSecurity;
 use crate::replication::link::tcp::Listener;
 use crate::store::owner::StoreOwner;
-use crate::store::{self, CommitOffsetSource, Progress, Store};
+use crate::store::{self, ArchiveAccess, CommitOffsetSource, Progress, Store};
 
 use super::actor::{
     Actor, ActorResources, LocalLinks, PeerResources, RaftResources, ReplicationResources, StatusSenders,
 };
+use super::archive::{ArchiveResources, Caller, RemotePeers};
 use super::handle::{ActorSenders, Exit, Handle, StartedBroker};
-use super::readers::Readers;
+use super::readers::{ReaderThreads, Readers};
 use super::replication_tasks::ReplicationTaskSpawner;
 use crate::broker::access::handler::{self as access, UserService};
 use crate::broker::access::{AccessContext, LoadError};
@@ -110,6 +112,9 @@ pub enum StartError {
     /// The broker's users and policies cannot be loaded.
     #[error(transparent)]
     Users(#[from] LoadError),
+    /// The client of the archive's bucket cannot be created.
+    #[error("the bucket in [archive] cannot be used: {0}")]
+    Bucket(std::io::Error),
     /// The I/O pool rejected the job that opens the store, or the job panicked.
     #[error("the i/o pool did not open the store: {0}")]
     Pool(#[from] crate::env::PoolError),
@@ -144,6 +149,8 @@ pub struct PeerChannels {
     /// The broker's shared table of users and policies, and the credentials with which the broker replicates that
     /// table.
     pub access: AccessContext,
+    /// The bucket, cache and threads for the archive.
+    pub archive: ArchiveResources,
 }
 
 /// Starts a broker. `progress` reports how far the recovery of its store has come.
@@ -157,7 +164,8 @@ pub async fn start(
     peers: PeerChannels,
 ) -> Result<StartedBroker, StartError> {
     let (io_share, io_weight) = create_io_share(&config, env);
-    let (store, mut core, device) = open_on_pool(&config, env, &io_share, progress).await?;
+    let (mut store, mut core, device) = open_on_pool(&config, env, &io_share, progress, peers.archive.clone()).await?;
+    let archive_stop = connect_archive_to_peers(&mut store, &core, &peers);
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
 
@@ -167,9 +175,9 @@ pub async fn start(
     let (task_result_sender, task_results) = mailbox::bounded(TASK_RESULTS_CAPACITY);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_CAPACITY);
     let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_CAPACITY);
-    let reader_share = (io_share.clone(), io_weight);
+    let threads = ReaderThreads { io_share: io_share.clone(), io_weight, archive: peers.archive.read_threads };
     let resources = ActorResources {
-        readers: Readers::new(store.view(), env.tasks.clone(), reader_share, task_result_sender.clone(), label.clone()),
+        readers: Readers::new(store.view(), env.tasks.clone(), threads, task_result_sender.clone(), label.clone()),
         env: env.clone(),
         broker_label: label,
         config_dir: config.store.root.join("config"),
@@ -194,6 +202,8 @@ pub async fn start(
         },
         status: StatusSenders::new(&mut core),
         io_share,
+        archive_step_threads: peers.archive.step_threads,
+        archive_stop,
         device,
         stage_metrics: Arc::new(StageMetrics::default()),
     };
@@ -230,6 +240,18 @@ pub async fn start(
     })
 }
 
+/// Lets the store's archive reach the other replicas. The returned token is cancelled when the archive's work is.
+fn connect_archive_to_peers(store: &mut Store, core: &Core, peers: &PeerChannels) -> CancellationToken {
+    let stop = CancellationToken::new();
+    store.set_archive_peers(Arc::new(RemotePeers {
+        caller: Caller { client: peers.client.clone(), runtime: tokio::runtime::Handle::current(), stop: stop.clone() },
+        upstream: peers.upstream.subscribe(),
+        members: peers.members.clone(),
+        own_address: core.context.store_host().to_string(),
+    }));
+    stop
+}
+
 /// Creates the broker's share of the I/O pool, and returns it with its weight.
 fn create_io_share(config: &Broker, env: &Env) -> (PoolShare, usize) {
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
@@ -261,11 +283,13 @@ async fn open_on_pool(
     env: &Env,
     share: &PoolShare,
     progress: Arc<Progress>,
+    archive: ArchiveResources,
 ) -> Result<(Store, Core, Arc<Device>), StartError> {
     let (config, disk, pool) = (Arc::clone(config), Arc::clone(&env.disk), env.pool.clone());
     let (now, seed) = (Now::new(env.clock.now_millis(), env.clock.monotonic()), env.entropy.next_u64());
     let opened = share.run_with_length(JobLength::Long, move || {
-        let (store, core) = open(&config, &disk, now, seed, &progress)?;
+        let archive = archive.access_for(&config).map_err(StartError::Bucket)?;
+        let (store, core) = open_with_archive(&config, &disk, now, seed, &progress, Some(archive))?;
         let path = &config.store.commit_log;
         let to_error = |source| store::Error::Io { action: "open", path: path.clone(), source };
         Ok::<_, StartError>((store, core, pool.device(&*disk, path).map_err(to_error)?))
@@ -289,6 +313,21 @@ pub fn open(
     now: Now,
     seed: u64,
     progress: &Progress,
+) -> Result<(Store, Core), StartError> {
+    open_with_archive(config, disk, now, seed, progress, None)
+}
+
+/// Like [`open`], with the container's bucket and cache.
+///
+/// # Errors
+/// As [`open`].
+pub fn open_with_archive(
+    config: &Arc<Broker>,
+    disk: &Arc<dyn Disk>,
+    now: Now,
+    seed: u64,
+    progress: &Progress,
+    archive: Option<ArchiveAccess>,
 ) -> Result<(Store, Core), StartError> {
     let is_slave = initial_role(config).0 == Role::Slave;
     let election_state_file =
@@ -319,6 +358,7 @@ pub fn open(
         owner: Some((store_owner, seed)),
         timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
         open_files_max: config.limits.open_files,
+        archive,
         ..store::Options::new(config.store.clone(), config.delay_levels.clone())
     };
     let (slaves, awaited_slaves) = load_slaves(config, &**disk)?;

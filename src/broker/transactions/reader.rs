@@ -112,7 +112,7 @@ impl Scan for TransactionScan {
                 ReadPayload::ReplayChunk(Ok(replay::read_chunk(view, *start, *end, read_mode)?))
             }
             ReadTarget::RequestedHalf(request, lookup) => {
-                let record = view.message_at(lookup.physical_offset, read_mode)?.into_record();
+                let record = view.message_in_log_at(lookup.physical_offset, read_mode)?.into_record();
                 let half = load_half(view, record, *lookup, read_mode)?;
                 ReadPayload::RequestedHalf(request.clone(), Ok(half.map(Box::new)))
             }

@@ -301,6 +301,7 @@ impl LifecycleTask {
             outgoing_raft_messages: self.shared.dledger_transport.envelope_sender(),
             local_links,
             access: self.shared.access_context(&self.config, &users),
+            archive: self.shared.archive.clone(),
         };
         let startup = start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels);
         let mut started = match startup.await {

@@ -1,31 +1,164 @@
-//! The archive.
+//! The archive, which keeps the messages of some topics after their commit log files are deleted.
+//!
+//! ```text
+//! closed commit log file --upload--> objects sorted by queue --manifest--> catalog --> View
+//!          ^                                                                  |
+//!          +------------- released for deletion once it is covered -----------+
+//! ```
+//!
+//! An *upload* holds messages from one commit log file. It consists of *runs*, each with consecutive messages of one
+//! queue. A file usually has one upload, and gets another if a further topic needs archiving. A message is read from the
+//! archive once its file has left the log. The *writer* is the replica that uploads and deletes: the master if the
+//! replicas share a bucket, and otherwise each replica for its own directory.
+//!
+//! - `format/`: the objects. `backend.rs` reaches them, and `catalog.rs` indexes their manifests.
+//! - `read/`: the archive's half of each read of the [`View`].
+//! - `work/`: the background *step*, which does everything that changes the archive. `schedule.rs` starts it.
+//! - `peer.rs`: the requests with which a replica gets the history from before the start of its log.
+//! - `open.rs`: startup. `inspect.rs`: an archive without its store, for the commands.
+//!
+//! Invariants:
+//!
+//! - A commit log file is deleted only after a step has released it: the listed uploads cover its archived topics, and
+//!   the floors and deletions that it records are saved.
+//! - An upload of a file that is still in the log enters the catalog only if the log has its anchor.
+//! - An object is deleted only if saved floors hide all of its messages and their file has left the log, or if this
+//!   replica has abandoned its upload and still has the file.
+//! - A read that cannot tell whether a message exists fails. It never skips the message.
 
-pub(super) mod status;
+mod backend;
+mod cache;
+mod catalog;
+mod format;
+pub mod inspect;
+mod open;
+mod peer;
+mod read;
+pub(super) mod schedule;
+mod status;
+pub(super) mod work;
 
-impl super::View {
-    /// Returns the state of the archive, or `None` if the store uses none. Does not block.
-    #[must_use]
-    pub fn archive_status(&self) -> Option<status::ArchiveStatus> {
-        None
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+pub use backend::ArchiveAccess;
+pub use cache::ArchiveCache;
+pub use format::exercise_archive_decoders;
+pub use format::names::ArchiveId;
+pub(super) use open::load;
+pub use peer::{ArchivePeer, ArchivePeers, PeerRequest};
+pub use status::{ArchiveRequests, ArchiveStatus};
+
+use super::View;
+use super::shared::Shared;
+use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::retention::TopicRetention;
+use backend::Backend;
+use catalog::Catalog;
+use format::state::ReplicaState;
+
+/// The store's directory for the archive.
+pub const ARCHIVE_DIR: &str = "archive";
+
+/// Says which topics are archived.
+pub trait ArchivePolicy: Send + Sync {
+    /// Returns a topic's limits if it keeps its messages longer than the commit log does, and otherwise `None`.
+    fn archived_retention(&self, topic: &str) -> Option<TopicRetention>;
+
+    /// Returns whether there can be such a topic.
+    fn archives_any(&self) -> bool;
+}
+
+/// The part of the archive that the store's owner, its readers and the step share.
+pub(super) struct Archive {
+    backend: Backend,
+    cache: ArchiveCache,
+    /// Whether the store has an archive or a topic that needs one. Reads of other stores take no lock.
+    is_used: AtomicBool,
+    knowledge: Mutex<Knowledge>,
+    outage: read::blocks::Outage,
+    hidden_counts: read::floors::HiddenCounts,
+    /// Locked by the running step.
+    worker: Mutex<work::Worker>,
+}
+
+/// What this replica knows about its archive. The lock is never held across I/O.
+#[derive(Default)]
+struct Knowledge {
+    policy: Option<Arc<dyn ArchivePolicy>>,
+    catalog: Arc<Catalog>,
+    state: ReplicaState,
+    /// Set if this replica's log began at this offset, until another replica has supplied what came before.
+    awaited_end: Option<PhysicalOffset>,
+    /// The number of manifests that cannot be read, so that their messages are unknown.
+    corrupt_manifests: usize,
+    /// The objects that a listing or a read has found missing or corrupt since the last audit.
+    damaged_objects: BTreeSet<String>,
+    /// The values that the last step has reported.
+    status: ArchiveStatus,
+}
+
+impl Knowledge {
+    fn is_incomplete(&self) -> bool {
+        self.awaited_end.is_some() || !self.state.is_listed
     }
 
-    /// Returns the size of a topic's records that are in the archive and have not expired. Does not block.
-    #[must_use]
-    pub fn archived_bytes(&self, _topic: &str) -> u64 {
-        0
+    /// Returns whether the archive may have messages of this topic that the catalog lacks.
+    fn may_lack_messages_of(&self, topic: &str) -> bool {
+        (self.is_incomplete() || self.corrupt_manifests > 0)
+            && self.policy.as_ref().is_some_and(|policy| policy.archived_retention(topic).is_some())
+    }
+}
+
+impl Archive {
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
     }
 
-    /// Like [`View::store_time`](super::View::store_time), but estimates the time of an archived message.
-    ///
-    /// # Errors
-    /// A read fails.
-    pub fn approximate_store_time(
-        &self,
-        topic: &str,
-        queue: crate::protocol::ids::QueueId,
-        offset: crate::protocol::ids::QueueOffset,
-        read_mode: super::ReadMode,
-    ) -> Result<Option<crate::protocol::ids::Millis>, super::ReadError> {
-        self.store_time(topic, queue, offset, read_mode)
+    fn knowledge(&self) -> MutexGuard<'_, Knowledge> {
+        self.knowledge.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.knowledge().catalog)
+    }
+
+    fn report_damage(&self, name: String, error: &std::io::Error) {
+        if self.knowledge().damaged_objects.insert(name) {
+            tracing::error!(%error, "an object of the archive is missing or corrupt, so its messages cannot be read; \
+                restore the object, or move the consumers past it. mqcontainer archive verify lists all such objects");
+        }
+    }
+}
+
+impl Shared {
+    /// Returns the position below which a topic's messages are hidden, by a floor or by the deletion of the topic.
+    fn archive_floor(&self, topic: &str) -> PhysicalOffset {
+        // The log's tables are read first, because an entry leaves them only after it has been saved.
+        let in_log = self.floors.of(topic).max(self.tombstones.newest(topic)).max(self.deleted_topics.end_of(topic));
+        let saved = self.archive.knowledge().state.floors.get(topic).copied().unwrap_or(0);
+        in_log.max(PhysicalOffset(saved))
+    }
+
+    /// Drops the floors that hide nothing in the log. Those that the archive may need stay until a step has saved them.
+    pub(super) fn forget_floors_before(&self, log_start: PhysicalOffset) {
+        let is_archived = self.archive.is_used();
+        self.floors.forget(|_, position| !is_archived && position <= log_start);
+    }
+}
+
+impl View {
+    /// Returns a view whose blocking reads may wait for the archive. Use it only on a thread that serves nothing else.
+    /// Other views fail with [`super::ReadError::WouldBlock`] unless the archived data is cached.
+    #[must_use]
+    pub fn with_archive_reads(&self) -> View {
+        View { shared: Arc::clone(&self.shared), reads_archive: true }
+    }
+
+    /// Returns whether the store has an archive, or a topic that needs one.
+    #[must_use]
+    pub fn uses_archive(&self) -> bool {
+        self.shared.archive.is_used()
     }
 }

@@ -1,6 +1,7 @@
 //! What an archive reports about itself.
 
 use crate::protocol::ids::Millis;
+use crate::store::View;
 
 /// The state of a store's archive. The counters start at 0 when the broker starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,6 +34,14 @@ pub struct ArchiveStatus {
     pub dropped_files: u64,
 }
 
+impl ArchiveStatus {
+    /// Returns whether reads from the archive may fail.
+    #[must_use]
+    pub fn is_impaired(&self) -> bool {
+        self.failure.is_some() || self.is_incomplete || self.damaged_objects > 0
+    }
+}
+
 /// The number of requests of each kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveRequests {
@@ -44,4 +53,30 @@ pub struct ArchiveRequests {
     pub list: u64,
     /// Deletions.
     pub delete: u64,
+}
+
+impl View {
+    /// Returns the state of the archive, or `None` if the store uses none. Does not block.
+    #[must_use]
+    pub fn archive_status(&self) -> Option<ArchiveStatus> {
+        let archive = Some(&self.shared.archive).filter(|archive| archive.is_used())?;
+        let ArchiveStatus { requests, errors, read_bytes, written_bytes, .. } = *archive.backend.counters();
+        let knowledge = archive.knowledge();
+        Some(ArchiveStatus {
+            damaged_objects: (knowledge.damaged_objects.len() + knowledge.corrupt_manifests) as u64,
+            is_incomplete: knowledge.is_incomplete(),
+            failure: knowledge.status.failure.clone().or_else(|| archive.outage.reason()),
+            requests,
+            errors,
+            read_bytes,
+            written_bytes,
+            ..knowledge.status
+        })
+    }
+
+    /// Returns whether this new replica still has to get the archive from another. Does not block.
+    #[must_use]
+    pub fn awaits_archive(&self) -> bool {
+        self.uses_archive() && self.shared.archive.knowledge().awaited_end.is_some()
+    }
 }

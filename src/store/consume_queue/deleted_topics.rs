@@ -10,7 +10,7 @@
 
 use std::fmt::Write;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashMap;
 
@@ -72,6 +72,16 @@ impl DeletedTopics {
     pub(crate) fn covers(&self, topic: &str, position: PhysicalOffset, store_time: Millis) -> bool {
         let deletion = self.lock().topics.get(topic).copied();
         deletion.is_some_and(|deletion| position < deletion.end && store_time <= deletion.newest_store_time)
+    }
+
+    /// Returns the end of the log at a topic's deletion, or 0 if it is not listed.
+    pub(crate) fn end_of(&self, topic: &str) -> PhysicalOffset {
+        self.lock().topics.get(topic).map(|deletion| deletion.end).unwrap_or_default()
+    }
+
+    /// Returns the end of the log at each topic's deletion.
+    pub(crate) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
+        self.lock().topics.iter().map(|(topic, deletion)| (topic.as_str().into(), deletion.end)).collect()
     }
 
     /// Returns the topics whose deletion point is at or after `position`.

@@ -78,6 +78,16 @@ impl Tombstones {
         }
     }
 
+    /// Returns the position of a topic's newest tombstone, or 0 if it has none.
+    pub(crate) fn newest(&self, topic: &str) -> PhysicalOffset {
+        self.lock().newest.get(topic).copied().unwrap_or_default()
+    }
+
+    /// Returns the position of each topic's newest tombstone.
+    pub(crate) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
+        self.lock().newest.iter().map(|(topic, position)| (Arc::clone(topic), *position)).collect()
+    }
+
     /// Records that this store became leader when the log ended at `end`.
     pub(crate) fn set_previous_leader_log_end(&self, end: PhysicalOffset) {
         self.lock().previous_leader_log_end = end;

@@ -94,7 +94,7 @@ pub(in crate::store) fn load(view: &View, disk: &dyn Disk) -> Result<(), Error> 
     for queue in shared.queues.of_topics_and_their_lite_topics(&lowered.map(|(topic, _)| topic).collect()) {
         queue.set_floor(QueueFloor::default(), queue.truncations());
     }
-    shared.floors.forget_before(shared.log.start());
+    shared.forget_floors_before(shared.log.start());
     apply(shared);
     Ok(())
 }

@@ -9,8 +9,8 @@
 //! 2. Dispatch enters the floor into [`Floors`]. From then on, reads treat the entries below it as blanks.
 //! 3. A job translates the floor into the min offset of each queue ([`apply`]).
 //!
-//! The records are the only source of truth. Retention deletes one only after the messages that it hides. The table is
-//! loaded from them at startup and after a truncation (`load.rs`).
+//! The records are the only source of truth. Retention deletes one only after the messages that it hides, or after the
+//! archive has saved its floor. The table is loaded from them at startup and after a truncation (`load.rs`).
 
 pub(super) mod load;
 pub(super) mod search;
@@ -123,9 +123,13 @@ impl Floors {
         self.lock_if_used().is_some_and(|table| !table.unapplied.is_empty())
     }
 
-    /// Drops the floors that hide nothing at or after `log_start`.
-    pub(super) fn forget_before(&self, log_start: PhysicalOffset) {
-        self.lock().by_topic.retain(|_, position| *position > log_start);
+    pub(super) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
+        self.lock().by_topic.iter().map(|(topic, position)| (Arc::clone(topic), *position)).collect()
+    }
+
+    /// Drops the floors that are no longer needed.
+    pub(super) fn forget(&self, is_needless: impl Fn(&str, PhysicalOffset) -> bool) {
+        self.lock().by_topic.retain(|topic, position| !is_needless(topic, *position));
         self.sizes.forget_unreadable();
     }
 
@@ -175,7 +179,8 @@ impl View {
     /// Returns the queue offset below which a floor hides a queue's messages, or 0 if none does.
     #[must_use]
     pub fn floor_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
-        QueueOffset(self.shared.queues.get(topic, queue).map_or(0, |queue| queue.floor().offset))
+        let in_log = QueueOffset(self.shared.queues.get(topic, queue).map_or(0, |queue| queue.floor().offset));
+        self.archived_queue(topic, queue).map_or(in_log, |archived| archived.range.min)
     }
 
     /// Returns the entry of a queue's oldest message in the log, even if a floor hides it. Blocks on I/O.

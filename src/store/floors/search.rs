@@ -31,6 +31,12 @@ pub struct FoundFloor {
     pub messages: i64,
 }
 
+/// The floor that a size limit requires in the log, and how much of the limit the messages above it leave.
+struct FloorBySize {
+    floor: PhysicalOffset,
+    bytes_left: i64,
+}
+
 /// A queue, and the offsets of the messages that a search is still undecided about.
 #[derive(Clone)]
 struct Candidates {
@@ -51,28 +57,48 @@ impl View {
         limits: FloorLimits,
         log_end: PhysicalOffset,
     ) -> Result<Option<FoundFloor>, ReadError> {
+        self.read_across_archive(|| self.search_floor(topic, limits, log_end))
+    }
+
+    fn search_floor(
+        &self,
+        topic: &str,
+        limits: FloorLimits,
+        log_end: PhysicalOffset,
+    ) -> Result<Option<FoundFloor>, ReadError> {
         let current = self.shared.floors.of(topic).min(log_end);
+        let archived = self.archived_topic(topic);
+        if limits.bytes_to_keep != Some(0) {
+            archived.check_certain()?;
+        }
+        // The queues may still have entries of files that have just left the log.
+        let first_in_log =
+            if self.uses_archive() { current.max(self.shared.log.start()).min(log_end) } else { current };
         let mut all = Vec::new();
         for queue in self.shared.queues.queues_for_topic(topic) {
             let range = queue.readable_range();
             let mut candidates = Candidates { queue, offsets: range.min.0..range.max.0 };
-            candidates.offsets.start = self.offset_at(&candidates, current, Search::Exponential)?;
+            candidates.offsets.start = self.offset_at(&candidates, first_in_log, Search::Exponential)?;
             candidates.offsets.end = self.offset_at(&candidates, log_end, Search::Binary)?;
             all.push(candidates);
         }
         let mut position = current;
         if let Some(bytes) = limits.bytes_to_keep {
-            let Some(by_size) = self.floor_by_size(all.clone(), bytes, current..log_end)? else { return Ok(None) };
-            position = by_size;
+            let Some(by_size) = self.floor_by_size(all.clone(), bytes, first_in_log..log_end)? else { return Ok(None) };
+            position = match by_size.floor > first_in_log {
+                true => by_size.floor,
+                false => current.max(archived.floor_by_size(by_size.bytes_left)?),
+            };
         }
         if let Some(time) = limits.stored_before {
-            let mut by_age = log_end;
+            let in_archive = if position < first_in_log { archived.first_stored_from(time)? } else { None };
+            let mut by_age = in_archive.unwrap_or(log_end);
             for candidates in &all {
                 by_age = by_age.min(self.first_stored_from(candidates, time)?.unwrap_or(log_end));
             }
             position = position.max(by_age);
         }
-        let mut messages = 0;
+        let mut messages = archived.count_before(position)?;
         for candidates in &all {
             messages += self.offset_at(candidates, position, Search::Exponential)? - candidates.offsets.start;
         }
@@ -113,9 +139,9 @@ impl View {
         mut all: Vec<Candidates>,
         mut bytes_left: i64,
         mut positions: Range<PhysicalOffset>,
-    ) -> Result<Option<PhysicalOffset>, ReadError> {
+    ) -> Result<Option<FloorBySize>, ReadError> {
         if bytes_left == 0 {
-            return Ok(Some(positions.end));
+            return Ok(Some(FloorBySize { floor: positions.end, bytes_left }));
         }
         let mut chunks_left = CHUNKS_PER_SEARCH_MAX;
         // Bisect the positions, but first try to keep everything, which is the usual result.
@@ -142,6 +168,6 @@ impl View {
             }
             floor = positions.start + (positions.end - positions.start) / 2;
         }
-        Ok(Some(positions.end))
+        Ok(Some(FloorBySize { floor: positions.end, bytes_left }))
     }
 }

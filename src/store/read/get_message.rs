@@ -19,7 +19,7 @@ const READ_BYTES_MIN: usize = 100;
 const READ_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of queue entries that one filtered read examines, unless it requests more messages than that (Java:
 /// `maxFilterMessageSize` of 16,000 bytes).
-const FILTERED_ENTRIES_MAX: usize = 800;
+pub(in crate::store) const FILTERED_ENTRIES_MAX: usize = 800;
 /// Maximum memory reserved for a response before its records are read. Equals the maximum frame size.
 const PREALLOCATED_BYTES_MAX: usize = 16 << 20;
 
@@ -98,7 +98,7 @@ pub struct ReadBatch {
 }
 
 impl ReadBatch {
-    fn empty(status: GetStatus, next: QueueOffset, range: QueueRange) -> ReadBatch {
+    pub(in crate::store) fn empty(status: GetStatus, next: QueueOffset, range: QueueRange) -> ReadBatch {
         ReadBatch { result: ReadResult::empty(status, next, range), records: Bytes::new(), lengths: Vec::new() }
     }
 }
@@ -120,6 +120,26 @@ impl View {
     /// # Errors
     /// As [`View::read`].
     pub fn read_batch(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+        self.read_across_archive(|| {
+            let Some(archived) = self.archived_queue(request.topic, request.queue) else {
+                return self.read_batch_from_log(request, read_mode);
+            };
+            if archived.serves(request.from) {
+                return archived.read_batch(self, request, read_mode);
+            }
+            let mut batch = self.read_batch_from_log(request, read_mode)?;
+            if batch.result.max < archived.range.max {
+                // This follower has no message of the queue in its log.
+                let is_at_end = request.from == archived.range.max;
+                let status = if is_at_end { GetStatus::OffsetOverflowOne } else { GetStatus::OffsetOverflowBadly };
+                return Ok(ReadBatch::empty(status, archived.range.max, archived.range));
+            }
+            batch.result.min = archived.range.min;
+            Ok(batch)
+        })
+    }
+
+    fn read_batch_from_log(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let from = request.from;
         let truncation_count_before = self.shared.log.truncations();
         let Some(queue) = self.shared.queues.get(request.topic, request.queue) else {

@@ -80,6 +80,17 @@ impl View {
     /// # Errors
     /// As [`View::record_at`].
     pub fn message_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<MessageLookup, ReadError> {
+        self.read_across_archive(|| match self.uses_archive() && (0..self.shared.log.start().0).contains(&position.0) {
+            true => self.archived_message_at(position, read_mode),
+            false => self.message_in_log_at(position, read_mode),
+        })
+    }
+
+    /// Like [`View::message_at`], for a message of a topic that is never archived.
+    ///
+    /// # Errors
+    /// As [`View::record_at`].
+    pub fn message_in_log_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<MessageLookup, ReadError> {
         let log = &self.shared.log;
         let end = self.shared.dispatched();
         if position.0 < 0 || position >= end {
@@ -92,7 +103,7 @@ impl View {
         let after_body =
             log.read_up_to(position + claim.topic_at, end, TOPIC_BYTES_MAX, read_mode)?.unwrap_or_default();
         let Some(topic) = claim.topic(&after_body) else { return Ok(MessageLookup::NotFound) };
-        let entry = self.queue_entry(topic, claim.queue, claim.queue_offset, read_mode)?;
+        let entry = self.queue_entry_in_log(topic, claim.queue, claim.queue_offset, read_mode)?;
         if entry.is_some_and(|entry| entry.physical_offset == position) {
             return Ok(self.record_at(position, read_mode)?.map_or(MessageLookup::NotFound, MessageLookup::Found));
         }

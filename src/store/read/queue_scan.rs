@@ -42,6 +42,8 @@ pub struct ScanEntry {
     pub physical_offset: PhysicalOffset,
     /// The `tagsCode` of the consume queue entry: the hash of the tags or, in the delay topic, the message's due time.
     pub tags_code: i64,
+    /// Whether the offset never had a message, or a floor hides it.
+    pub is_blank: bool,
     /// The record, or `None` if it has expired or is corrupt. All records of a scan share one buffer.
     pub record: Option<Bytes>,
 }
@@ -52,6 +54,20 @@ impl View {
     /// # Errors
     /// As [`View::read`].
     pub fn scan_queue(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        from: QueueOffset,
+        limit: ScanLimit,
+        read_mode: ReadMode,
+    ) -> Result<QueueScan, ReadError> {
+        self.read_across_archive(|| match self.archived_queue(topic, queue).filter(|it| it.serves(from)) {
+            Some(archived) => archived.scan(self, from, limit, read_mode),
+            None => self.scan_log_queue(topic, queue, from, limit, read_mode),
+        })
+    }
+
+    pub(in crate::store) fn scan_log_queue(
         &self,
         topic: &str,
         queue: QueueId,
@@ -83,6 +99,7 @@ impl View {
                 offset: scan.next,
                 physical_offset: entry.physical_offset,
                 tags_code: entry.tags_code,
+                is_blank: entry.is_blank(),
                 record,
             });
             scan.next = scan.next + 1;

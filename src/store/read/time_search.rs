@@ -8,6 +8,13 @@ use crate::store::consume_queue::queue::ConsumeQueueEntry;
 use crate::store::consume_queue::search::{EntryReader, Search};
 use crate::store::error::ReadError;
 
+#[derive(Default)]
+struct FoundInLog {
+    offset: QueueOffset,
+    /// Whether a message in the log is before the boundary, so that the archive need not be searched.
+    has_earlier_message: bool,
+}
+
 impl View {
     /// Returns the queue offset for a timestamp: the first message stored at or after `time` for `Boundary::Lower`, and
     /// the last one stored at or before it for `Boundary::Upper`. If there is no such message, the result is the
@@ -27,14 +34,32 @@ impl View {
         boundary: Boundary,
         read_mode: ReadMode,
     ) -> Result<QueueOffset, ReadError> {
-        let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
+        self.read_across_archive(|| {
+            let in_log = self.search_log_by_time(topic, queue, time, boundary, read_mode)?;
+            match self.archived_queue(topic, queue).filter(|_| !in_log.has_earlier_message) {
+                Some(archived) => archived.offset_by_time(self, time, boundary, read_mode),
+                None => Ok(in_log.offset),
+            }
+        })
+    }
+
+    fn search_log_by_time(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        time: Millis,
+        boundary: Boundary,
+        read_mode: ReadMode,
+    ) -> Result<FoundInLog, ReadError> {
+        let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(FoundInLog::default()) };
+        let mut has_earlier_message = false;
         let range = queue.readable_range();
         // An entry whose message was deleted has no store time and counts as older than all remaining messages.
         let is_before = |entry: ConsumeQueueEntry| -> Result<bool, ReadError> {
-            Ok(self.entry_store_time(&entry, read_mode)?.is_none_or(|store_time| match boundary {
-                Boundary::Lower => store_time < time,
-                Boundary::Upper => store_time <= time,
-            }))
+            let Some(store_time) = self.entry_store_time(&entry, read_mode)? else { return Ok(true) };
+            let is_before = store_time < time || boundary == Boundary::Upper && store_time == time;
+            has_earlier_message |= is_before;
+            Ok(is_before)
         };
         let mut reader = EntryReader::new(&self.shared.queues, &queue);
         // `gap` is the range of offsets between the last message for which `is_before` holds and the next message. It
@@ -45,6 +70,6 @@ impl View {
             Boundary::Lower => gap.end,
             Boundary::Upper => (gap.start - 1).max(range.min.0),
         };
-        Ok(QueueOffset(found))
+        Ok(FoundInLog { offset: QueueOffset(found), has_earlier_message })
     }
 }

@@ -22,7 +22,7 @@ use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
 /// Maximum number of records that one key query returns (Java: `maxMsgsNumBatch`).
-const QUERY_RECORDS_MAX: usize = 64;
+pub(in crate::store) const QUERY_RECORDS_MAX: usize = 64;
 /// Size of the first read of a record of unknown length. Most records are shorter, and longer ones need a second read.
 const FIRST_READ_BYTES: usize = 4096;
 
@@ -33,6 +33,8 @@ const BYTES_THROUGH_STORE_TIME: usize = 76;
 #[derive(Clone)]
 pub struct View {
     pub(in crate::store) shared: Arc<Shared>,
+    /// See [`View::with_archive_reads`].
+    pub(in crate::store) reads_archive: bool,
 }
 
 /// Sizes and positions for reports and metrics.
@@ -99,13 +101,16 @@ pub struct KeyRecords {
 
 impl View {
     pub(in crate::store) fn new(shared: Arc<Shared>) -> View {
-        View { shared }
+        View { shared, reads_archive: false }
     }
 
-    /// Returns a queue's min and max offsets, or zeros if the queue does not exist.
+    /// Returns a queue's min and max offsets, including the archive, or zeros if the queue does not exist.
     #[must_use]
     pub fn queue_range(&self, topic: &str, queue: QueueId) -> QueueRange {
-        self.shared.queues.get(topic, queue).map(|queue| queue.readable_range()).unwrap_or_default()
+        self.read_across_archive(|| match self.archived_queue(topic, queue) {
+            Some(archived) => archived.range,
+            None => self.shared.queues.get(topic, queue).map(|queue| queue.readable_range()).unwrap_or_default(),
+        })
     }
 
     /// Returns the offset that the queue's next message gets while this store is the master. Accounts for undispatched
@@ -233,6 +238,19 @@ impl View {
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
+        self.read_across_archive(|| match self.archived_queue(topic, queue).filter(|it| it.serves(offset)) {
+            Some(archived) => archived.queue_entry(self, offset, read_mode),
+            None => self.queue_entry_in_log(topic, queue, offset, read_mode),
+        })
+    }
+
+    pub(in crate::store) fn queue_entry_in_log(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        offset: QueueOffset,
+        read_mode: ReadMode,
+    ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(None) };
         let range = queue.readable_range();
         if offset < range.min || offset >= range.max {
@@ -254,7 +272,10 @@ impl View {
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<bool>, ReadError> {
-        let entry = self.queue_entry(topic, queue, offset, read_mode)?;
+        if self.is_archived(topic, queue, offset) {
+            return Ok(Some(false));
+        }
+        let entry = self.queue_entry_in_log(topic, queue, offset, read_mode)?;
         let hot_bytes = self.shared.options.hot_bytes(&self.shared.settings().transfer);
         Ok(entry.map(|entry| self.shared.dispatched() - entry.physical_offset <= hot_bytes))
     }
@@ -270,7 +291,20 @@ impl View {
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<Millis>, ReadError> {
-        match self.queue_entry(topic, queue, offset, read_mode)? {
+        self.read_across_archive(|| match self.archived_queue(topic, queue).filter(|it| it.serves(offset)) {
+            Some(archived) => archived.store_time(self, offset, read_mode),
+            None => self.store_time_in_log(topic, queue, offset, read_mode),
+        })
+    }
+
+    pub(in crate::store) fn store_time_in_log(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        offset: QueueOffset,
+        read_mode: ReadMode,
+    ) -> Result<Option<Millis>, ReadError> {
+        match self.queue_entry_in_log(topic, queue, offset, read_mode)? {
             Some(entry) => self.entry_store_time(&entry, read_mode),
             None => Ok(None),
         }
@@ -420,7 +454,7 @@ pub(crate) fn store_time_of(bytes: &[u8]) -> Option<Millis> {
     (time > 0).then_some(Millis(time))
 }
 
-fn has_key(record: &RecordView<'_>, query: &KeyQuery<'_>) -> bool {
+pub(in crate::store) fn has_key(record: &RecordView<'_>, query: &KeyQuery<'_>) -> bool {
     if record.topic != query.topic {
         return false;
     }

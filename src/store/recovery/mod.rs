@@ -167,6 +167,7 @@ impl Store {
         super::timers::invalidate_timer_log_if_stale(&recovered.shared, disk.as_ref(), recovered.end)?;
         let mut store = Store::new(recovered, device, lock, now.steady);
         Tombstones::load(&store.view())?;
+        super::archive::load(&store.shared, disk.as_ref(), now.wall)?;
         super::floors::load::load(&store.view(), disk.as_ref())?;
         progress.enter(Phase::Done);
         // Apply the limits on disk usage now, and make pending deliveries wait if the disk is too full. Otherwise all

@@ -350,6 +350,7 @@ impl Store {
         self.flush.start_empty_log_at(at);
         self.reput.start_empty_log_at(at);
         self.shared.publish_recovered_offsets(at, at);
+        self.on_log_started_at(at);
         Ok(())
     }
 

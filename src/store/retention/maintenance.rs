@@ -30,6 +30,7 @@ use super::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages};
 use super::pins::{DiskPressure, RetentionPins};
 use super::policy;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
+use crate::store::archive::schedule::Pressure;
 use crate::store::consume_queue::queue::{Queue, TailSelection};
 use crate::store::consume_queue::table::QueueFile;
 use crate::store::error::Error;
@@ -245,6 +246,10 @@ impl Store {
     /// As with normal retention, unexpired files are kept.
     pub fn request_expired_deletion(&mut self) {
         self.maintenance.manual_checks_left = MANUAL_DELETE_CHECKS;
+        self.request_disk_check();
+    }
+
+    pub(in crate::store) fn request_disk_check(&mut self) {
         self.maintenance.last_disk_check = None;
     }
 
@@ -541,7 +546,13 @@ impl Store {
             .or((self.written() >= self.admission.byte_limits.send_limit_offset).then_some(LOG_DISK_DESCRIPTION));
         self.maintenance.is_out_of_space &= full_disk.is_some();
         self.set_disk_full(full_disk.map(|disk| usage_limit_reason(&self.shared, disk)), events);
-        if !is_copying {
+        let pressure = match decision.full_disk {
+            Some(_) => Pressure::Full,
+            None if decision.is_forced => Pressure::Low,
+            None => Pressure::None,
+        };
+        let awaits_archive = self.exclude_unarchived(&mut decision.to_delete, pressure);
+        if !is_copying && !awaits_archive {
             self.maintenance.manual_checks_left = self.maintenance.manual_checks_left.saturating_sub(1);
         }
         self.schedule_segment_deletion(decision.to_delete);

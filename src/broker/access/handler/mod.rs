@@ -136,21 +136,32 @@ impl UserService {
         });
     }
 
+    /// Fails if a request that the actor handles needs a super user and does not come from one.
+    pub(crate) fn require_super_user_if_needed(&self, command: &Command) -> Result<(), Error> {
+        match command.code {
+            request::UPDATE_BROKER_CONFIG => self.authorize_address_change(command),
+            // The request returns the messages of all topics. ACL 1.0 has already limited it to admin accounts.
+            own::READ_ARCHIVE if self.config.access.authenticates && !self.is_from_super_user(command) => {
+                Err(Error::SuperUserRequired)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_from_super_user(&self, command: &Command) -> bool {
+        Caller::identify(command, &self.storage.snapshot().table, &self.context.container_credentials).is_super()
+    }
+
     /// Requires a super user for an UPDATE_BROKER_CONFIG that sets an address, such as `namesrvAddr`. An attacker could
     /// otherwise point the broker at their own host, capture the broker's signed requests there, and replay them. The
-    /// check does not apply to other requests, or if the broker neither authenticates clients nor signs its own
-    /// requests.
-    pub(crate) fn authorize_address_change(&self, command: &Command) -> Result<(), Error> {
-        if command.code != request::UPDATE_BROKER_CONFIG {
-            return Ok(());
-        }
-        let container_credentials = &self.context.container_credentials;
+    /// check does not apply if the broker neither authenticates clients nor signs its own requests.
+    fn authorize_address_change(&self, command: &Command) -> Result<(), Error> {
         // `authenticates` covers only ACL 2.0. ACL 1.0 has no super users, and has already limited this request to
         // admin accounts.
         let uses_authentication = self.config.access.authenticates || self.context.credentials.is_some();
         let is_denied = uses_authentication
             && contains_address_key(&String::from_utf8_lossy(&command.body.to_bytes()))
-            && !Caller::identify(command, &self.storage.snapshot().table, container_credentials).is_super();
+            && !self.is_from_super_user(command);
         if is_denied { Err(Error::SuperUserRequired) } else { Ok(()) }
     }
 

@@ -10,7 +10,7 @@ use crate::auth::RecordScope;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
-use crate::protocol::codes::request;
+use crate::protocol::codes::{own, request};
 use crate::protocol::command::{Body, Command};
 use crate::protocol::headers::offset::{
     Boundary, EarliestStoreTimeResponse, OffsetResponse, QueueRequest, SearchOffsetRequest,
@@ -18,7 +18,7 @@ use crate::protocol::headers::offset::{
 use crate::protocol::headers::query::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::lite;
-use crate::store::{KeyQuery, MessageLookup, ReadError, ReadMode, View};
+use crate::store::{KeyQuery, MessageLookup, PeerRequest, ReadError, ReadMode, View};
 
 /// Maximum number of messages returned for a unique key (Java: `defaultQueryMaxNum`).
 const UNIQUE_KEY_MESSAGES_MAX: usize = 32;
@@ -70,6 +70,8 @@ pub enum Query {
         /// The queue.
         queue: QueueId,
     },
+    /// READ_ARCHIVE, from another replica.
+    Archive(PeerRequest),
     /// A statistics request that needs store times of messages.
     Stats(super::stats::StatsQuery),
 }
@@ -85,6 +87,10 @@ pub(crate) fn decode_query(context: &BrokerContext, command: &Command) -> Result
                 scope: RecordScope::with_named_topic(command, header.topic),
             }
         }
+        own::READ_ARCHIVE => Query::Archive(
+            serde_json::from_slice(&command.body.to_bytes())
+                .map_err(|error| Error::InvalidParameter { reason: error.to_string() })?,
+        ),
         request::QUERY_MESSAGE => {
             Query::Key(key_lookup(context, &QueryMessageRequest::decode(ext)?, RecordScope::of(command)))
         }
@@ -163,6 +169,9 @@ impl Query {
                 EarliestStoreTimeResponse { timestamp }.encode(&mut response.ext);
                 Ok(response)
             }
+            Query::Archive(request) => {
+                Ok(Command { body: view.respond_to_archive_peer(request, read_mode)?.into(), ..ok() })
+            }
             Query::Stats(query) => query.run(view, read_mode),
         }
     }
@@ -175,7 +184,7 @@ fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<
     }
     let KeyLookup { topic, key, by_tag, messages_max, begin_time: begin, end_time: end, scope } = lookup;
     let query = KeyQuery { topic, key, is_tag: *by_tag, max: *messages_max, begin: *begin, end: *end };
-    let mut found = view.query_key(&query)?;
+    let mut found = view.query_key_with_archive(&query)?;
     found.records.retain(|record| scope.contains_record(record));
     let mut response = if found.records.is_empty() {
         let reason = "can not find message, maybe time range not correct".to_owned();

@@ -156,7 +156,7 @@ impl Scan for TraceScan {
                 begin: Millis(0),
                 end: Millis(i64::MAX),
             };
-            let records = view.query_key(&query)?.records;
+            let records = view.query_key_with_archive(&query)?.records;
             if records.len() >= RECORDS_PER_TOPIC_MAX {
                 found.gaps.push(format!("only the newest {RECORDS_PER_TOPIC_MAX} matches in {topic} were read"));
             }

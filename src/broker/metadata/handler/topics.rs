@@ -241,7 +241,7 @@ fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: Topic
     }
     let current = metadata.topics.get(&topic.topic_name).map(|(_, existing)| &existing.attributes);
     topic.attributes = apply_topic_attribute_changes(current, &topic.attributes)?;
-    check_new_retention(metadata, context, &topic)?;
+    check_new_retention(metadata, &topic)?;
     Ok(topic)
 }
 

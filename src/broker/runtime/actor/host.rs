@@ -44,7 +44,10 @@ impl Host for ActorHost {
     }
 
     fn submit_job(&mut self, job: crate::store::Job) {
-        self.unsubmitted_jobs.push_back((job.length(), self.wrap_store_job(job)));
+        match job.is_archive_step() {
+            true => self.start_archive_step(job),
+            false => self.unsubmitted_jobs.push_back((job.length(), self.wrap_store_job(job))),
+        }
     }
 
     fn respond_lazily(&mut self, _: &Core, to: RequestId, response: Box<dyn LazyResponse>) {

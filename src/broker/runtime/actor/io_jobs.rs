@@ -137,6 +137,24 @@ impl ActorHost {
         }
     }
 
+    /// Runs a step of the archive on a thread outside the I/O pool.
+    pub(super) fn start_archive_step(&mut self, step: crate::store::Job) {
+        self.jobs_in_flight += 1;
+        let disk = Arc::clone(&self.resources.env.disk);
+        let threads = self.resources.archive_step_threads.clone();
+        let stop = self.resources.archive_stop.clone();
+        let task_result_sender = self.resources.task_result_sender.clone();
+        let task = async move {
+            let done = match stop.run_until_cancelled(threads.reserve()).await {
+                Some(thread) => thread.run(move || step.run(&*disk)).await,
+                // The step now returns at once, and the broker must not wait for the steps of its neighbors.
+                None => Ok(step.run(&*disk)),
+            };
+            let _send_result = task_result_sender.send(done.map_or(TaskResult::JobPanicked, TaskResult::Job)).await;
+        };
+        drop(self.resources.env.tasks.spawn(TaskKind::Archive, &self.resources.broker_label, task));
+    }
+
     /// Wraps a store job for the pool. Commit log fsyncs are the only jobs for which `log_sync_device()` is set.
     /// They are combined with the fsyncs of other brokers on the same disk device. The callback's `is_durable` is true
     /// if the shared fsync has already made this job's data durable.

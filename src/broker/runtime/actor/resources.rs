@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::{LocalLinks, TaskResult};
 use crate::broker::engine::action::RegistrationInfo;
@@ -21,7 +22,7 @@ use crate::broker::runtime::readers::Readers;
 use crate::broker::runtime::startup::NameServers;
 use crate::config::Broker;
 use crate::env::mailbox::{Receiver, Sender};
-use crate::env::{Device, Env, PoolShare};
+use crate::env::{Device, Env, PoolShare, WaitingThreads};
 use crate::protocol::raft::Parcel;
 use crate::raft;
 use crate::remoting::Client;
@@ -46,6 +47,10 @@ pub(crate) struct ActorResources {
     pub(crate) readers: Readers,
     /// The broker's share of the I/O pool.
     pub(crate) io_share: PoolShare,
+    /// The container's threads for the steps of archives.
+    pub(crate) archive_step_threads: WaitingThreads,
+    /// Cancelled by [`Store::cancel_archive_work`].
+    pub(crate) archive_stop: CancellationToken,
     /// The device that holds the commit log.
     pub(crate) device: Arc<Device>,
     /// The latency of each stage of request processing.

@@ -95,6 +95,7 @@ impl Actor {
             let reason = format!("the broker has failed: {reason}");
             request.reply.respond(Error::Busy { reason }.to_response());
         }
+        self.machine.store.cancel_archive_work();
         // Running jobs still hold the store's files, so they must finish before the broker restarts.
         while self.host.jobs_in_flight > 0 {
             match self.host.resources.task_results.recv().await {

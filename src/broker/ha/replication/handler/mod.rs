@@ -266,6 +266,11 @@ impl HaState {
         self.links.leader_address.is_some()
     }
 
+    /// Returns whether this broker replicates from another one whose log is known to match its own.
+    pub(crate) fn follows_matching_log(&self) -> bool {
+        self.is_following() && self.links.logs_match && self.links.divergence_reason.is_none()
+    }
+
     /// Returns whether data of this epoch may be appended. The leader must have announced the epoch first, so that the
     /// epoch is saved on disk before its data.
     #[must_use]

@@ -1,0 +1,86 @@
+//! Which limits apply to a topic, and therefore which topics are archived. This module does no I/O.
+
+use std::sync::Arc;
+
+use crate::broker::metadata::Metadata;
+use crate::broker::metadata::topic_index::RetentionTable;
+use crate::config::StoreOptions;
+use crate::protocol::ids::millis;
+use crate::protocol::retention::TopicRetention;
+use crate::protocol::topic_name;
+use crate::store::ArchivePolicy;
+
+/// The topics' attributes and the broker's settings at one moment. Creating it copies no table.
+#[derive(Clone)]
+pub(crate) struct RetentionRules {
+    attributes: RetentionTable,
+    system_topics: Vec<Arc<str>>,
+    settings: Settings,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Settings {
+    /// `fileReservedTime`.
+    log_millis: i64,
+    default_millis: Option<i64>,
+    uses_reserve_time: bool,
+}
+
+impl Settings {
+    fn of(store: &StoreOptions) -> Settings {
+        Settings {
+            log_millis: millis(store.retention.file_reserved),
+            default_millis: store.archive.default_retention.map(millis),
+            uses_reserve_time: store.archive.uses_reserve_time,
+        }
+    }
+}
+
+impl RetentionRules {
+    pub(crate) fn new(metadata: &Metadata, store: &StoreOptions) -> RetentionRules {
+        RetentionRules {
+            attributes: metadata.topics.with_retention().clone(),
+            system_topics: metadata.topics.system_topic_names().to_vec(),
+            settings: Settings::of(store),
+        }
+    }
+
+    pub(super) fn are_current(&self, metadata: &Metadata, store: &StoreOptions) -> bool {
+        self.attributes.ptr_eq(metadata.topics.with_retention()) && self.settings == Settings::of(store)
+    }
+
+    /// Returns a topic's limits. `reserve.time` and the default apply only where they outlast the commit log.
+    fn limits(&self, topic: &str) -> TopicRetention {
+        let is_excluded = topic_name::is_system(topic)
+            || topic_name::is_lmq(topic)
+            || topic_name::is_retry(topic)
+            || self.system_topics.iter().any(|system| **system == *topic);
+        if is_excluded {
+            return TopicRetention::default();
+        }
+        let own = self.attributes.get(topic).copied().unwrap_or_default();
+        let reserve_millis = own.reserve_millis.filter(|_| self.settings.uses_reserve_time);
+        let default_millis = self.settings.default_millis.filter(|_| !topic_name::is_dlq(topic));
+        let longer = reserve_millis.max(default_millis).filter(|millis| *millis > self.settings.log_millis);
+        TopicRetention { millis: own.limits.millis.or(longer), ..own.limits }
+    }
+
+    /// Returns the limits that a sweep enforces. A topic that has lost its retention, perhaps by mistake, keeps its
+    /// archive for `archived_millis`, the retention with which it was archived.
+    pub(super) fn enforced_limits(&self, topic: &str, archived_millis: Option<i64>) -> TopicRetention {
+        let limits = self.limits(topic);
+        let former = archived_millis.map(|millis| millis.max(self.settings.log_millis));
+        TopicRetention { millis: limits.millis.or(former), ..limits }
+    }
+}
+
+impl ArchivePolicy for RetentionRules {
+    fn archived_retention(&self, topic: &str) -> Option<TopicRetention> {
+        Some(self.limits(topic)).filter(|limits| limits.millis > Some(self.settings.log_millis))
+    }
+
+    fn archives_any(&self) -> bool {
+        self.settings.default_millis > Some(self.settings.log_millis)
+            || self.attributes.keys().any(|topic| self.archived_retention(topic).is_some())
+    }
+}

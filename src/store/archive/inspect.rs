@@ -1,0 +1,312 @@
+//! An archive without its store, for the commands that list, verify and restore it. Everything here blocks.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use super::backend::read_state;
+use super::catalog::{Catalog, RunRef};
+use super::format::entry::{ENTRY_BYTES, Entry};
+use super::format::manifest::{Manifest, ObjectSummary};
+use super::format::names::{ArchiveId, MANIFESTS_DIR, Part, StateName, UploadName};
+use super::format::state::{self, PublishedState, ReplicaState};
+use super::format::{corrupt, is_damage};
+use super::open::{INCOMPLETE_FILE, REPLICA_FILE, SET_ASIDE_DIR, read_manifests};
+use crate::env::{Disk, ObjectEntry, ObjectStore};
+use crate::protocol::ids::{Millis, PhysicalOffset};
+
+/// What is stored for one broker name.
+pub struct Contents {
+    /// One archive for each commit log that has used the place, ordered by their newest message.
+    pub archives: Vec<StoredArchive>,
+    /// The objects that belong to none of them. A running upload is among these.
+    pub unknown: Vec<ObjectEntry>,
+}
+
+/// The archive of one commit log.
+pub struct StoredArchive {
+    /// Its id.
+    pub id: ArchiveId,
+    /// The objects that are missing, or whose corruption a listing shows.
+    pub damaged: Vec<Damage>,
+    state: PublishedState,
+    catalog: Catalog,
+}
+
+/// A missing or corrupt object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// The object's name.
+    pub object: String,
+    /// Whether the object is missing rather than corrupt.
+    pub is_missing: bool,
+    /// The topics that have messages in it, as far as that is known.
+    pub topics: Vec<Arc<str>>,
+}
+
+/// The messages of one topic that have not expired.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StoredTopic {
+    /// The topic's name.
+    pub name: Arc<str>,
+    /// The number of messages.
+    pub messages: u64,
+    /// The size of their records.
+    pub bytes: u64,
+    /// The store time of the oldest.
+    pub oldest: Millis,
+    /// The store time of the newest.
+    pub newest: Millis,
+    /// The offset after the last message, by queue id.
+    pub queue_ends: BTreeMap<i32, i64>,
+    /// The retention with which the newest was archived, in milliseconds.
+    pub retention_millis: i64,
+    /// The topic's settings, unless the broker had not published them yet.
+    pub definition: Option<serde_json::Value>,
+}
+
+/// Returns the directory below a bucket's prefix that the replicas of one broker share.
+#[must_use]
+pub fn bucket_dir(cluster: &str, broker: &str) -> String {
+    format!("{cluster}/{broker}")
+}
+
+/// Returns whether a file in a store's archive directory is no object.
+pub(super) fn is_file_of_replica(path: &str) -> bool {
+    // A crash can leave the temporary file of a write.
+    [REPLICA_FILE, INCOMPLETE_FILE].contains(&path)
+        || path.ends_with(".new")
+        || path.strip_prefix(SET_ASIDE_DIR).is_some_and(|rest| rest.starts_with('/'))
+}
+
+/// Reads the manifests and states below one broker's prefix, or in one store's archive directory.
+///
+/// # Errors
+/// A request fails.
+pub fn read_contents(disk: &dyn Disk, objects: &dyn ObjectStore) -> io::Result<Contents> {
+    // The manifests come first, so that the data of each is already there for the second listing.
+    let manifests = objects.list(MANIFESTS_DIR)?;
+    let manifests: BTreeMap<_, _> =
+        manifests.into_iter().filter_map(|entry| Some((UploadName::from_manifest_path(&entry.name)?, entry))).collect();
+    let mut all = objects.list("")?;
+    all.retain(|entry| !is_file_of_replica(&entry.name));
+    let states: BTreeMap<_, _> =
+        all.iter().filter_map(|entry| Some((StateName::from_path(&entry.name)?, entry))).collect();
+    let mut newest_states: BTreeMap<_, _> = manifests.keys().map(|name| (name.archive, None)).collect();
+    newest_states.extend(states.iter().map(|(name, entry)| (name.archive, Some(*entry))));
+
+    let mut archives = Vec::new();
+    for (id, state) in newest_states {
+        archives.push(StoredArchive::read(disk, objects, id, state, &manifests)?);
+    }
+    // Uploads that another archive includes are not an archive of their own.
+    let included: Vec<_> = archives.iter().flat_map(|archive| archive.state.included.clone()).collect();
+    archives.retain(|archive| {
+        states.keys().any(|name| name.archive == archive.id)
+            || manifests.keys().any(|name| name.archive == archive.id && !included.contains(name))
+    });
+    let sizes: BTreeMap<_, _> = all.iter().map(|entry| (entry.name.as_str(), entry.len)).collect();
+    archives.iter_mut().for_each(|archive| archive.check_sizes(&sizes));
+    archives.sort_by_key(StoredArchive::newest_time);
+    all.retain(|entry| {
+        let upload = UploadName::from_manifest_path(&entry.name).or_else(|| UploadName::from_data_path(&entry.name));
+        let is_known =
+            |name| manifests.contains_key(&name) && archives.iter().any(|it| it.state.has_upload(it.id, name));
+        StateName::from_path(&entry.name).is_none() && !upload.is_some_and(is_known)
+    });
+    Ok(Contents { archives, unknown: all })
+}
+
+impl StoredArchive {
+    fn read(
+        disk: &dyn Disk,
+        objects: &dyn ObjectStore,
+        id: ArchiveId,
+        state_entry: Option<&ObjectEntry>,
+        manifests: &BTreeMap<UploadName, ObjectEntry>,
+    ) -> io::Result<StoredArchive> {
+        let mut damaged = Vec::new();
+        let mut note = |object: String, is_missing| damaged.push(Damage { object, is_missing, topics: Vec::new() });
+        let state = match state_entry.map(|entry| (entry, read_state(objects, entry))) {
+            Some((_, Ok(state))) => Some(state),
+            Some((_, Err(error))) if !is_damage(&error) => return Err(error),
+            Some((entry, Err(_))) => {
+                note(entry.name.clone(), false);
+                None
+            }
+            None => {
+                note(StateName { generation: 0, archive: id }.path(), true);
+                None
+            }
+        };
+        let state = state.unwrap_or_default();
+        let own = manifests.iter().filter(|(name, _)| state.has_upload(id, **name));
+        let entries: Vec<_> = own.map(|(_, entry)| entry.clone()).collect();
+        let mut uploads = BTreeMap::new();
+        for (entry, result) in entries.iter().zip(read_manifests(disk, objects, &entries)) {
+            match result {
+                Ok(manifest) => drop(uploads.insert(manifest.name, Arc::new(manifest))),
+                // The broker has just deleted it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if is_damage(&error) => note(entry.name.clone(), false),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(StoredArchive { id, damaged, state, catalog: Catalog::new(uploads) })
+    }
+
+    fn floor(&self, topic: &str) -> PhysicalOffset {
+        PhysicalOffset(self.state.floors.get(topic).copied().unwrap_or(0))
+    }
+
+    fn live_objects(&self) -> impl Iterator<Item = (&Manifest, Part, ObjectSummary)> {
+        self.catalog.uploads.values().flat_map(|manifest| {
+            let parts = manifest.live_parts(|topic| self.floor(topic)).into_iter();
+            parts.filter_map(|part| Some((&**manifest, part, manifest.summary_of(part)?)))
+        })
+    }
+
+    fn check_sizes(&mut self, sizes: &BTreeMap<&str, u64>) {
+        let damaged = self.live_objects().filter_map(|(manifest, part, summary)| {
+            let len = sizes.get(manifest.name.path_of(part).as_str());
+            (len != Some(&summary.len.into())).then(|| damage(manifest, part, len.is_none()))
+        });
+        let damaged: Vec<_> = damaged.collect();
+        self.damaged.extend(damaged);
+    }
+
+    /// Returns whether the state, and with it the floors and deletions, could be read. Without it, a restore would revive
+    /// removed messages.
+    #[must_use]
+    pub fn has_state(&self) -> bool {
+        !self.damaged.iter().any(|damage| StateName::from_path(&damage.object).is_some())
+    }
+
+    /// Returns the number of objects that have messages or their indexes, and have not expired.
+    #[must_use]
+    pub fn object_count(&self) -> u64 {
+        self.live_objects().count() as u64
+    }
+
+    /// Returns the size of those objects.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.live_objects().map(|(_, _, summary)| u64::from(summary.len)).sum()
+    }
+
+    /// Returns the store time of the newest message, even if it has expired.
+    #[must_use]
+    pub fn newest_time(&self) -> Option<Millis> {
+        self.catalog.uploads.values().flat_map(|manifest| &manifest.runs).map(|run| run.latest_time).max()
+    }
+
+    /// Returns the commit log offset at or after which a restored log must start.
+    #[must_use]
+    pub fn end(&self) -> PhysicalOffset {
+        self.catalog.uploads.values().map(|manifest| manifest.end).max().unwrap_or_default()
+    }
+
+    /// Returns the topics that have messages, in name order.
+    ///
+    /// # Errors
+    /// A request fails. One is needed for each queue in which a floor divides a run.
+    pub fn topics(&self, objects: &dyn ObjectStore) -> io::Result<Vec<StoredTopic>> {
+        let mut topics = Vec::new();
+        for (name, queues) in &self.catalog.topics {
+            let floor = self.floor(name);
+            let definition = self.state.topics.get(&**name).cloned();
+            let mut topic =
+                StoredTopic { name: Arc::clone(name), oldest: Millis(i64::MAX), definition, ..Default::default() };
+            for run in queues.values().flat_map(|chain| chain.iter()).filter(|run| run.last_position >= floor) {
+                let first = first_visible(objects, run, floor)?;
+                let counted_to = topic.queue_ends.insert(run.queue.0, run.offsets().end).unwrap_or(0);
+                topic.messages += (run.offsets().end - counted_to.max(first.offset)).max(0).unsigned_abs();
+                topic.bytes += u64::from(run.bytes - first.start);
+                topic.oldest = topic.oldest.min(first.store_time);
+                if run.latest_time >= topic.newest {
+                    topic.newest = run.latest_time;
+                    topic.retention_millis = run.manifest.topics[run.topic as usize].retention_millis;
+                }
+            }
+            topics.extend((topic.messages > 0).then_some(topic));
+        }
+        Ok(topics)
+    }
+
+    /// Reads every object that has not expired, and returns all damage. `on_read` gets the size of each object.
+    ///
+    /// # Errors
+    /// A request fails for another reason than damage.
+    pub fn verify(&self, objects: &dyn ObjectStore, mut on_read: impl FnMut(u64)) -> io::Result<Vec<Damage>> {
+        let mut damaged = self.damaged.clone();
+        for (manifest, part, summary) in self.live_objects() {
+            let path = manifest.name.path_of(part);
+            if self.damaged.iter().all(|damage| damage.object != path) {
+                match objects.get(&path, 0..summary.len.into()) {
+                    Ok(content) if ObjectSummary::of(&content) == summary => {}
+                    Err(error) if !is_damage(&error) => return Err(error),
+                    result => {
+                        let is_missing = result.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+                        damaged.push(damage(manifest, part, is_missing));
+                    }
+                }
+            }
+            on_read(summary.len.into());
+        }
+        Ok(damaged)
+    }
+
+    /// Attaches a store to this archive by writing the catalog into `directory`, the store's archive directory. The
+    /// store's log must start at or after [`StoredArchive::end`] before the store is opened.
+    ///
+    /// # Errors
+    /// A write fails.
+    pub fn attach(&self, directory: &dyn ObjectStore) -> io::Result<()> {
+        for manifest in self.catalog.uploads.values() {
+            directory.put(&manifest.name.manifest_path(), manifest.encode().into())?;
+        }
+        let state = ReplicaState {
+            id: Some(self.id),
+            is_listed: self.damaged.is_empty(),
+            floors: self.state.floors.clone(),
+            excluded: self.state.excluded.clone(),
+        };
+        directory.put(REPLICA_FILE, state::encode(&state)?.into())?;
+        directory.delete(INCOMPLETE_FILE)
+    }
+}
+
+fn damage(manifest: &Manifest, part: Part, is_missing: bool) -> Damage {
+    let runs = manifest.runs.iter().filter(|run| part == Part::Data(run.object));
+    let mut topics: Vec<_> = runs.map(|run| Arc::clone(manifest.topic_of(run))).collect();
+    topics.dedup();
+    Damage { object: manifest.name.path_of(part), is_missing, topics }
+}
+
+struct FirstVisible {
+    offset: i64,
+    /// See [`Entry::start`].
+    start: u32,
+    store_time: Millis,
+}
+
+/// Counts the whole run if its entries are damaged.
+fn first_visible(objects: &dyn ObjectStore, run: &RunRef, floor: PhysicalOffset) -> io::Result<FirstVisible> {
+    let whole = FirstVisible { offset: run.first_offset, start: 0, store_time: run.first_time };
+    if floor <= run.first_position {
+        return Ok(whole);
+    }
+    let upload = run.manifest.name;
+    let path = upload.path_of(Part::Data(run.object));
+    let found = objects.get(&path, run.entries()).and_then(|bytes| {
+        for (bytes, index) in bytes.as_chunks::<ENTRY_BYTES>().0.iter().zip(0..) {
+            let entry = Entry::decode(bytes, upload, run, index).ok_or_else(|| corrupt(&path))?;
+            if entry.position >= floor {
+                let offset = run.first_offset + i64::from(index);
+                return Ok(FirstVisible { offset, start: entry.start, store_time: entry.store_time });
+            }
+        }
+        Err(corrupt(&path))
+    });
+    found.or_else(|error| if is_damage(&error) { Ok(whole) } else { Err(error) })
+}

@@ -1,0 +1,197 @@
+//! Reads the entries and records of a run in cached blocks, and verifies each before it is used.
+
+use std::io;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::env::ObjectStore;
+use crate::store::archive::cache::BlockId;
+use crate::store::archive::catalog::RunRef;
+use crate::store::archive::format::entry::{ENTRY_BYTES, Entry};
+use crate::store::archive::format::names::{Part, UploadName};
+use crate::store::archive::format::{corrupt, is_damage};
+use crate::store::{Error, ReadError, ReadMode, View};
+
+/// The size of one request for records. Larger blocks replay faster from a bucket, but fewer queues fit in the cache.
+const RECORD_BLOCK_BYTES: u64 = 512 << 10;
+
+/// The size of one request for entries, which searches read sparsely.
+const ENTRY_BLOCK_BYTES: u64 = 2_048 * ENTRY_BYTES as u64;
+
+/// After a read has failed, one read at a time tries the backend and the others fail at once. A bucket that hangs
+/// therefore holds one thread, and not the response memory of the connections that also read from the log.
+#[derive(Default)]
+pub(in crate::store::archive) struct Outage {
+    reason: Mutex<Option<String>>,
+    probe: Mutex<()>,
+}
+
+impl Outage {
+    pub(in crate::store::archive) fn reason(&self) -> Option<String> {
+        self.lock().clone()
+    }
+
+    pub(in crate::store::archive) fn clear(&self) {
+        *self.lock() = None;
+    }
+
+    fn attempt(&self, read: impl FnOnce() -> io::Result<Bytes>) -> io::Result<Bytes> {
+        let _probe = match self.reason() {
+            Some(reason) => Some(self.probe.try_lock().map_err(|_| io::Error::other(reason))?),
+            None => None,
+        };
+        let result = read();
+        *self.lock() = result.as_ref().err().filter(|error| !is_damage(error)).map(io::Error::to_string);
+        result
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<String>> {
+        self.reason.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A part of an object that is read in blocks of one size.
+struct Region {
+    upload: UploadName,
+    part: Part,
+    bytes: Range<u64>,
+    block_bytes: u64,
+}
+
+impl Region {
+    /// Returns the blocks that hold `range`, which is relative to the region.
+    fn blocks(&self, range: &Range<u64>) -> impl Iterator<Item = BlockId> {
+        let numbers = range.start / self.block_bytes..range.end.div_ceil(self.block_bytes);
+        numbers.map(|number| BlockId {
+            upload: self.upload,
+            part: self.part,
+            start: self.bytes.start + number * self.block_bytes,
+        })
+    }
+}
+
+/// Reads archived data for one request.
+#[derive(Clone, Copy)]
+pub(in crate::store::archive) struct Reader<'a> {
+    pub(super) view: &'a View,
+    may_fetch: bool,
+}
+
+impl<'a> Reader<'a> {
+    pub(in crate::store::archive) fn new(view: &'a View, read_mode: ReadMode) -> Reader<'a> {
+        Reader { view, may_fetch: view.reads_archive && read_mode == ReadMode::Blocking }
+    }
+
+    pub(super) fn entries(self, run: &RunRef, indexes: Range<u32>) -> Result<Vec<Entry>, ReadError> {
+        let region = run_region(run, run.entries(), ENTRY_BLOCK_BYTES);
+        let range = u64::from(indexes.start) * ENTRY_BYTES as u64..u64::from(indexes.end) * ENTRY_BYTES as u64;
+        self.read(&region, range, |bytes| {
+            let encoded = bytes.as_chunks::<ENTRY_BYTES>().0.iter().zip(indexes);
+            encoded.map(|(bytes, index)| Entry::decode(bytes, region.upload, run, index)).collect()
+        })
+    }
+
+    pub(super) fn entry(self, run: &RunRef, index: u32) -> Result<Entry, ReadError> {
+        Ok(self.entries(run, index..index + 1)?[0])
+    }
+
+    /// Returns the index of the first entry for which `is_before` is false, or the number of entries.
+    pub(super) fn partition_point(self, run: &RunRef, is_before: impl Fn(Entry) -> bool) -> Result<u32, ReadError> {
+        let mut candidates = 0..run.count;
+        while !candidates.is_empty() {
+            let middle = candidates.start.midpoint(candidates.end);
+            match is_before(self.entry(run, middle)?) {
+                true => candidates.start = middle + 1,
+                false => candidates.end = middle,
+            }
+        }
+        Ok(candidates.start)
+    }
+
+    /// Returns the concatenated records of these entries, which must be in order.
+    pub(super) fn records(self, run: &RunRef, entries: &[Entry]) -> Result<Bytes, ReadError> {
+        let region = run_region(run, run.records(), RECORD_BLOCK_BYTES);
+        // Entries that a filter has left apart still share a read while they start in one block.
+        let block_of = |entry: &Entry| u64::from(entry.start) / RECORD_BLOCK_BYTES;
+        let mut records = Vec::with_capacity(entries.iter().map(|entry| entry.size as usize).sum());
+        for group in entries.chunk_by(|a, b| block_of(a) == block_of(b) && a.bytes_in_run().end <= b.start.into()) {
+            let span = group[0].bytes_in_run().start..group[group.len() - 1].bytes_in_run().end;
+            self.read(&region, span, |bytes| {
+                group.iter().try_for_each(|entry| {
+                    let record = &bytes[(entry.start - group[0].start) as usize..][..entry.size as usize];
+                    (crc32fast::hash(record) == entry.record_checksum).then(|| records.extend_from_slice(record))
+                })
+            })?;
+        }
+        Ok(records.into())
+    }
+
+    pub(super) fn locator_page<T>(
+        self,
+        upload: UploadName,
+        page: Range<u64>,
+        decode: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> Result<T, ReadError> {
+        let len = page.end - page.start;
+        self.read(&Region { upload, part: Part::Locator, bytes: page, block_bytes: len }, 0..len, decode)
+    }
+
+    /// Passes a range of a region to `decode`, which returns `None` if the bytes are corrupt.
+    fn read<T>(
+        self,
+        region: &Region,
+        range: Range<u64>,
+        decode: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> Result<T, ReadError> {
+        let mut pieces = Vec::with_capacity(1);
+        for id in region.blocks(&range) {
+            let block = self.block(id, region.bytes.end.min(id.start + region.block_bytes))?;
+            let within_block = |at: u64| ((region.bytes.start + at).saturating_sub(id.start) as usize).min(block.len());
+            pieces.push(block.slice(within_block(range.start)..within_block(range.end)));
+        }
+        let decoded = if let [piece] = &pieces[..] { decode(piece) } else { decode(&pieces.concat()) };
+        decoded.ok_or_else(|| {
+            // The next read must see an object that was restored meanwhile.
+            region.blocks(&range).for_each(|id| self.view.shared.archive.cache.remove(&id));
+            let name = region.upload.path_of(region.part);
+            self.fail(name.clone(), &corrupt(name))
+        })
+    }
+
+    fn block(self, id: BlockId, end: u64) -> Result<Bytes, ReadError> {
+        let archive = &self.view.shared.archive;
+        if let Some(block) = archive.cache.get(&id) {
+            return Ok(block);
+        }
+        if !self.may_fetch {
+            return Err(ReadError::WouldBlock);
+        }
+        let name = id.upload.path_of(id.part);
+        let block = archive.outage.attempt(|| archive.backend.get(&name, id.start..end));
+        let block = block.map_err(|error| self.fail(name, &error))?;
+        archive.cache.insert(id, block.clone());
+        Ok(block)
+    }
+
+    fn fail(self, name: String, error: &io::Error) -> ReadError {
+        if is_damage(error) {
+            self.view.shared.archive.report_damage(name, error);
+        }
+        unavailable(error)
+    }
+}
+
+fn run_region(run: &RunRef, bytes: Range<u64>, block_bytes: u64) -> Region {
+    Region { upload: run.manifest.name, part: Part::Data(run.object), bytes, block_bytes }
+}
+
+pub(in crate::store::archive) fn unavailable(reason: impl ToString) -> ReadError {
+    ReadError::Failed(Error::Archive { reason: reason.to_string() })
+}
+
+/// Returns the error for a read that the catalog cannot answer yet.
+pub(super) fn incomplete() -> ReadError {
+    unavailable("this replica does not know all of its archive; mqcontainer status says why")
+}

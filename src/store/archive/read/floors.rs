@@ -1,0 +1,239 @@
+//! Floors in the archive: which messages of a run a floor hides, and which floor an age or a size requires.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{self, Unbounded};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::blocks::{Reader, incomplete};
+use super::queue::ArchivedQueue;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::store::archive::catalog::{Catalog, RunRef};
+use crate::store::archive::format::names::UploadName;
+use crate::store::{ReadError, ReadMode, View};
+
+/// The number of entries that a search by age decodes at a time.
+const SEARCH_ENTRIES: u32 = 256;
+
+/// For each queue in which a floor divides a run, how many of the run's messages it hides. Finding that out needs the
+/// backend, but a queue's min offset must be known without it.
+#[derive(Default)]
+pub(in crate::store::archive) struct HiddenCounts(Mutex<BTreeMap<(Arc<str>, QueueId), HiddenCount>>);
+
+#[derive(Clone, Copy)]
+struct HiddenCount {
+    upload: UploadName,
+    run: usize,
+    floor: PhysicalOffset,
+    count: u32,
+}
+
+impl HiddenCounts {
+    /// Returns how many messages of the run `floor` is known to hide.
+    pub(super) fn known(&self, run: &RunRef, floor: PhysicalOffset) -> u32 {
+        self.get(run).filter(|hidden| hidden.floor <= floor).map_or(0, |hidden| hidden.count)
+    }
+
+    pub(in crate::store::archive) fn retain_topics_of(&self, catalog: &Catalog) {
+        self.lock().retain(|(topic, _), _| catalog.topics.contains_key(topic));
+    }
+
+    fn get(&self, run: &RunRef) -> Option<HiddenCount> {
+        let hidden = self.lock().get(&key_of(run)).copied();
+        hidden.filter(|hidden| hidden.upload == run.manifest.name && hidden.run == run.number)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Arc<str>, QueueId), HiddenCount>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn key_of(run: &RunRef) -> (Arc<str>, QueueId) {
+    (Arc::clone(run.manifest.topic_of(run)), run.queue)
+}
+
+impl Reader<'_> {
+    /// Returns the number of the run's messages before `position`.
+    fn count_before(self, run: &RunRef, position: PhysicalOffset) -> Result<u32, ReadError> {
+        match position {
+            _ if position <= run.first_position => Ok(0),
+            _ if position > run.last_position => Ok(run.count),
+            _ => self.partition_point(run, |entry| entry.position < position),
+        }
+    }
+
+    /// Like `count_before`, for the topic's current floor.
+    pub(super) fn hidden_count(self, run: &RunRef, floor: PhysicalOffset) -> Result<u32, ReadError> {
+        if floor <= run.first_position {
+            return Ok(0);
+        }
+        let counts = &self.view.shared.archive.hidden_counts;
+        if let Some(hidden) = counts.get(run).filter(|hidden| hidden.floor == floor) {
+            return Ok(hidden.count);
+        }
+        let count = self.count_before(run, floor)?;
+        counts.lock().insert(key_of(run), HiddenCount { upload: run.manifest.name, run: run.number, floor, count });
+        Ok(count)
+    }
+
+    /// Returns the size of the run's records from `position` on.
+    fn bytes_from(self, run: &RunRef, position: PhysicalOffset) -> Result<i64, ReadError> {
+        Ok(i64::from(match self.count_before(run, position)? {
+            0 => run.bytes,
+            index if index == run.count => 0,
+            index => run.bytes - self.entry(run, index)?.start,
+        }))
+    }
+}
+
+/// The visible messages of a topic whose files have left the log.
+pub(in crate::store) struct ArchivedTopic<'a> {
+    reader: Reader<'a>,
+    queues: Vec<ArchivedQueue>,
+    is_uncertain: bool,
+}
+
+impl View {
+    pub(in crate::store) fn archived_topic(&self, name: &str) -> ArchivedTopic<'_> {
+        let archive = &self.shared.archive;
+        let mut topic =
+            ArchivedTopic { reader: Reader::new(self, ReadMode::Blocking), queues: Vec::new(), is_uncertain: false };
+        if archive.is_used() {
+            let catalog = archive.catalog();
+            let ids = catalog.topics.get(name).into_iter().flat_map(BTreeMap::keys);
+            topic.queues.extend(ids.filter_map(|id| self.archived_queue(name, *id)));
+            let may_lack_messages = archive.knowledge().may_lack_messages_of(name);
+            topic.is_uncertain = may_lack_messages && self.shared.archive_floor(name) < self.shared.log.start();
+        }
+        topic
+    }
+
+    /// Returns the size of a topic's records that are in the archive and have not expired. Does not block.
+    #[must_use]
+    pub fn archived_bytes(&self, topic: &str) -> u64 {
+        if !self.uses_archive() {
+            return 0;
+        }
+        let archive = &self.shared.archive;
+        let floor = self.shared.archive_floor(topic);
+        let catalog = archive.catalog();
+        let runs = catalog.topics.get(topic).into_iter().flat_map(BTreeMap::values).flat_map(|chain| chain.iter());
+        let visible_bytes = |run: &RunRef| match run.first_position < floor {
+            // This is an estimate from the share of the messages.
+            true => {
+                let visible = run.count - archive.hidden_counts.known(run, floor);
+                u64::from(run.bytes) * u64::from(visible) / u64::from(run.count)
+            }
+            false => u64::from(run.bytes),
+        };
+        runs.filter(|run| run.last_position >= floor).map(visible_bytes).sum()
+    }
+
+    /// Returns the first topic after `after` that has messages in the archive. Does not block.
+    #[must_use]
+    pub fn next_archived_topic(&self, after: Bound<&str>) -> Option<Arc<str>> {
+        let catalog = self.uses_archive().then(|| self.shared.archive.catalog())?;
+        catalog.topics.range::<str, _>((after, Unbounded)).next().map(|(topic, _)| Arc::clone(topic))
+    }
+
+    /// Returns the retention with which a topic was last archived, in milliseconds. Does not block.
+    #[must_use]
+    pub fn last_archived_retention(&self, topic: &str) -> Option<i64> {
+        let catalog = self.uses_archive().then(|| self.shared.archive.catalog())?;
+        let newest_runs = catalog.topics.get(topic)?.values().filter_map(|chain| chain.last());
+        let run = newest_runs.max_by_key(|run| run.last_position)?;
+        Some(run.manifest.topics[run.topic as usize].retention_millis)
+    }
+}
+
+impl ArchivedTopic<'_> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = &RunRef> {
+        self.queues.iter().flat_map(ArchivedQueue::runs)
+    }
+
+    /// Fails if the catalog may lack messages, which a floor could then hide although they have not expired.
+    pub(in crate::store) fn check_certain(&self) -> Result<(), ReadError> {
+        if self.is_uncertain { Err(incomplete()) } else { Ok(()) }
+    }
+
+    /// Makes the queues' min offsets exact.
+    pub(in crate::store::archive) fn apply_floor(&self) -> Result<(), ReadError> {
+        let mut firsts = self.queues.iter().filter_map(|queue| Some((queue.runs().first()?, queue.floor)));
+        firsts.try_for_each(|(run, floor)| self.reader.hidden_count(run, floor).map(drop))
+    }
+
+    /// Returns the position of the first message that was not stored before `time`. It may be a hidden one.
+    pub(in crate::store) fn first_stored_from(&self, time: Millis) -> Result<Option<PhysicalOffset>, ReadError> {
+        let mut first = None;
+        for queue in &self.queues {
+            let Some(run) = queue.runs().iter().find(|run| run.latest_time >= time) else { continue };
+            let mut position = run.first_position;
+            if run.first_time < time {
+                // The entries are read in order, because a binary search could pass a message that is dated later.
+                let mut index = self.reader.hidden_count(run, queue.floor)?;
+                position = run.last_position;
+                while index < run.count {
+                    let end = run.count.min(index + SEARCH_ENTRIES);
+                    let entries = self.reader.entries(run, index..end)?;
+                    if let Some(entry) = entries.iter().find(|entry| entry.store_time >= time) {
+                        position = entry.position;
+                        break;
+                    }
+                    index = end;
+                }
+            }
+            first = Some(first.map_or(position, |first: PhysicalOffset| first.min(position)));
+        }
+        Ok(first)
+    }
+
+    /// Returns the lowest floor that leaves at most `bytes_max` of the records, or 0 if the current one does.
+    pub(in crate::store) fn floor_by_size(&self, mut bytes_max: i64) -> Result<PhysicalOffset, ReadError> {
+        let Some(floor) = self.queues.first().map(|queue| queue.floor) else { return Ok(PhysicalOffset(0)) };
+        let mut by_file: BTreeMap<PhysicalOffset, Vec<&RunRef>> = BTreeMap::new();
+        self.runs().for_each(|run| by_file.entry(run.manifest.end).or_default().push(run));
+        // The manifests give the size of whole files, so only the file in which the limit is reached needs its entries.
+        for (end, runs) in by_file.into_iter().rev() {
+            let whole: i64 = runs.iter().map(|run| i64::from(run.bytes)).sum();
+            if whole <= bytes_max {
+                bytes_max -= whole;
+                continue;
+            }
+            let fits = |position| -> Result<bool, ReadError> {
+                let sizes = runs.iter().map(|run| self.reader.bytes_from(run, position));
+                Ok(sizes.sum::<Result<i64, ReadError>>()? <= bytes_max)
+            };
+            let mut candidates = floor.0.max(runs[0].manifest.name.base)..end.0;
+            if fits(PhysicalOffset(candidates.start))? {
+                break;
+            }
+            while !candidates.is_empty() {
+                let middle = candidates.start.midpoint(candidates.end);
+                match fits(PhysicalOffset(middle))? {
+                    true => candidates.end = middle,
+                    false => candidates.start = middle + 1,
+                }
+            }
+            return Ok(PhysicalOffset(candidates.end));
+        }
+        Ok(PhysicalOffset(0))
+    }
+
+    /// Returns the number of visible messages before `position`.
+    pub(in crate::store) fn count_before(&self, position: PhysicalOffset) -> Result<i64, ReadError> {
+        let mut count = 0;
+        for queue in self.queues.iter().filter(|queue| queue.floor < position) {
+            let mut counted_to = 0;
+            for run in queue.runs().iter().take_while(|run| run.first_position < position) {
+                // A purge must work during an outage, even if its count then includes some hidden messages.
+                let hidden = match self.reader.hidden_count(run, queue.floor) {
+                    Err(ReadError::Failed(_)) => self.reader.view.shared.archive.hidden_counts.known(run, queue.floor),
+                    hidden => hidden?,
+                };
+                let end = run.first_offset + i64::from(self.reader.count_before(run, position)?);
+                count += (end - counted_to.max(run.first_offset + i64::from(hidden))).max(0);
+                counted_to = end;
+            }
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,196 @@
+//! Gets from another replica what this one's log cannot supply: the archive's id, and without a bucket the uploads from
+//! before the start of the log.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use super::Work;
+use crate::env::ObjectStore;
+use crate::store::archive::ArchivePeer;
+use crate::store::archive::catalog::{Catalog, RunRef};
+use crate::store::archive::format::corrupt;
+use crate::store::archive::format::manifest::{Manifest, ObjectSummary, Run};
+use crate::store::archive::format::names::{Part, UploadName};
+use crate::store::archive::format::state::SavedFloors;
+use crate::store::archive::peer::{PeerRequest, READ_BYTES_MAX, Request, Summary};
+use crate::store::archive::schedule::ArchiveRole;
+
+/// A step ends after it has examined this many uploads or copied this many bytes, so that the rest of its work continues.
+const UPLOADS_PER_STEP: usize = 256;
+const BYTES_PER_STEP: u64 = 256 << 20;
+
+impl Work<'_> {
+    /// Fails only if this replica is waiting for its history. Otherwise a master that is down is not the archive's fault.
+    pub(super) fn sync_with_peers(&mut self) -> io::Result<()> {
+        let mut failure = None;
+        for peer in &self.step.peers {
+            match self.sync_with(&**peer) {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(error) => failure = Some(io::Error::other(format!("cannot ask another replica: {error}"))),
+            }
+            self.result.peer_sync_unfinished_since = Some(self.step.now);
+        }
+        failure.filter(|_| self.view.awaits_archive()).map_or(Ok(()), Err)
+    }
+
+    /// Returns whether nothing more can be had from other replicas.
+    fn sync_with(&mut self, peer: &dyn ArchivePeer) -> io::Result<bool> {
+        let has_bucket = self.archive.backend.has_bucket();
+        let summary = match fetch_summary(peer, if has_bucket { 0 } else { self.log_start.0 }) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Summary::default(),
+            result => result?,
+        };
+        if !summary.is_used {
+            // Only the master speaks for the group. Another follower may be as new as this replica.
+            let is_final = self.step.role == ArchiveRole::Following || !self.archive.is_used();
+            if is_final {
+                self.stop_awaiting_history();
+            }
+            return Ok(is_final);
+        }
+        self.archive.is_used.store(true, Ordering::Release);
+        let mut knowledge = self.archive.knowledge();
+        let awaited_end = knowledge.awaited_end;
+        if summary.id.is_some() && summary.id != knowledge.state.id {
+            knowledge.state.id = summary.id;
+            self.worker.is_audit_requested = true;
+        }
+        drop(knowledge);
+        self.save_state()?;
+        if has_bucket {
+            return Ok(summary.id.is_some());
+        }
+        let is_complete = self.copy_uploads(peer, summary.uploads)?
+            && awaited_end.is_none_or(|end| end.0 <= summary.complete_below.min(self.log_start.0));
+        if is_complete && awaited_end.is_some() {
+            tracing::info!(store = %self.shared.options.store.root.display(), "copied the archive from another replica");
+            self.stop_awaiting_history();
+        }
+        Ok(is_complete)
+    }
+
+    /// Returns whether it has got to all of the uploads.
+    fn copy_uploads(&mut self, peer: &dyn ArchivePeer, names: Vec<UploadName>) -> io::Result<bool> {
+        let catalog = self.archive.catalog();
+        let mut names: BTreeSet<_> = names.into_iter().collect();
+        self.worker.redundant.retain(|name| names.remove(name));
+        names.retain(|name| !catalog.uploads.contains_key(name));
+        let mut copied = Vec::new();
+        let written_before = self.archive.backend.counters().written_bytes;
+        let mut result = Ok(());
+        for _ in 0..UPLOADS_PER_STEP {
+            // The newest come first, because they are the most likely to be read.
+            let Some(name) = names.pop_last() else { break };
+            result = self.copy_upload(peer, name, &catalog).map(|manifest| copied.extend(manifest));
+            if result.is_err() || self.archive.backend.counters().written_bytes - written_before >= BYTES_PER_STEP {
+                break;
+            }
+        }
+        self.change_catalog(copied, &[]);
+        result?;
+        self.result.has_more |= !names.is_empty();
+        Ok(names.is_empty())
+    }
+
+    fn copy_upload(
+        &mut self,
+        peer: &dyn ArchivePeer,
+        upload: UploadName,
+        catalog: &Catalog,
+    ) -> io::Result<Option<Arc<Manifest>>> {
+        let content = peer.call(&PeerRequest(Request::Manifest { upload }))?;
+        if content.is_empty() {
+            return Ok(None);
+        }
+        let manifest = Manifest::decode(&content).filter(|manifest| manifest.name == upload);
+        let manifest = manifest.ok_or_else(|| corrupt(upload.manifest_path()))?;
+        if !self.has_all_messages_of(&manifest, catalog) && self.merge_floors_of(peer, upload)? {
+            let live = manifest.live_parts(|topic| self.shared.archive_floor(topic));
+            if !self.has_all_messages_of(&manifest, catalog) {
+                live.iter().try_for_each(|part| self.copy_part(peer, &manifest, *part))?;
+                // The peer may have deleted objects meanwhile, after raising a floor.
+                if self.merge_floors_of(peer, upload)? {
+                    self.archive.backend.put(&upload.manifest_path(), content)?;
+                    return Ok(Some(Arc::new(manifest)));
+                }
+                live.iter().try_for_each(|part| self.archive.backend.delete(&upload.path_of(*part)))?;
+            }
+        }
+        self.worker.redundant.insert(upload);
+        Ok(None)
+    }
+
+    /// Returns whether the peer still has the upload.
+    fn merge_floors_of(&mut self, peer: &dyn ArchivePeer, upload: UploadName) -> io::Result<bool> {
+        let floors = peer.call(&PeerRequest(Request::Floors { upload }))?;
+        if !floors.is_empty() {
+            self.merge_floors(&from_json::<SavedFloors>(&floors)?);
+            self.save_state()?;
+        }
+        Ok(!floors.is_empty())
+    }
+
+    /// Each replica archives for itself, so the same messages are usually here under another name.
+    fn has_all_messages_of(&self, manifest: &Manifest, catalog: &Catalog) -> bool {
+        manifest.runs.iter().all(|run| {
+            let topic = manifest.topic_of(run);
+            let floor = self.shared.archive_floor(topic);
+            let chain = catalog.topics.get(topic).and_then(|queues| queues.get(&run.queue));
+            run.last_position < floor || chain.is_some_and(|chain| covers(chain, run, run.first_position < floor))
+        })
+    }
+
+    /// An object that the peer has lost stays missing, and a corrupt one stays corrupt. Reads and audits report both.
+    fn copy_part(&self, peer: &dyn ArchivePeer, manifest: &Manifest, part: Part) -> io::Result<()> {
+        let upload = manifest.name;
+        let expected = manifest.summary_of(part).unwrap_or_default();
+        let len = u64::from(expected.len);
+        let object = if let Part::Data(number) = part { Some(number) } else { None };
+        let mut content = Vec::new();
+        for start in (0..len).step_by(READ_BYTES_MAX as usize) {
+            let range = start..len.min(start + READ_BYTES_MAX);
+            let bytes = peer.call(&PeerRequest(Request::Read { upload, object, range }))?;
+            if bytes.is_empty() {
+                return Ok(());
+            }
+            content.extend_from_slice(&bytes);
+        }
+        let path = upload.path_of(part);
+        if ObjectSummary::of(&content) != expected {
+            self.archive.report_damage(path.clone(), &corrupt(&path));
+        }
+        self.archive.backend.put(&path, content.into())
+    }
+}
+
+/// Returns whether a chain has the messages of a run. If a floor divides the run, the chain may start within it.
+fn covers(chain: &[RunRef], run: &Run, is_divided: bool) -> bool {
+    let from = chain.partition_point(|own| own.last_position < run.first_position);
+    let mut overlapping = chain[from..].iter().take_while(|own| own.first_position <= run.last_position).peekable();
+    let start = overlapping.peek().filter(|_| is_divided).map_or(run.first_offset, |own| own.first_offset);
+    let end =
+        overlapping.fold(start, |end, own| if own.first_offset <= end { own.offsets().end.max(end) } else { end });
+    end >= run.offsets().end
+}
+
+fn fetch_summary(peer: &dyn ArchivePeer, below: i64) -> io::Result<Summary> {
+    let fetch = |after| from_json::<Summary>(&peer.call(&PeerRequest(Request::Summary { after, below }))?);
+    let mut summary = fetch(None)?;
+    while summary.has_more {
+        let page = fetch(summary.uploads.last().copied())?;
+        summary.has_more = page.has_more && page.uploads.last() > summary.uploads.last();
+        summary.uploads.extend(page.uploads);
+    }
+    summary.uploads.retain(|name| name.base < below);
+    Ok(summary)
+}
+
+fn from_json<T: DeserializeOwned>(bytes: &Bytes) -> io::Result<T> {
+    serde_json::from_slice(bytes).map_err(io::Error::other)
+}

@@ -1,0 +1,340 @@
+//! The step: one bounded piece of the archive's background work, which blocks on the backend.
+//!
+//! 1. `copy` gets the id and older uploads from another replica.
+//! 2. `reconcile` compares the catalog with a listing of the backend.
+//! 3. `backlog` finds the first commit log file that the catalog does not cover. Earlier files are released.
+//! 4. `floors` saves and publishes the floors, and deletes the objects that they hide.
+//! 5. The writer uploads that first file (`upload`).
+//!
+//! The step keeps no record of its own progress on disk. After a failure or a crash, a listing shows what has happened.
+
+mod backlog;
+mod copy;
+mod floors;
+mod reconcile;
+mod upload;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Arc, PoisonError};
+
+use super::catalog::Catalog;
+use super::format::manifest::Manifest;
+use super::format::names::{Part, StateName, UploadName};
+use super::format::state::{PublishedState, ReplicaState};
+use super::open::has_anchor;
+use super::schedule::{ArchiveRole, Pressure, TopicDefinitions};
+use super::{Archive, ArchivePeer};
+use crate::env::{Disk, ObjectStore};
+use crate::protocol::ids::{Moment, PhysicalOffset, millis};
+use crate::store::View;
+use crate::store::shared::Shared;
+use backlog::Backlog;
+
+/// The number of cleaning intervals between audits, which list every object: an hour by default.
+const AUDIT_INTERVALS: i64 = 360;
+/// The same while objects are damaged or unknown, so that a repair is noticed sooner.
+const TROUBLED_AUDIT_INTERVALS: i64 = 30;
+
+/// The input of a step.
+pub(in crate::store) struct Step {
+    pub(super) now: Moment,
+    pub(super) role: ArchiveRole,
+    /// The replicas to compare the archive with, until one comparison succeeds.
+    pub(super) peers: Vec<Arc<dyn ArchivePeer>>,
+    pub(super) definitions: Option<TopicDefinitions>,
+    /// The end of the files that are full, flushed and dispatched.
+    pub(super) closed_end: PhysicalOffset,
+    /// The end of the files that retention wants to delete.
+    pub(super) wanted_end: PhysicalOffset,
+    pub(super) pressure: Pressure,
+    pub(super) policy_version: u64,
+    pub(super) truncations: u64,
+}
+
+/// Permits the deletion of the files before `end`, unless the policy changes or the log is truncated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Release {
+    pub(super) end: PhysicalOffset,
+    pub(super) policy_version: u64,
+    pub(super) truncations: u64,
+}
+
+#[derive(Default)]
+pub(in crate::store) struct StepResult {
+    pub(super) release: Release,
+    /// Whether the next step should start at once.
+    pub(super) has_more: bool,
+    /// The time of the step, if the comparison with another replica must be repeated.
+    pub(super) peer_sync_unfinished_since: Option<Moment>,
+}
+
+/// What one step passes on to the next.
+#[derive(Default)]
+pub(super) struct Worker {
+    /// See [`UploadName::writer`].
+    copy_id: u64,
+    last_random: u64,
+    /// The contents of the files `replica` and `incomplete`, as far as this run has written them.
+    saved_state: Option<ReplicaState>,
+    saved_awaited_end: Option<Option<PhysicalOffset>>,
+    /// The state that this replica writes as the writer, and its last content.
+    own_state: Option<StateName>,
+    published_state: Option<PublishedState>,
+    /// When the last audit ended. Before the first one, the catalog proves nothing about the backend.
+    audited_at: Option<Moment>,
+    is_audit_requested: bool,
+    was_writer: bool,
+    /// Whether the directory still has uploads that belong into the bucket.
+    has_data_left_to_move: bool,
+    /// The files whose upload has failed, and may have left objects.
+    failed_files: BTreeSet<i64>,
+    /// Uploads of files in the log whose anchor the log lacks.
+    mismatched: BTreeSet<UploadName>,
+    /// Uploads of other replicas that add nothing to this replica's directory.
+    redundant: BTreeSet<UploadName>,
+    /// The objects of the catalog that have expired and are deleted.
+    deleted: BTreeSet<(UploadName, Part)>,
+    /// The part of the log that needs no further upload.
+    covered: Release,
+    last_release: Release,
+    dropped_end: PhysicalOffset,
+}
+
+impl Worker {
+    pub(super) fn new(copy_id: u64, seed: u64) -> Worker {
+        Worker { copy_id, last_random: seed, ..Worker::default() }
+    }
+
+    /// Returns a number that no other run of any replica uses, because each run starts from a random seed.
+    fn next_random(&mut self) -> u64 {
+        self.last_random = self.last_random.wrapping_add(1);
+        self.last_random
+    }
+}
+
+/// A step while it runs.
+struct Work<'a> {
+    step: &'a Step,
+    view: &'a View,
+    shared: &'a Shared,
+    archive: &'a Archive,
+    disk: &'a dyn Disk,
+    worker: &'a mut Worker,
+    /// The start of the log when the step began.
+    log_start: PhysicalOffset,
+    result: StepResult,
+}
+
+impl Step {
+    pub(in crate::store) fn run(&self, shared: &Arc<Shared>, disk: &dyn Disk) -> StepResult {
+        let archive = &shared.archive;
+        if archive.backend.check_not_cancelled().is_err() {
+            return StepResult::default();
+        }
+        let mut work = Work {
+            step: self,
+            view: &View::new(Arc::clone(shared)).with_archive_reads(),
+            shared,
+            archive,
+            disk,
+            worker: &mut archive.worker.lock().unwrap_or_else(PoisonError::into_inner),
+            log_start: shared.log.start(),
+            result: StepResult::default(),
+        };
+        // Another replica that cannot be reached must not stop this one from archiving.
+        let copied = work.sync_with_peers();
+        if archive.is_used() {
+            let outcome = work.maintain();
+            work.result.has_more &= outcome.is_ok();
+            work.report(outcome.and(copied));
+        }
+        work.result
+    }
+}
+
+impl Work<'_> {
+    fn is_writer(&self) -> bool {
+        !self.archive.backend.has_bucket() || self.step.role == ArchiveRole::Master
+    }
+
+    /// A bucket gets each file as soon as it is closed, so that it survives the site. A directory gets it only before
+    /// its deletion, so that the disk does not hold it twice.
+    fn due_end(&self) -> PhysicalOffset {
+        if self.archive.backend.has_bucket() { self.step.closed_end } else { self.step.wanted_end }
+    }
+
+    fn maintain(&mut self) -> io::Result<()> {
+        self.revalidate_after_truncation()?;
+        self.save_state()?;
+        let mut backlog = self.find_backlog()?;
+        let reached = self.reconcile_if_needed(backlog.is_some());
+        if backlog.is_some() || self.worker.covered.end < self.due_end() {
+            backlog = self.find_backlog()?;
+        }
+        self.publish_backlog(backlog.as_ref());
+        let has_failed = reached.is_err() || self.archive.knowledge().status.failure.is_some();
+        let has_released_more = self.release(backlog.as_ref(), has_failed)?;
+        reached?;
+        if self.worker.audited_at.is_none() {
+            return Ok(());
+        }
+        self.apply_floors();
+        self.publish_state(backlog.is_some())?;
+        self.delete_expired()?;
+        let Some(backlog) = backlog.filter(|_| self.is_writer()) else { return Ok(()) };
+        // The release reaches the store only with the result, so it does not wait for an upload.
+        self.result.has_more |=
+            has_released_more || backlog.base >= self.result.release.end.0 && self.upload(&backlog)?;
+        Ok(())
+    }
+
+    /// Drops what a truncation has made wrong. Reads are unaffected meanwhile, because they use only files that have left
+    /// the log.
+    fn revalidate_after_truncation(&mut self) -> io::Result<()> {
+        if self.worker.covered.truncations == self.step.truncations {
+            return Ok(());
+        }
+        let mut stale = Vec::new();
+        for manifest in self.archive.catalog().uploads_from(self.log_start.0) {
+            if !has_anchor(self.shared, manifest)? {
+                stale.push(manifest.name);
+            }
+        }
+        self.change_catalog(Vec::new(), &stale);
+        let mut knowledge = self.archive.knowledge();
+        knowledge.state.excluded.extend(stale);
+        knowledge.state.floors.values_mut().for_each(|floor| *floor = self.log_start.0.min(*floor));
+        self.worker.mismatched.clear();
+        self.worker.dropped_end = PhysicalOffset(0);
+        self.worker.covered = Release { truncations: self.step.truncations, ..Release::default() };
+        Ok(())
+    }
+
+    fn reconcile_if_needed(&mut self, has_backlog: bool) -> io::Result<()> {
+        let is_writer = self.is_writer();
+        self.worker.is_audit_requested |= std::mem::replace(&mut self.worker.was_writer, is_writer) != is_writer;
+        let knowledge = self.archive.knowledge();
+        let is_troubled = knowledge.status.unknown_objects > 0
+            || !knowledge.damaged_objects.is_empty()
+            || knowledge.corrupt_manifests > 0;
+        let awaits_bucket = knowledge.awaited_end.is_some() && self.archive.backend.has_bucket();
+        let is_audit_needed = self.worker.is_audit_requested || !knowledge.state.is_listed || awaits_bucket;
+        let is_failing = knowledge.status.failure.is_some() || self.archive.outage.reason().is_some();
+        drop(knowledge);
+
+        let intervals = if is_troubled { TROUBLED_AUDIT_INTERVALS } else { AUDIT_INTERVALS };
+        let interval = millis(self.shared.settings().retention.clean_interval).saturating_mul(intervals);
+        if is_audit_needed || self.worker.audited_at.is_none_or(|at| self.step.now.since(at) >= interval) {
+            self.worker.is_audit_requested = true;
+            self.audit()
+        } else if has_backlog || is_failing || self.step.wanted_end > self.log_start {
+            self.refresh()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Releases the wanted files that are covered, or all of them if the operator prefers that to a full disk. Returns
+    /// whether that is more than the last step released.
+    fn release(&mut self, backlog: Option<&Backlog>, has_failed: bool) -> io::Result<bool> {
+        let wanted_end = self.step.wanted_end;
+        let mut end = backlog.map_or(wanted_end, |backlog| wanted_end.min(PhysicalOffset(backlog.base)));
+        if let Some(base) = self.worker.failed_files.first() {
+            end = end.min(PhysicalOffset(*base));
+        }
+        if self.worker.audited_at.is_none() && !self.is_idle() {
+            end = self.log_start;
+        }
+        let is_urgent = self.step.pressure == Pressure::Full || self.step.pressure == Pressure::Low && has_failed;
+        if end < wanted_end && is_urgent && self.shared.settings().archive.drops_on_full_disk {
+            self.note_dropped_files(end);
+            end = wanted_end;
+        }
+        if end <= self.log_start {
+            return Ok(false);
+        }
+        self.save_floors(end)?;
+        let release = Release { end, policy_version: self.step.policy_version, truncations: self.step.truncations };
+        self.result.release = release;
+        Ok(std::mem::replace(&mut self.worker.last_release, release) != release)
+    }
+
+    /// Notes that the catalog has the history from before the log, unless the log has started only during this step.
+    fn stop_awaiting_history(&self) {
+        self.archive.knowledge().awaited_end.take_if(|end| *end <= self.log_start);
+    }
+
+    /// Returns whether the archive is empty and will stay so.
+    fn is_idle(&self) -> bool {
+        let knowledge = self.archive.knowledge();
+        knowledge.catalog.uploads.is_empty() && knowledge.policy.as_ref().is_some_and(|policy| !policy.archives_any())
+    }
+
+    fn note_dropped_files(&mut self, from: PhysicalOffset) {
+        let from = from.max(self.worker.dropped_end).max(self.log_start);
+        let to = self.step.wanted_end;
+        if from < to {
+            tracing::error!(%from, %to, "the disk is full and the archive is behind, so commit log files are deleted \
+                with messages that may not be archived, as on_full_disk = \"drop\" permits");
+            self.archive.knowledge().status.dropped_files +=
+                ((to - from) / self.shared.log.segment_bytes()).unsigned_abs();
+            self.worker.dropped_end = to;
+        }
+    }
+
+    fn change_catalog(&mut self, added: Vec<Arc<Manifest>>, removed: &[UploadName]) {
+        if added.is_empty() && removed.is_empty() {
+            return;
+        }
+        let mut uploads: BTreeMap<_, _> = self.archive.catalog().uploads.clone();
+        uploads.extend(added.into_iter().map(|manifest| (manifest.name, manifest)));
+        for name in removed {
+            uploads.remove(name);
+            if name.base >= self.log_start.0 {
+                self.worker.covered.end = PhysicalOffset(0);
+            }
+        }
+        self.worker.deleted.retain(|(name, _)| uploads.contains_key(name));
+        let catalog = Arc::new(Catalog::new(uploads));
+        self.archive.hidden_counts.retain_topics_of(&catalog);
+        let mut knowledge = self.archive.knowledge();
+        knowledge.state.excluded.retain(|name| !catalog.uploads.contains_key(name));
+        // The old catalog is freed after the lock, which readers need.
+        let _old = std::mem::replace(&mut knowledge.catalog, catalog);
+        drop(knowledge);
+    }
+
+    /// Keeps a manifest in the directory, from which the next start loads it. Without a bucket, it is there already.
+    fn keep_manifest(&self, manifest: &Manifest) -> io::Result<()> {
+        match self.archive.backend.has_bucket() {
+            true => self.archive.backend.directory.put(&manifest.name.manifest_path(), manifest.encode().into()),
+            false => Ok(()),
+        }
+    }
+
+    fn report(&self, outcome: io::Result<()>) {
+        let catalog = self.archive.catalog();
+        let parts = catalog.uploads.values().flat_map(|manifest| {
+            let kept =
+                manifest.parts().into_iter().filter(|part| !self.worker.deleted.contains(&(manifest.name, *part)));
+            kept.filter_map(|part| manifest.summary_of(part))
+        });
+        let sizes: Vec<_> = parts.map(|summary| u64::from(summary.len)).collect();
+        let failure = outcome.err().filter(|_| self.archive.backend.check_not_cancelled().is_ok());
+        let failure = failure.map(|error| error.to_string());
+
+        let mut knowledge = self.archive.knowledge();
+        knowledge.status.objects = sizes.len() as u64;
+        knowledge.status.bytes = sizes.iter().sum();
+        let had_failed = std::mem::replace(&mut knowledge.status.failure, failure.clone()).is_some();
+        drop(knowledge);
+        let store = self.shared.options.store.root.display();
+        match failure {
+            Some(error) if !had_failed => tracing::error!(%store, error, "the archive is failing; commit log files \
+                with unarchived messages are kept until it works again, which is retried in each cleaning interval"),
+            None if had_failed => tracing::info!(%store, "the archive works again"),
+            _ => {}
+        }
+    }
+}

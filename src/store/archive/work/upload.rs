@@ -1,0 +1,260 @@
+//! Writes one upload. It reads queue after queue through the consume queues, and holds one object in memory.
+
+use std::io;
+use std::sync::Arc;
+
+use super::Work;
+use super::backlog::{Backlog, Unarchived};
+use crate::env::ObjectStore;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::java_hash;
+use crate::protocol::properties::key;
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::store::archive::catalog::CATALOG_RUNS_MAX;
+use crate::store::archive::format::entry::{ENTRY_BYTES, Entry};
+use crate::store::archive::format::locator::{self, LocatorBuilder};
+use crate::store::archive::format::manifest::{Anchor, ArchivedTopic, Manifest, ObjectSummary, RUNS_MAX, Run};
+use crate::store::archive::format::names::{Part, UploadName};
+use crate::store::{ReadMode, ScanEntry, ScanLimit};
+
+/// The size of a data object, unless one message is larger. It needs no multipart upload, whose parts a crash would
+/// leave in the bucket.
+const OBJECT_BYTES_MAX: usize = 16 << 20;
+
+/// An upload ends when its locator has this many pairs (16 MiB). The rest of the file goes into the next one.
+const LOCATOR_PAIRS_MAX: usize = 2 << 20;
+
+const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 1_024, bytes: 1 << 20 };
+
+impl Work<'_> {
+    /// Returns whether there was anything to upload. A floor or a deletion may have hidden all messages meanwhile.
+    pub(super) fn upload(&mut self, backlog: &Backlog) -> io::Result<bool> {
+        self.check_space()?;
+        let id = self.archive.knowledge().state.id;
+        let archive = id.ok_or_else(|| io::Error::other("no other replica has reported the id of the archive yet"))?;
+        let name =
+            UploadName { base: backlog.base, archive, writer: self.worker.copy_id, random: self.worker.next_random() };
+        let end = self.shared.log.file_end(PhysicalOffset(backlog.base));
+        self.worker.failed_files.insert(backlog.base);
+
+        let mut writer = UploadWriter::new(&self.archive.backend, name, end);
+        let mut queues: Vec<_> = backlog.queues.iter().collect();
+        queues.sort_by_key(|queue| expiry_class(queue));
+        for class in queues.chunk_by(|a, b| expiry_class(a) == expiry_class(b)) {
+            class.iter().try_for_each(|queue| self.write_queue(queue, &mut writer))?;
+            writer.finish_object()?;
+        }
+        let manifest = writer.finish()?;
+        let has_uploaded = manifest.is_some();
+        if let Some(manifest) = manifest {
+            if self.shared.log.truncations() != self.step.truncations || self.shared.log.start().0 > backlog.base {
+                return Err(io::Error::other("the commit log has changed during an upload"));
+            }
+            // A request that fails can still arrive. From here on, the upload is therefore completed, never abandoned.
+            let content = manifest.encode().into();
+            if self.archive.backend.has_bucket() {
+                self.keep_manifest(&manifest)?;
+                self.change_catalog(vec![Arc::new(manifest)], &[]);
+                self.archive.backend.put(&name.manifest_path(), content)?;
+            } else {
+                self.archive.backend.put(&name.manifest_path(), content)?;
+                self.change_catalog(vec![Arc::new(manifest)], &[]);
+            }
+        }
+        self.worker.failed_files.remove(&backlog.base);
+        Ok(has_uploaded)
+    }
+
+    fn check_space(&self) -> io::Result<()> {
+        if self.archive.catalog().run_count >= CATALOG_RUNS_MAX {
+            return Err(io::Error::other("the catalog is full; archive fewer queues, or keep them for a shorter time"));
+        }
+        let settings = self.shared.settings();
+        if !settings.archive.drops_on_full_disk || self.archive.backend.has_bucket() {
+            return Ok(());
+        }
+        // The operator prefers sends to the archive, so the archive must leave them the space that cleaning can free.
+        let dir = settings.root.join(crate::store::archive::ARCHIVE_DIR);
+        let space = self.disk.space(&dir)?;
+        let shares_disk = self.disk.device(&dir)? == self.disk.device(&settings.commit_log)?;
+        let closed_bytes = (self.step.closed_end - self.log_start - self.shared.log.segment_bytes()).max(0);
+        let kept = (space.total - space.available).saturating_sub(closed_bytes.unsigned_abs());
+        if shares_disk && kept > space.total / 100 * u64::from(settings.retention.disk_clean_forcibly_percent) {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "the archive has filled the disk"));
+        }
+        Ok(())
+    }
+
+    fn write_queue(&self, unarchived: &Unarchived, writer: &mut UploadWriter<'_>) -> io::Result<()> {
+        let queue = &unarchived.queue;
+        let topic = ArchivedTopic {
+            name: Arc::clone(&queue.topic),
+            retention_millis: unarchived.retention.millis.unwrap_or(i64::MAX),
+        };
+        let mut from = QueueOffset(unarchived.offset);
+        while !writer.is_full() {
+            self.archive.backend.check_not_cancelled()?;
+            let scan = self.view.scan_log_queue(&queue.topic, queue.id, from, SCAN_LIMIT, ReadMode::Blocking);
+            let scan = scan.map_err(io::Error::other)?;
+            if scan.next <= from || queue.is_deleted() {
+                break;
+            }
+            from = scan.next;
+            for message in &scan.entries {
+                if message.physical_offset >= writer.manifest.end || writer.is_full() {
+                    return Ok(());
+                }
+                if !message.is_blank {
+                    writer.add(&topic, queue.id, message)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Queues share an object only if their messages expire together.
+fn expiry_class(unarchived: &Unarchived) -> (Option<i64>, Option<&str>) {
+    (unarchived.retention.millis, unarchived.retention.bytes.map(|_| &*unarchived.queue.topic))
+}
+
+struct UploadWriter<'a> {
+    objects: &'a dyn ObjectStore,
+    manifest: Manifest,
+    /// The finished runs of the current object.
+    object: Vec<u8>,
+    run: Option<Run>,
+    entries: Vec<u8>,
+    records: Vec<u8>,
+    locator: LocatorBuilder,
+    message_count: u32,
+    last_time: Millis,
+}
+
+impl<'a> UploadWriter<'a> {
+    fn new(objects: &'a dyn ObjectStore, name: UploadName, end: PhysicalOffset) -> UploadWriter<'a> {
+        let manifest = Manifest {
+            name,
+            end,
+            anchor: Anchor { position: PhysicalOffset(name.base), ..Anchor::default() },
+            topics: Vec::new(),
+            objects: Vec::new(),
+            locator: ObjectSummary::default(),
+            locator_keys: Vec::new(),
+            runs: Vec::new(),
+        };
+        UploadWriter {
+            objects,
+            manifest,
+            object: Vec::new(),
+            run: None,
+            entries: Vec::new(),
+            records: Vec::new(),
+            locator: LocatorBuilder::default(),
+            message_count: 0,
+            last_time: Millis(0),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        // The next message may end the current run and start another.
+        self.manifest.runs.len() + 2 > RUNS_MAX || self.locator.len() >= LOCATOR_PAIRS_MAX
+    }
+
+    fn add(&mut self, topic: &ArchivedTopic, queue: QueueId, message: &ScanEntry) -> io::Result<()> {
+        let record = message.record.as_deref().unwrap_or_default();
+        if self.object.len() + self.entries.len() + self.records.len() + ENTRY_BYTES + record.len() > OBJECT_BYTES_MAX {
+            self.finish_object()?;
+        }
+        let is_same_topic = self.manifest.topics.last() == Some(topic);
+        if !is_same_topic || self.run.is_some_and(|run| run.queue != queue || run.offsets().end != message.offset.0) {
+            self.finish_run();
+        }
+        if !is_same_topic {
+            self.manifest.topics.push(topic.clone());
+        }
+        self.index(message, record);
+        let entry = Entry {
+            position: message.physical_offset,
+            tags_code: message.tags_code,
+            store_time: self.last_time,
+            start: to_u32(self.records.len())?,
+            size: to_u32(record.len())?,
+            record_checksum: crc32fast::hash(record),
+        };
+        if entry.has_record() && entry.position >= self.manifest.anchor.position {
+            self.manifest.anchor =
+                Anchor { position: entry.position, size: entry.size, checksum: entry.record_checksum };
+        }
+        let run = self.run.get_or_insert(Run {
+            topic: to_u32(self.manifest.topics.len() - 1)?,
+            queue,
+            first_offset: message.offset.0,
+            first_ordinal: self.message_count,
+            object: to_u32(self.manifest.objects.len())?,
+            start: to_u32(self.object.len())?,
+            first_position: entry.position,
+            first_time: entry.store_time,
+            ..Run::default()
+        });
+        run.count += 1;
+        run.bytes += entry.size;
+        run.last_position = entry.position;
+        run.latest_time = run.latest_time.max(entry.store_time);
+        entry.encode(self.manifest.name, self.message_count, &mut self.entries);
+        self.records.extend_from_slice(record);
+        self.message_count += 1;
+        Ok(())
+    }
+
+    /// Enters the message into the locator, and notes its store time.
+    fn index(&mut self, message: &ScanEntry, record: &[u8]) {
+        self.locator.add(locator::key_of_position(message.physical_offset), self.message_count);
+        let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else {
+            tracing::error!(position = %message.physical_offset,
+                "a message is corrupt in the commit log, so the archive has only its offset; consumers skip it");
+            return;
+        };
+        self.last_time = record.store_timestamp;
+        let keys = record.property(key::KEYS).unwrap_or_default().split(' ').filter(|key| !key.is_empty());
+        for key in record.property(key::UNIQ_KEY).into_iter().chain(keys) {
+            self.locator.add(locator::key_of_hash(java_hash::index_key_hash(record.topic, key)), self.message_count);
+        }
+    }
+
+    fn finish_run(&mut self) {
+        self.manifest.runs.extend(self.run.take());
+        self.object.reserve(self.entries.len() + self.records.len());
+        self.object.append(&mut self.entries);
+        self.object.append(&mut self.records);
+    }
+
+    fn finish_object(&mut self) -> io::Result<()> {
+        self.finish_run();
+        if self.object.is_empty() {
+            return Ok(());
+        }
+        let part = Part::Data(to_u32(self.manifest.objects.len())?);
+        self.manifest.objects.push(ObjectSummary::of(&self.object));
+        self.objects.put(&self.manifest.name.path_of(part), std::mem::take(&mut self.object).into())
+    }
+
+    /// Writes the locator. Returns `None` if the upload has no message.
+    fn finish(self) -> io::Result<Option<Manifest>> {
+        let UploadWriter { objects, mut manifest, locator, records, .. } = self;
+        drop(records);
+        if manifest.runs.is_empty() {
+            return Ok(None);
+        }
+        let locator = locator.finish();
+        manifest.locator = ObjectSummary::of(&locator.bytes);
+        manifest.locator_keys = locator.first_keys;
+        manifest.runs.shrink_to_fit();
+        objects.put(&manifest.name.path_of(Part::Locator), locator.bytes.into())?;
+        Ok(Some(manifest))
+    }
+}
+
+fn to_u32(number: usize) -> io::Result<u32> {
+    u32::try_from(number).map_err(io::Error::other)
+}
