@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OnceCell;
 
 use super::client::{command, concurrently, malformed_response_error, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
@@ -246,10 +247,14 @@ impl AdminClient {
         self.fetch_group_on_broker(broker, config).await.map(Some)
     }
 
+    /// Queries a group's progress with a request that Java and 0.1.0 brokers reject.
+    async fn group_progress(&self, broker: &Broker, group: &str) -> Result<GroupProgress, Error> {
+        self.call_json(broker, command(own::GET_GROUP_PROGRESS, |ext| GroupRequest { group }.encode(ext))).await
+    }
+
     /// Fetches what the rights of a consumer reveal of a group.
     async fn fetch_own_group<'a>(&self, broker: &'a Broker, group: &str) -> Result<Option<GroupOnBroker<'a>>, Error> {
-        let query = command(own::GET_GROUP_PROGRESS, |ext| GroupRequest { group }.encode(ext));
-        let result = self.call_json::<GroupProgress>(broker, query).await;
+        let result = self.group_progress(broker, group).await;
         let to_lag = |progress: &QueueProgress| {
             let lag = queue_lag(&progress.queue, progress.consumer_offset, progress.min_offset, progress.max_offset);
             QueueLag { lag_millis: lag.lag_millis.or(progress.lag_millis), ..lag }
@@ -369,6 +374,7 @@ impl AdminClient {
         let ranges: BTreeMap<i32, QueueRange> = ranges.into_iter().map(|range| (range.queue, range)).collect();
         let spans: BTreeMap<_, _> =
             spans.consume_time_span_set.iter().map(|span| (&span.message_queue, span)).collect();
+        let progress = OnceCell::new();
         let mut lags = Vec::with_capacity(offsets.len());
         for &(queue, offsets) in offsets {
             let min_offset = match ranges.get(&queue.queue_id) {
@@ -394,7 +400,12 @@ impl AdminClient {
                     // oldest stored one.
                     Some(span) if lag.consumer_offset > min_offset => Some(span.delay_time.max(0)),
                     Some(span) => (span.min_time_stamp > 0).then(|| age(span.min_time_stamp)),
-                    None => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),
+                    // A queue beyond `writeQueueNums` has no span. Reading its message is the last resort, because
+                    // that can wait for the archive.
+                    None => match progress.get_or_init(|| self.group_progress(broker, group)).await {
+                        Ok(progress) => progress.queues.iter().find(|it| it.queue == *queue).and_then(|it| it.lag_millis),
+                        Err(_) => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),
+                    },
                 };
             }
             lags.push(lag);

@@ -121,7 +121,7 @@ impl GroupProgress {
             lag.ready_messages += range.max - delivered_offset;
             let mut update_age = |age: &mut Option<i64>, oldest_offset: QueueOffset| {
                 if oldest_offset < range.max {
-                    match view.store_time(topic, queue, oldest_offset, read_mode) {
+                    match view.approximate_store_time(topic, queue, oldest_offset, read_mode) {
                         Ok(Some(store_time)) => *age = age.map(|age| age.max(now.since(store_time))),
                         Err(ReadError::WouldBlock) => (*age, needs_disk_read) = (None, true),
                         // The message was just deleted or is corrupt. Use the ages from the other queues.

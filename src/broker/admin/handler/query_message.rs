@@ -164,7 +164,7 @@ impl Query {
             }
             Query::EarliestStoreTime { topic, queue } => {
                 let first = view.queue_range(topic, *queue).min;
-                let timestamp = view.store_time(topic, *queue, first, read_mode)?.unwrap_or(Millis(-1));
+                let timestamp = view.approximate_store_time(topic, *queue, first, read_mode)?.unwrap_or(Millis(-1));
                 let mut response = ok();
                 EarliestStoreTimeResponse { timestamp }.encode(&mut response.ext);
                 Ok(response)

@@ -112,7 +112,8 @@ impl StatsQuery {
     }
 }
 
-/// Returns the store time in milliseconds of the message at `offset`, or `None` if there is no such message.
+/// Returns the store time in milliseconds of the message at `offset`, or `None` if there is no such message. The
+/// time of an archived message may be an estimate, because statistics must not wait for the archive.
 pub(super) fn store_time_at(
     view: &View,
     queue: &MessageQueue,
@@ -122,7 +123,7 @@ pub(super) fn store_time_at(
     if offset < 0 {
         return Ok(None);
     }
-    let time = view.store_time(&queue.topic, QueueId(queue.queue_id), QueueOffset(offset), read_mode)?;
+    let time = view.approximate_store_time(&queue.topic, QueueId(queue.queue_id), QueueOffset(offset), read_mode)?;
     Ok(time.map(|time| time.0))
 }
 
