@@ -81,3 +81,33 @@ groups:
         for: 1m
         annotations:
           summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} expires within 30 days"
+
+      - alert: ArchiveFailing
+        expr: mqcontainer_archive_failing == 1
+        for: 5m
+        annotations:
+          summary: "The archive of {{ $labels.node_id }} {{ $labels.broker_id }} is failing, so its disk fills up and archived messages may be unreadable; mqcontainer status gives the reason"
+
+      - alert: ArchiveDamaged
+        expr: mqcontainer_archive_damaged_objects > 0
+        for: 1m
+        annotations:
+          summary: "Objects in the archive of {{ $labels.node_id }} {{ $labels.broker_id }} are missing or corrupt; mqcontainer archive verify lists them"
+
+      - alert: ArchiveDroppedMessages
+        expr: increase(mqcontainer_archive_dropped_files_total[1h]) > 0
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} has deleted unarchived commit log files because its disk was full; add space and repair the archive. The alert resolves after an hour"
+
+      # A quiet broker's messages are already old when their file becomes due, so only a backlog that lasts is a problem.
+      - alert: ArchiveBehind
+        expr: mqcontainer_archive_oldest_unarchived_age_seconds > 3600
+        for: 30m
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} is behind with archiving, so its disk fills up; check the errors and the throughput of its archive"
+
+      - alert: ArchiveIncomplete
+        expr: mqcontainer_archive_incomplete == 1
+        for: 1h
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} still lacks a part of its archive, so it cannot serve all archived messages; its log shows why"

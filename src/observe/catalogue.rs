@@ -266,6 +266,35 @@ families! {
     QUEUES_DISK_USED = "mqcontainer_queues_disk_used_ratio" Gauge Broker []
         "Used share of the file system that holds the consume queues and the index, 0 to 1.";
 
+    ARCHIVE_SIZE = "mqcontainer_archive_size_bytes" Gauge Broker []
+        "Size of the archive's objects that hold messages or their indexes. A broker exports archive metrics only if \
+         its store has an archive. Replicas that share a bucket each report the same objects.";
+    ARCHIVE_OBJECTS = "mqcontainer_archive_objects" Gauge Broker []
+        "Objects in the archive that hold messages or their indexes.";
+    ARCHIVE_BACKLOG = "mqcontainer_archive_backlog_bytes" Gauge Broker []
+        "Commit log bytes from the first file that is due for archiving to the last.";
+    ARCHIVE_OLDEST_UNARCHIVED_AGE = "mqcontainer_archive_oldest_unarchived_age_seconds" Gauge Broker []
+        "Age of the oldest message that is due for archiving; 0 if there is none.";
+    ARCHIVE_REQUESTS = "mqcontainer_archive_requests_total" Counter Broker ["operation"]
+        "Requests to the archive's directory or bucket; operation is get, put, list or delete.";
+    ARCHIVE_ERRORS = "mqcontainer_archive_errors_total" Counter Broker []
+        "Requests to the archive's directory or bucket that have failed.";
+    ARCHIVE_READ_BYTES = "mqcontainer_archive_read_bytes_total" Counter Broker []
+        "Bytes read from the archive.";
+    ARCHIVE_WRITTEN_BYTES = "mqcontainer_archive_written_bytes_total" Counter Broker []
+        "Bytes written to the archive.";
+    ARCHIVE_FAILING = "mqcontainer_archive_failing" Gauge Broker []
+        "1 if the last attempt to archive, or to reach the archive, has failed, otherwise 0.";
+    ARCHIVE_INCOMPLETE = "mqcontainer_archive_incomplete" Gauge Broker []
+        "1 while this replica still has to copy the archive from another replica or load it from the bucket, \
+         otherwise 0.";
+    ARCHIVE_DAMAGED_OBJECTS = "mqcontainer_archive_damaged_objects" Gauge Broker []
+        "Objects of the archive that are known to be missing or corrupt.";
+    ARCHIVE_UNKNOWN_OBJECTS = "mqcontainer_archive_unknown_objects" Gauge Broker []
+        "Objects in the archive's directory or bucket that do not belong to it. The broker never deletes them.";
+    ARCHIVE_DROPPED_FILES = "mqcontainer_archive_dropped_files_total" Counter Broker []
+        "Commit log files that were deleted on a full disk although they may have had unarchived messages.";
+
     PORT_CONNECTIONS = "mqcontainer_connections" Gauge Port ["port"]
         "Connections open on a port: main (listenPort) or fast (listenPort - 2).";
     PORT_ACCEPTED = "mqcontainer_connections_accepted_total" Counter Port ["port"]

@@ -37,3 +37,36 @@ tests:
       - expr: ALERTS
         eval_time: 85m
         exp_samples: []
+
+  - name: each alert of the archive fires during its cause and resolves afterwards
+    interval: 1m
+    input_series:
+      - series: mqcontainer_archive_failing
+        values: 1x70 0x70
+      - series: mqcontainer_archive_damaged_objects
+        values: 2x70 0x70
+      - series: mqcontainer_archive_dropped_files_total
+        values: 0x60 1x80
+      - series: mqcontainer_archive_oldest_unarchived_age_seconds
+        values: 3000+60x70 0x70
+      - series: mqcontainer_archive_incomplete
+        values: 1x70 0x70
+      # None of these is a problem: a failure that passes, an old file that is archived soon, and a steady young backlog.
+      - series: mqcontainer_archive_failing{node_id="recovers"}
+        values: 0x62 1x3 0x70
+      - series: mqcontainer_archive_oldest_unarchived_age_seconds{node_id="quiet"}
+        values: 0x55 259200x10 0x70
+      - series: mqcontainer_archive_oldest_unarchived_age_seconds{node_id="busy"}
+        values: 120x140
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="ArchiveFailing"}', value: 1 }
+          - { labels: '{alertname="ArchiveDamaged"}', value: 1 }
+          - { labels: '{alertname="ArchiveDroppedMessages"}', value: 1 }
+          - { labels: '{alertname="ArchiveBehind"}', value: 1 }
+          - { labels: '{alertname="ArchiveIncomplete"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 125m
+        exp_samples: []

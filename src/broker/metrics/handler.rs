@@ -79,6 +79,7 @@ impl Core {
             consumers: Vec::new(),
             lags: Vec::new(),
             store: self.context.view.usage(),
+            archive: self.context.view.archive_status(),
             timers: self.context.view.timer_metrics(),
             timers_by_topic: Vec::new(),
             puts_failed: self.stats.put_failed,

@@ -15,8 +15,7 @@ use crate::config::{self, Role};
 use crate::protocol::body::heartbeat::{ConsumeType, MessageModel};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::quorum::RaftStatus;
-use crate::store::Usage;
-use crate::store::timers;
+use crate::store::{ArchiveStatus, Usage, timers};
 
 pub use super::lag::GroupLag;
 use super::lag::GroupProgress;
@@ -75,6 +74,8 @@ pub struct Snapshot {
     pub lags: Vec<GroupLag>,
     /// Positions and sizes of the store.
     pub store: Usage,
+    /// The state of the archive, if the store has one.
+    pub archive: Option<ArchiveStatus>,
     /// Metrics of the timer wheel, if the store has one.
     pub timers: Option<Arc<timers::WheelMetrics>>,
     /// Timer counts by topic.

@@ -22,6 +22,7 @@ use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, MetricsSource, OwnerLabels, to_sample};
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{language, version};
+use crate::store::ArchiveRequests;
 use crate::store::timers::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS};
 
 /// Value of the `protocol_type` label for the brokers' ports.
@@ -54,6 +55,7 @@ pub(super) fn sources(owner: &OwnerLabels, snapshot: &Arc<Snapshot>) -> Vec<Metr
         add_broker_totals,
         add_replication,
         add_store,
+        add_archive,
         add_pop_gauges,
         add_timers,
         add_transactions,
@@ -114,6 +116,32 @@ fn add_store(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     }
     out.add(&series::DISK_USED, Some(owner), &[], store.disk_used_ratio);
     out.add(&series::QUEUES_DISK_USED, Some(owner), &[], store.queues_disk_used_ratio);
+}
+
+fn add_archive(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
+    let Some(archive) = &snapshot.archive else { return };
+    let values = [
+        (&series::ARCHIVE_SIZE, archive.bytes),
+        (&series::ARCHIVE_OBJECTS, archive.objects),
+        (&series::ARCHIVE_BACKLOG, archive.backlog_bytes),
+        (&series::ARCHIVE_ERRORS, archive.errors),
+        (&series::ARCHIVE_READ_BYTES, archive.read_bytes),
+        (&series::ARCHIVE_WRITTEN_BYTES, archive.written_bytes),
+        (&series::ARCHIVE_FAILING, u64::from(archive.failure.is_some())),
+        (&series::ARCHIVE_INCOMPLETE, u64::from(archive.is_incomplete)),
+        (&series::ARCHIVE_DAMAGED_OBJECTS, archive.damaged_objects),
+        (&series::ARCHIVE_UNKNOWN_OBJECTS, archive.unknown_objects),
+        (&series::ARCHIVE_DROPPED_FILES, archive.dropped_files),
+    ];
+    for (family, value) in values {
+        out.add(family, Some(owner), &[], to_sample(value));
+    }
+    let ArchiveRequests { get, put, list, delete } = archive.requests;
+    for (operation, requests) in [("get", get), ("put", put), ("list", list), ("delete", delete)] {
+        out.add(&series::ARCHIVE_REQUESTS, Some(owner), &[operation], to_sample(requests));
+    }
+    let age_millis = archive.oldest_unarchived_time.map_or(0, |time| snapshot.taken_at.since(time).max(0));
+    out.add(&series::ARCHIVE_OLDEST_UNARCHIVED_AGE, Some(owner), &[], signed_sample(age_millis) / 1_000.0);
 }
 
 fn add_timers(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
