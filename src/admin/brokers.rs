@@ -13,6 +13,7 @@ use crate::protocol::body::connection::{Connection, ConsumerConnection, Producer
 use crate::protocol::body::route::ClusterInfo;
 use crate::protocol::body::stats::{HaRuntimeInfo, KvTable};
 use crate::protocol::codes::{language, own, request, response, version};
+use crate::protocol::command::ExtFields;
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::operations::{ProcessStatus, runtime_key};
 use crate::protocol::ids::BrokerId;
@@ -104,6 +105,13 @@ impl RuntimeInfo {
     #[must_use]
     pub fn get<T: FromStr>(&self, key: &str) -> Option<T> {
         self.0.get(key)?.split_whitespace().next()?.parse().ok()
+    }
+
+    /// Returns the table as header fields, from which the groups of keys in `headers::operations` are decoded.
+    pub(super) fn fields(&self) -> ExtFields {
+        let mut fields = ExtFields::default();
+        self.0.iter().for_each(|(key, value)| fields.set_text(key, value));
+        fields
     }
 
     /// Returns whether the broker is an mqcontainer broker that reports more than Java does.

@@ -403,7 +403,9 @@ impl AdminClient {
                     // A queue beyond `writeQueueNums` has no span. Reading its message is the last resort, because
                     // that can wait for the archive.
                     None => match progress.get_or_init(|| self.group_progress(broker, group)).await {
-                        Ok(progress) => progress.queues.iter().find(|it| it.queue == *queue).and_then(|it| it.lag_millis),
+                        Ok(progress) => {
+                            progress.queues.iter().find(|it| it.queue == *queue).and_then(|it| it.lag_millis)
+                        }
                         Err(_) => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),
                     },
                 };

@@ -59,9 +59,7 @@ impl RuntimeInfo {
     /// Returns the pending work that the broker reports. Java and 0.1.0 brokers report none of the numbers.
     #[must_use]
     pub fn pending_work(&self) -> PendingWork {
-        let mut fields = ExtFields::default();
-        self.0.iter().for_each(|(key, value)| fields.set_text(key, value));
-        PendingWork::from_fields(&fields)
+        PendingWork::from_fields(&self.fields())
     }
 }
 

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::client::{command, concurrently, malformed_response_error};
 use super::error::successes_or_error;
-use super::{AdminClient, Broker, Error, Partial, Scope, Topic, TopicOnBroker};
+use super::{AdminClient, Broker, Error, Partial, Scope, Topic};
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::headers::offset::{EarliestStoreTimeResponse, QueueRequest};
 use crate::protocol::headers::topic_admin::{PurgeRequest, PurgeResponse};
@@ -52,18 +52,8 @@ impl AdminClient {
         self.purge_or_preview(own::PREVIEW_PURGE, topic, before, scope).await
     }
 
-    /// Returns a topic's limits on a broker. Without an age of its own, the topic has `fileReservedTime`, if the broker
-    /// reveals that.
-    pub(crate) async fn retention_in_force(&self, broker: &Broker, topic: &TopicOnBroker) -> TopicRetention {
-        let own = TopicRetention::of(&topic.attributes);
-        let config = self.broker_config(broker).await.unwrap_or_default();
-        let of_broker =
-            config.get("fileReservedTime").and_then(|hours| hours.parse::<i64>().ok()?.checked_mul(3_600_000));
-        TopicRetention { millis: own.millis.or(of_broker), ..own }
-    }
-
     /// Counts the messages that would expire on a broker at once if the topic had this retention.
-    pub(crate) async fn messages_beyond(
+    pub(super) async fn messages_beyond(
         &self,
         broker: &Broker,
         topic: &str,
@@ -76,10 +66,20 @@ impl AdminClient {
 
     /// Returns when the oldest message of a topic was stored, among the brokers that respond.
     pub(crate) async fn oldest_store_time(&self, topic: &Topic) -> Option<Millis> {
+        let reported = topic.brokers.iter().filter_map(|part| part.oldest_stored_at).map(Millis);
+        reported.chain(self.unreported_oldest_store_time(topic).await).min()
+    }
+
+    /// Asks the Java and 0.1.0 brokers, whose statistics lack a topic's oldest message, about each of its queues.
+    async fn unreported_oldest_store_time(&self, topic: &Topic) -> Option<Millis> {
+        let parts: Vec<_> = topic.brokers.iter().filter(|part| part.retention.is_none()).collect();
+        if parts.is_empty() {
+            return None;
+        }
         let brokers = self.brokers_to_query_for(&topic.name, &Scope::default()).await.ok()?.value;
         let mut queries = Vec::new();
         for broker in &brokers {
-            let queues = topic.brokers.iter().filter(|part| part.broker == broker.name).flat_map(|part| &part.queues);
+            let queues = parts.iter().filter(|part| part.broker == broker.name).flat_map(|part| &part.queues);
             for queue in queues.filter(|queue| queue.messages() > 0) {
                 let header = QueueRequest { topic: &topic.name, queue_id: QueueId(queue.queue) };
                 queries.push(self.call(broker, command(request::GET_EARLIEST_MSG_STORETIME, |ext| header.encode(ext))));

@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
-use super::{AdminClient, Broker, Error, Partial, PendingWork, Scope};
+use super::retention::RetentionRules;
+use super::{AdminClient, Broker, Error, Partial, PendingWork, Retention, Scope};
 use crate::protocol::body::group::GroupList;
 use crate::protocol::body::oversized;
 use crate::protocol::body::route::TopicRouteData;
@@ -17,6 +18,7 @@ use crate::protocol::body::topic::{TopicConfig, TopicConfigTable, TopicList, Top
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::DeleteTopicRequest;
+use crate::protocol::headers::operations::TopicHistoryFields;
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
 use crate::protocol::topic_name;
 
@@ -60,8 +62,16 @@ pub struct TopicOnBroker {
     pub put_rate: f64,
     /// The messages that are not in the queues yet, or are in flight.
     pub pending: PendingWork,
+    /// The limits in force. Java and 0.1.0 brokers report neither this nor the next two values.
+    pub retention: Option<Retention>,
+    /// The size of the topic's records that are in the broker's archive and have not expired.
+    pub archived_bytes: Option<i64>,
+    /// The store time of the oldest message, in milliseconds since the Unix epoch.
+    pub oldest_stored_at: Option<i64>,
     /// The queues, sorted by id.
     pub queues: Vec<QueueRange>,
+    #[serde(skip)]
+    pub(super) retention_rules: Option<RetentionRules>,
 }
 
 /// The messages that a queue holds.
@@ -314,11 +324,17 @@ impl AdminClient {
     pub(super) async fn describe_topic_on(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
         let response = self.call(broker, topic_stats_request(&config.topic_name)).await?;
         let stats: TopicStatsTable = decode_body(broker, &response)?;
+        let retention_rules = RetentionRules::from_fields(&response.ext);
+        let history = TopicHistoryFields::decode(&response.ext).unwrap_or_default();
         Ok(TopicOnBroker {
             broker: broker.name.clone(),
             read_queues: config.read_queue_nums,
             write_queues: config.write_queue_nums,
             permission: config.perm,
+            retention: retention_rules.map(|rules| rules.retention(&config.attributes)),
+            retention_rules,
+            archived_bytes: history.archived_bytes,
+            oldest_stored_at: history.oldest_store_time.map(|time| time.0),
             attributes: config.attributes,
             put_rate: stats.topic_put_tps,
             pending: PendingWork::from_fields(&response.ext),

@@ -18,7 +18,7 @@ use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest};
 use crate::protocol::headers::group_admin::GroupForbiddenRequest;
-use crate::protocol::retention::TopicRetention;
+use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
 use crate::protocol::{json, topic_name};
 
 impl AdminClient {
@@ -29,6 +29,8 @@ impl AdminClient {
     pub(crate) async fn assess_plan(&self, plan: &mut Plan) -> Result<(), Error> {
         let risky = plan.steps.iter_mut().filter(|step| step.risk.is_some());
         try_concurrently(risky.map(|step| self.assess_step(step)).collect()).await?;
+        let possible = plan.steps.iter_mut().filter(|step| step.obstacle.is_none());
+        try_concurrently(possible.map(|step| self.assess_retention(step)).collect()).await?;
         // A consumer connects only to the brokers of its topics, but a group is deleted everywhere or nowhere.
         let is_group_deletion = |step: &Step| step.difference.key.kind == Kind::Group && is_deletion(step);
         let held_back = plan.steps.iter().filter(|step| is_group_deletion(step));
@@ -41,20 +43,32 @@ impl AdminClient {
         Ok(())
     }
 
+    /// Adds a risk to a step that lowers a topic's retention.
+    async fn assess_retention(&self, step: &mut Step) -> Result<(), Error> {
+        let Difference { key, current: Some(Definition::Topic(old)), desired: Some(Definition::Topic(new)) } =
+            &step.difference
+        else {
+            return Ok(());
+        };
+        let is_unchanged = |name: &str| old.attributes.get(name) == new.attributes.get(name);
+        if [RETENTION_MILLIS, RETENTION_BYTES, RESERVE_TIME].into_iter().all(is_unchanged) {
+            return Ok(());
+        }
+        let config = self.topic_config(&step.broker, &key.name).await?;
+        let current = self.describe_topic_on(&step.broker, config).await?;
+        if let Some(messages) = self.messages_lost_with(&step.broker, &key.name, &current, &new.attributes).await? {
+            let other_risk = step.risk.take().map(|risk| format!(", and {risk}")).unwrap_or_default();
+            step.risk = Some(format!(
+                "lowers the retention, which removes the older messages for good ({messages} now){other_risk}"
+            ));
+        }
+        Ok(())
+    }
+
     async fn assess_step(&self, step: &mut Step) -> Result<(), Error> {
         let Difference { key, current, desired } = &step.difference;
         let affected_queues = match (current, desired) {
             (Some(Definition::Topic(_)), None) => 0..i32::MAX,
-            (Some(Definition::Topic(old)), Some(Definition::Topic(new)))
-                if TopicRetention::of(&new.attributes).is_lower_than(TopicRetention::of(&old.attributes)) =>
-            {
-                let messages =
-                    self.messages_beyond(&step.broker, &key.name, TopicRetention::of(&new.attributes)).await?;
-                let queues =
-                    if new.queues < old.queues { ", and hides the messages of the removed queues" } else { "" };
-                step.risk = step.risk.take().map(|risk| format!("{risk} ({messages} now){queues}"));
-                return Ok(());
-            }
             (Some(Definition::Topic(old)), Some(Definition::Topic(new))) if new.queues < old.queues => {
                 new.queues..old.queues
             }

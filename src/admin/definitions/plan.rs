@@ -9,7 +9,6 @@ use super::model::{Definition, Key, Kind, Snapshot, Topic};
 use crate::admin::users::broker_label;
 use crate::admin::{Broker, Change};
 use crate::auth::Secret;
-use crate::protocol::retention::TopicRetention;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PlanOptions<'a> {
@@ -191,13 +190,11 @@ impl Rules<'_> {
         }
     }
 
+    /// Leaves out a lower retention, which depends on the broker's settings. `assess_plan` adds that risk.
     fn topic_risk(&self, key: &Key, old: Option<&Topic>, new: &Topic) -> Option<&'static str> {
         let changes_write_queues = old.is_none_or(|old| old.write_queue_count() != new.write_queue_count());
         let is_in_use = || self.cluster.iter().any(|member| member.definitions.contains_key(key));
-        let retention = TopicRetention::of(&new.attributes);
-        if old.is_some_and(|old| retention.is_lower_than(TopicRetention::of(&old.attributes))) {
-            Some("lowers the retention, which removes the older messages for good")
-        } else if old.is_some_and(|old| new.queues < old.queues) {
+        if old.is_some_and(|old| new.queues < old.queues) {
             Some("hides the messages of the removed queues from consumers")
         } else if changes_write_queues && new.write_queue_count() > new.queues {
             Some("lets producers write to queues that no consumer reads")

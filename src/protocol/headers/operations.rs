@@ -1,6 +1,7 @@
 //! Fields with which an mqcontainer broker tells admin tools more than a Java broker does.
 
 use super::header;
+use crate::protocol::ids::Millis;
 
 header! {
     /// Accepted messages that no consumer can see at the moment. The fields are added to the response header of 202
@@ -15,6 +16,58 @@ header! {
         transactions: Option<i64> => "openTransactions",
         /// Popped messages that have not been acknowledged.
         in_flight: Option<i64> => "messagesInFlight",
+    }
+}
+
+header! {
+    /// The settings from which a topic's retention follows. The fields are added to the table of 28
+    /// GET_BROKER_RUNTIME_INFO for ordinary topics, and to the response header of 202 GET_TOPIC_STATS_INFO for one topic.
+    RetentionSettings = "RetentionSettings" {
+        /// `fileReservedTime` in milliseconds.
+        log_millis: i64 => "logRetentionMillis",
+        /// The archive's default retention in milliseconds. It is absent for a topic that the default does not cover.
+        default_millis: Option<i64> => "archiveDefaultRetentionMillis",
+        /// Whether the topic attribute `reserve.time` lengthens the retention.
+        uses_reserve_time: bool => "archiveUsesReserveTime" or false,
+    }
+}
+
+header! {
+    /// How far a topic's messages reach back. The fields are added to the response header of 202 GET_TOPIC_STATS_INFO.
+    TopicHistoryFields = "TopicHistoryFields" {
+        /// The size of the topic's records that are in the archive and have not expired.
+        archived_bytes: Option<i64> => "archivedBytes",
+        /// The store time of the oldest message. It is absent if the topic is empty.
+        oldest_store_time: Option<Millis> => "oldestStoreTime",
+    }
+}
+
+header! {
+    /// The state of a broker's archive. The fields are added to the table of 28 GET_BROKER_RUNTIME_INFO if the store has
+    /// an archive.
+    ArchiveFields<'a> = "ArchiveFields" {
+        /// Whether the archive is in a bucket instead of the store's directory.
+        uses_bucket: bool => "archiveUsesBucket" or false,
+        /// Whether a full disk makes the broker delete unarchived messages instead of rejecting sends.
+        drops_on_full_disk: bool => "archiveDropsOnFullDisk" or false,
+        /// The size of the objects that hold messages or their indexes.
+        bytes: i64 => "archiveBytes",
+        /// The number of those objects.
+        objects: i64 => "archiveObjects" or 0,
+        /// The bytes of commit log that are due for archiving.
+        backlog_bytes: i64 => "archiveBacklogBytes" or 0,
+        /// The store time of the oldest message that is due for archiving.
+        oldest_unarchived_time: Option<Millis> => "archiveOldestUnarchivedTimestamp",
+        /// The number of objects that are missing or corrupt.
+        damaged_objects: i64 => "archiveDamagedObjects" or 0,
+        /// The number of objects that do not belong to the archive.
+        unknown_objects: i64 => "archiveUnknownObjects" or 0,
+        /// The number of unarchived commit log files that the broker has deleted on a full disk since it started.
+        dropped_files: i64 => "archiveDroppedFiles" or 0,
+        /// Whether the broker still has to copy the archive from another replica, or to load it from the bucket.
+        is_incomplete: bool => "archiveIncomplete" or false,
+        /// Why the last attempt to archive, or to reach the archive, has failed. It is absent after a success.
+        failure: Option<&'a str> => "archiveFailure",
     }
 }
 

@@ -33,6 +33,17 @@ pub(super) fn duration(millis: i64) -> String {
     }
 }
 
+/// Formats a size in binary units, rounded to one decimal place unless it is a whole number of them.
+#[expect(clippy::cast_precision_loss, reason = "the size is only displayed")]
+pub(super) fn size(bytes: i64) -> String {
+    let units = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.into_iter().find(|(_, factor)| bytes >= *factor) {
+        Some((unit, factor)) if bytes % factor == 0 => format!("{}{unit}", bytes / factor),
+        Some((unit, factor)) => format!("{:.1}{unit}", bytes as f64 / factor as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
 /// Formats a number of messages per second, with one decimal place if it is between 0 and 10.
 pub(super) fn rate(per_second: f64) -> String {
     if per_second > 0.0 && per_second < 10.0 { format!("{per_second:.1}") } else { format!("{:.0}", per_second.abs()) }
@@ -59,6 +70,11 @@ pub(super) fn known_sum(numbers: impl IntoIterator<Item = Option<i64>>) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_show_a_fraction_only_if_they_have_one() {
+        assert_eq!([0, 1_023, 10_240, 1_536, 50 << 30].map(size), ["0B", "1023B", "10KiB", "1.5KiB", "50GiB"]);
+    }
 
     #[test]
     fn durations_show_two_units() {

@@ -1,25 +1,25 @@
 //! `mqcontainer topic purge`, and the retention options of `topic create` and `topic update`.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 
 use super::position::{PositionOption, parse_position};
 use super::values::ScopeOptions;
 use super::{Error, Output, format};
-use crate::admin::{AdminClient, Partial, Position, Purged, Scope};
-use crate::config::units::{parse_bytes, show_bytes};
+use crate::admin::{AdminClient, Partial, Position, Purged, Retention, RetentionSource, Scope};
+use crate::config::units::parse_bytes;
 use crate::protocol::ids::Millis;
-use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
+use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
 use crate::tools::durations::parse_duration;
 
 /// The value of an option that removes a limit.
 const NO_LIMIT: &str = "none";
+/// The configuration key with which `reserve.time` takes effect.
+pub(super) const USE_RESERVE_TIME_KEY: &str = "archive.use_reserve_time";
 
 // Each value is that of the attribute, which is empty to remove it.
 #[derive(Args)]
 pub(super) struct RetentionOptions {
-    /// The age at which messages expire, such as 12h, at most the broker's fileReservedTime; none removes the limit
+    /// The age at which messages expire, such as 12h or 30d; none removes the limit
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     retention: Option<String>,
     /// The size on each broker above which the oldest messages expire, such as 50GiB; none removes the limit
@@ -46,16 +46,25 @@ fn parse_size(text: &str) -> Result<String, String> {
     }
 }
 
-/// Describes a topic's limits, as in "12h00m, 50GiB".
-pub(super) fn describe(attributes: &BTreeMap<String, String>) -> String {
-    let TopicRetention { millis, bytes } = TopicRetention::of(attributes);
-    let limits: Vec<String> = millis.map(format::duration).into_iter().chain(bytes.map(show_bytes)).collect();
-    format::value_or_dash((!limits.is_empty()).then(|| limits.join(", ")))
+/// Describes the age at which a topic's messages expire and the setting behind it, as in "3d00h (fileReservedTime)".
+pub(super) fn describe_age(retention: Retention) -> String {
+    let source = match retention.source {
+        RetentionSource::Topic => RETENTION_MILLIS,
+        RetentionSource::ReserveTime => RESERVE_TIME,
+        RetentionSource::ArchiveDefault => "archive default",
+        RetentionSource::Broker => "fileReservedTime",
+    };
+    format!("{} ({source})", format::duration(retention.millis))
 }
 
-pub(super) fn warn_about_reserve_time(attributes: &BTreeMap<String, String>, out: &mut Output) {
-    if attributes.get(RESERVE_TIME).is_some_and(|hours| !hours.is_empty()) {
-        out.note(format_args!("warning: {RESERVE_TIME} has no effect on an mqcontainer broker; use --retention"));
+/// Warns that a topic's `reserve.time` has no effect on these brokers, if there are any.
+pub(super) fn warn_about_reserve_time(brokers: &[&str], out: &mut Output) {
+    if !brokers.is_empty() {
+        out.note(format_args!(
+            "warning: {RESERVE_TIME} has no effect on {} until you set {USE_RESERVE_TIME_KEY} there; --retention needs \
+             no such setting",
+            brokers.join(", ")
+        ));
     }
 }
 

@@ -15,7 +15,7 @@ use super::{Error, Output, format};
 use crate::admin::{
     AdminClient, Applied, Change, MESSAGE_TYPE, Partial, PendingWork, Scope, Topic, TopicOnBroker, TopicSettings,
 };
-use crate::protocol::retention::{RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
+use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
 use crate::protocol::sys_flag::perm;
 
 #[derive(Args)]
@@ -32,7 +32,7 @@ enum Action {
         #[arg(short, long)]
         all: bool,
     },
-    /// Show the settings, queues and consumer groups of a topic
+    /// Show the settings, retention, queues and consumer groups of a topic
     Show {
         /// The topic
         topic: String,
@@ -153,14 +153,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
                 TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value, oldest_stored_at };
             out.show(&details, |out| print_topic(&details, out))
         }
-        Action::Create { topic, settings, scope } => {
-            let mut settings = TopicSettings::from(settings);
-            settings.read_queues = settings.read_queues.or(settings.write_queues);
-            let current_read_queues = 0;
-            check_queues(&settings, current_read_queues)?;
-            retention::warn_about_reserve_time(&settings.attributes, out);
-            print_applied(&format!("topic {topic}"), admin.create_topic(&topic, &settings, &scope.into()).await?, out)
-        }
+        Action::Create { topic, settings, scope } => create(&topic, settings.into(), &scope.into(), admin, out).await,
         Action::Update { topic, settings, scope, yes } => {
             update(&topic, &settings.into(), &scope.into(), yes, admin, out).await
         }
@@ -186,6 +179,27 @@ fn check_queues(settings: &TopicSettings, current_read_queues: i32) -> Result<()
     }
 }
 
+async fn create(
+    topic: &str,
+    mut settings: TopicSettings,
+    scope: &Scope,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    settings.read_queues = settings.read_queues.or(settings.write_queues);
+    let current_read_queues = 0;
+    check_queues(&settings, current_read_queues)?;
+    let applied = admin.create_topic(topic, &settings, scope).await?;
+    // A failure of this query costs only the warning, so it does not fail a creation that has succeeded.
+    if settings.attributes.contains_key(RESERVE_TIME)
+        && let Ok(created) = admin.topic(topic).await
+    {
+        let ignoring = created.value.brokers.iter().filter(|part| part.ignores_reserve_time(&part.attributes));
+        retention::warn_about_reserve_time(&ignoring.map(|part| part.broker.as_str()).collect::<Vec<_>>(), out);
+    }
+    print_applied(&format!("topic {topic}"), applied, out)
+}
+
 /// Updates the topic. Unless `yes` is set, asks for confirmation if the change can remove messages.
 async fn update(
     topic: &str,
@@ -203,14 +217,16 @@ async fn update(
     let mut hidden_messages = 0;
     // This is `None` unless the retention becomes lower somewhere.
     let mut expiring_messages = None;
+    let mut brokers_ignoring_reserve_time = Vec::new();
     for on_broker in &current.value.brokers {
         let Some(master) = masters.value.iter().find(|master| master.name == on_broker.broker) else { continue };
         let mut attributes = on_broker.attributes.clone();
         attributes.extend(settings.attributes.clone());
-        let retention = TopicRetention::of(&attributes);
-        if !yes && retention.is_limited() && retention.is_lower_than(admin.retention_in_force(master, on_broker).await)
-        {
-            *expiring_messages.get_or_insert(0) += admin.messages_beyond(master, topic, retention).await?;
+        if !yes && let Some(messages) = admin.messages_lost_with(master, topic, on_broker, &attributes).await? {
+            *expiring_messages.get_or_insert(0) += messages;
+        }
+        if on_broker.ignores_reserve_time(&attributes) {
+            brokers_ignoring_reserve_time.push(on_broker.broker.as_str());
         }
         check_queues(settings, on_broker.read_queues)?;
         let removed_queue_ids = settings.read_queues.unwrap_or(i32::MAX)..on_broker.read_queues;
@@ -229,13 +245,16 @@ async fn update(
     if let Some(messages) = expiring_messages {
         effects.push(format!("lower the retention and remove {} for good", format::count::<i64>(messages, "message")));
     }
-    if !current.errors.is_empty() && TopicRetention::of(&settings.attributes).is_limited() {
+    // Removing an age can lower the retention too, because a default may then apply.
+    let may_lower_retention = TopicRetention::of(&settings.attributes).is_limited()
+        || [RETENTION_MILLIS, RESERVE_TIME].into_iter().any(|name| settings.attributes.contains_key(name));
+    if !current.errors.is_empty() && may_lower_retention {
         effects.push("set the retention on brokers whose messages could not be counted".to_owned());
     }
     if !effects.is_empty() {
         out.confirm(yes, effects.join(", and "))?;
     }
-    retention::warn_about_reserve_time(&settings.attributes, out);
+    retention::warn_about_reserve_time(&brokers_ignoring_reserve_time, out);
     print_applied(&format!("topic {topic}"), admin.update_topic(topic, settings, scope).await?, out)
 }
 
@@ -307,6 +326,20 @@ pub(super) fn list_table(topics: &[Topic]) -> Table {
     table
 }
 
+fn retention_table(topic: &Topic) -> Table {
+    let mut table = Table::new(&["BROKER", "RETENTION", ">MAX SIZE", ">ARCHIVED", "OLDEST MESSAGE"]);
+    for TopicOnBroker { broker, retention, archived_bytes, oldest_stored_at, .. } in &topic.brokers {
+        table.row(&[
+            broker,
+            &format::value_or_dash(retention.map(retention::describe_age)),
+            &format::value_or_dash(retention.and_then(|retention| retention.max_bytes).map(format::size)),
+            &format::value_or_dash(archived_bytes.map(format::size)),
+            &format::value_or_dash(oldest_stored_at.map(format::time)),
+        ]);
+    }
+    table
+}
+
 fn print_topic(
     TopicWithGroups { topic, groups, oldest_stored_at }: &TopicWithGroups,
     out: &mut Output,
@@ -321,8 +354,7 @@ fn print_topic(
         out.line(format!("Pending:   {}", pending.join(", ")))?;
     }
     out.line(format!("Groups:    {}", format::value_or_dash((!groups.is_empty()).then(|| groups.join(", ")))))?;
-    let mut settings =
-        Table::new(&["BROKER", "TYPE", ">QUEUES", ">WRITE QUEUES", "PERMISSION", "RETENTION", "ATTRIBUTES"]);
+    let mut settings = Table::new(&["BROKER", "TYPE", ">QUEUES", ">WRITE QUEUES", "PERMISSION", "ATTRIBUTES"]);
     let mut queues = Table::new(&["BROKER", ">QUEUE", ">MIN OFFSET", ">MAX OFFSET", ">MESSAGES", "LAST MESSAGE"]);
     for on_broker in &topic.brokers {
         let permission = match (perm::is_readable(on_broker.permission), perm::is_writable(on_broker.permission)) {
@@ -331,10 +363,10 @@ fn print_topic(
             (false, true) => "write",
             (false, false) => "none",
         };
-        let other_attributes = on_broker
-            .attributes
-            .iter()
-            .filter(|(name, _)| ![MESSAGE_TYPE, RETENTION_MILLIS, RETENTION_BYTES].contains(&name.as_str()));
+        let has_column = |name: &str| {
+            name == MESSAGE_TYPE || on_broker.retention.is_some() && [RETENTION_MILLIS, RETENTION_BYTES].contains(&name)
+        };
+        let other_attributes = on_broker.attributes.iter().filter(|(name, _)| !has_column(name));
         let attributes = other_attributes.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
         settings.row(&[
             &on_broker.broker,
@@ -342,7 +374,6 @@ fn print_topic(
             &on_broker.read_queues,
             &on_broker.write_queues,
             &permission,
-            &retention::describe(&on_broker.attributes),
             &attributes,
         ]);
         for queue in &on_broker.queues {
@@ -358,5 +389,8 @@ fn print_topic(
         }
     }
     out.section(&settings)?;
+    if topic.brokers.iter().any(|on_broker| on_broker.retention.is_some()) {
+        out.section(&retention_table(topic))?;
+    }
     out.section(&queues)
 }

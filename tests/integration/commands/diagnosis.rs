@@ -22,7 +22,7 @@ use crate::support::{
 };
 
 /// The option that skips the checks whose result depends on the machine that runs the test.
-const SKIP_MACHINE_CHECKS: &str = "--skip file-limit,disk,inodes";
+pub(super) const SKIP_MACHINE_CHECKS: &str = "--skip file-limit,disk,inodes";
 
 /// A consumer of group `g` that reports one subscription.
 struct Subscriber(Value);

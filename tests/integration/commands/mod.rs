@@ -6,6 +6,7 @@ mod conventions;
 mod dead_letters;
 mod definitions;
 mod diagnosis;
+mod effective_retention;
 mod failures;
 mod groups;
 mod messages;

@@ -100,7 +100,7 @@ async fn lowering_the_retention_asks_and_says_how_many_messages_go() -> TestResu
 
     shell.ok("topic update t --max-size 10KiB --retention 2d --yes");
     shell.json_when("topic show t", |topic| topic["messages"] == 2);
-    assert!(shell.ok("topic show t").contains("2d00h, 10KiB"));
+    assert!(shell.ok("topic show t").contains("2d00h (retention.ms)     10KiB"));
     shell.ok("topic update t --max-size none --retention none");
     assert_eq!(shell.json("topic show t")["brokers"][0]["attributes"], json!({}));
     shell.run("topic update t --retention 30d").expect(FAILED, "raise fileReservedTime first");

@@ -53,6 +53,9 @@ async fn a_slave_reports_the_cluster_as_status_and_top_do() -> TestResult<()> {
     assert_eq!(values(&group["topics"][1], &["name", "exists"]), json!(["misspelt", false]));
     let topic = until_value(&slave, "cluster/topic?name=orders", "/summary/pending/timers", json!(2)).await?;
     assert_eq!(values(&topic["summary"], &["brokers", "queues", "messages"]), json!([2, 4, 5]));
+    let retention = values(&topic["brokers"][0], &["retention_ms", "retention_source", "max_bytes", "archived_bytes"]);
+    assert_eq!(retention, json!([72 * 3_600_000, "broker", null, 0]));
+    assert_eq!(topic["brokers"][0]["oldest_stored_at"], shell.json("topic show orders")["oldest_stored_at"]);
     assert_eq!(values(&topic["groups"][0], &["name", "lag_messages"]), json!(["billing", 4]));
     assert_eq!(api(&slave, "cluster/topics?broker=b").await?["items"][0]["messages"], 0);
     for (container, path) in

@@ -180,6 +180,7 @@ const checks = {
     await openTab('Brokers');
     await see('table.brokers tr.error', /^b#0.*unreachable/);
     await visit('#topic?name=orders');
+    await see('table.retention tr', /^a3 daysfileReservedTime/);
     await see('.card-foot', 'incomplete');
     await see('.tile', /^Retained1,200/);
   },

@@ -8,6 +8,7 @@ pub mod consume_queue;
 pub mod group_progress;
 mod pending_work;
 pub mod query_message;
+mod retention_info;
 pub(crate) mod runtime_info;
 pub mod stats;
 pub mod trace;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use super::query_message::Query;
+use super::retention_info;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::metrics::stats::Stats;
@@ -53,9 +54,13 @@ pub(crate) fn runtime_info(core: &Core) -> Query {
 
 /// Adds the keys that Java does not have, from which `mqcontainer status` judges the broker.
 fn add_own_keys(core: &Core, table: &mut RuntimeInfoTable) {
-    let mut pending_work = ExtFields::default();
-    core.pending_work(None).encode(&mut pending_work);
-    pending_work.iter().for_each(|(key, value)| table.insert(key, value));
+    let mut fields = ExtFields::default();
+    core.pending_work(None).encode(&mut fields);
+    retention_info::broker_settings(&core.context).encode(&mut fields);
+    if let Some(archive) = core.context.view.archive_status() {
+        retention_info::archive_fields(&core.context, &archive).encode(&mut fields);
+    }
+    fields.iter().for_each(|(key, value)| table.insert(key, value));
     table.insert(runtime_key::SEND_REFUSAL, core.send_refusal().unwrap_or_default());
     table.insert(runtime_key::SLAVES_EXPECTED, core.ha.replicas_expected(&core.context));
     if let Some(replica) = core.ha.controller_replica() {

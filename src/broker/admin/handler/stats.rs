@@ -25,7 +25,7 @@ use crate::protocol::body::topic::{ConsumeTimeSpan, QueueTimeSpan, TopicOffset, 
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRequest};
-use crate::protocol::headers::operations::PendingWorkFields;
+use crate::protocol::headers::operations::{PendingWorkFields, RetentionSettings, TopicHistoryFields};
 use crate::protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
 use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -35,13 +35,14 @@ use super::consume_progress::{ConsumeStatsReader, GroupTopics, ReportedTopic};
 use super::consume_queue::ConsumeQueueQuery;
 use super::group_progress::GroupProgressQuery;
 use super::query_message::Query;
+use super::retention_info;
 use crate::broker::engine::request::ok_json;
 
 /// A response body that still has to be completed with data from the store, usually the store times of messages.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StatsQuery {
-    /// GET_TOPIC_STATS_INFO, which needs the store time of each queue's last message.
-    Topic(TopicStatsTable, PendingWorkFields),
+    /// GET_TOPIC_STATS_INFO, which needs the store times of each queue's first and last message.
+    Topic(Box<TopicStatsQuery>),
     /// GET_CONSUME_STATS, which needs the store time of the last consumed message in each queue.
     Group(ConsumeStatsReader, GroupTopics),
     /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
@@ -66,7 +67,7 @@ impl StatsQuery {
     #[must_use]
     pub fn queue_count(&self) -> usize {
         match self {
-            StatsQuery::Topic(body, _) => body.offset_table.len(),
+            StatsQuery::Topic(query) => query.body.offset_table.len(),
             StatsQuery::Group(_, group) => group.queue_count(),
             StatsQuery::AllGroups(_, groups) => groups.iter().map(|group| group.queue_count().max(1)).sum(),
             StatsQuery::GroupProgress(query) => query.topics.queue_count(),
@@ -81,16 +82,7 @@ impl StatsQuery {
     /// [`ReadError::WouldBlock`] if `read_mode` is `CacheOnly` and the data is not in the page cache.
     pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
-            StatsQuery::Topic(body, pending_work) => {
-                let mut body = body.clone();
-                for (queue, offset) in &mut body.offset_table {
-                    let time = store_time_at(view, queue, offset.max_offset - 1, read_mode)?;
-                    offset.last_update_timestamp = time.unwrap_or(0);
-                }
-                let mut response = ok_json(&body);
-                pending_work.encode(&mut response.ext);
-                Ok(response)
-            }
+            StatsQuery::Topic(query) => query.run(view, read_mode),
             StatsQuery::Group(reader, group) => Ok(ok_json(&reader.read_group(view, group, read_mode)?)),
             StatsQuery::AllGroups(reader, groups) => Ok(ok_json(&reader.read_all_groups(view, groups, read_mode)?)),
             StatsQuery::GroupProgress(query) => query.run(view, read_mode),
@@ -109,6 +101,47 @@ impl StatsQuery {
                 Ok(ok_json(&body))
             }
         }
+    }
+}
+
+/// A response to GET_TOPIC_STATS_INFO that lacks the data from the store.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopicStatsQuery {
+    topic: String,
+    body: TopicStatsTable,
+    pending_work: PendingWorkFields,
+    retention: RetentionSettings,
+}
+
+impl TopicStatsQuery {
+    fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
+        let mut body = self.body.clone();
+        for (queue, offset) in &mut body.offset_table {
+            let time = store_time_at(view, queue, offset.max_offset - 1, read_mode)?;
+            offset.last_update_timestamp = time.unwrap_or(0);
+        }
+        let history = TopicHistoryFields {
+            archived_bytes: Some(retention_info::saturating_i64(view.archived_bytes(&self.topic))),
+            oldest_store_time: self.oldest_store_time(view, read_mode)?,
+        };
+        let mut response = ok_json(&body);
+        self.pending_work.encode(&mut response.ext);
+        self.retention.encode(&mut response.ext);
+        history.encode(&mut response.ext);
+        Ok(response)
+    }
+
+    fn oldest_store_time(&self, view: &View, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
+        let mut oldest = None;
+        for (queue, range) in self.body.offset_table.iter().filter(|(_, range)| range.min_offset < range.max_offset) {
+            match store_time_at(view, queue, range.min_offset, read_mode) {
+                Ok(time) => oldest = oldest.into_iter().chain(time).min(),
+                Err(ReadError::WouldBlock) => return Err(ReadError::WouldBlock),
+                // Java's request does not read this message, so its failure must not fail the request.
+                Err(_) => {}
+            }
+        }
+        Ok(oldest.map(Millis))
     }
 }
 
@@ -166,7 +199,12 @@ pub(crate) fn topic_stats(core: &Core, command: &Command) -> Result<Query, Error
             .collect(),
         topic_put_tps: tps_over_last_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
-    Ok(Query::Stats(StatsQuery::Topic(body, core.pending_work(Some(topic)))))
+    Ok(Query::Stats(StatsQuery::Topic(Box::new(TopicStatsQuery {
+        topic: topic.to_owned(),
+        body,
+        pending_work: core.pending_work(Some(topic)),
+        retention: retention_info::topic_settings(metadata, context, topic),
+    }))))
 }
 
 /// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.

@@ -105,7 +105,16 @@
 
 /** @typedef {TopicPart & {system: boolean, message_type: ?string, brokers: number}} Topic */
 
-/** @typedef {TopicPart & {readable: boolean, writable: boolean}} Placement */
+/**
+ * @typedef {object} TopicRetention
+ * @property {?number} retention_ms
+ * @property {?('topic' | 'reserve_time' | 'archive_default' | 'broker')} retention_source
+ * @property {?number} max_bytes
+ * @property {?number} archived_bytes
+ * @property {?number} oldest_stored_at
+ */
+
+/** @typedef {TopicPart & TopicRetention & {readable: boolean, writable: boolean}} Placement */
 
 /** @typedef {{broker: string, queue: number, max_offset: number}} Queue */
 

@@ -51,6 +51,33 @@ const PLACEMENTS = {
   ],
 };
 
+const RETENTION_SOURCES = {
+  topic: 'retention.ms',
+  reserve_time: 'reserve.time',
+  archive_default: 'archive default',
+  broker: 'fileReservedTime',
+};
+
+/** @type {Table<Placement>} */
+const RETENTION = {
+  kind: 'retention',
+  title: 'Retention',
+  empty: 'No broker has this topic.',
+  columns: [
+    { title: 'Broker', cell: (part) => nameLink('broker', part.name) },
+    {
+      title: 'Retention',
+      cell: ({ retention_ms: millis, retention_source: source }) =>
+        millis === null || source === null
+          ? unknown()
+          : [span('', format.exactDuration(millis)), span('id', RETENTION_SOURCES[source])],
+    },
+    { title: 'Oldest message', cell: (part) => number(part.oldest_stored_at, format.time) },
+    { title: 'Size limit', isNumber: true, cell: (part) => number(part.max_bytes, format.bytes) },
+    { title: 'Archived', isNumber: true, cell: (part) => number(part.archived_bytes, format.bytes) },
+  ],
+};
+
 /** @type {(queue: {broker: string, queue: number}) => Child[]} */
 const queueName = ({ broker, queue }) => [nameLink('broker', broker), span('id', `queue ${queue}`)];
 
@@ -201,6 +228,7 @@ export async function topicView(route) {
       topicTiles(details),
       plainCard(SUBSCRIBERS, details.groups, details.group_count),
       plainCard(PLACEMENTS, details.brokers, details.summary.brokers),
+      plainCard(RETENTION, details.brokers, details.summary.brokers),
       pagedCard(TOPIC_QUEUES, details.queues, route),
     ];
   } catch (error) {

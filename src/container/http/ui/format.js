@@ -43,6 +43,17 @@ export function duration(millis) {
   return `${Math.floor(seconds / 86_400)} days`;
 }
 
+/**
+ * Formats a configured duration in the largest unit that needs no rounding.
+ *
+ * @param {number} millis
+ */
+export function exactDuration(millis) {
+  if (millis > 0 && millis % 86_400_000 === 0) return plural(millis / 86_400_000, 'day');
+  if (millis % 3_600_000 === 0) return `${exact(millis / 3_600_000)} h`;
+  return millis % 60_000 === 0 ? `${exact(millis / 60_000)} min` : `${millis / 1000} s`;
+}
+
 /** @param {number} ratio */
 export function percent(ratio) {
   return `${Math.round(ratio * 100)} %`;

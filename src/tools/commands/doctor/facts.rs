@@ -11,6 +11,7 @@ use crate::admin::{self, AdminClient, Broker, BrokerHealth, Group, Health, Runti
 use crate::env::{Disk, FdUsage, Inodes, SystemDisk};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
+use crate::protocol::retention::{RESERVE_TIME, RETENTION_MILLIS};
 use crate::protocol::{properties_text, topic_name};
 use crate::tools::commands::{Error, Output};
 use crate::tools::progress::Progress;
@@ -20,6 +21,9 @@ const CONCURRENT_QUERIES_MAX: usize = 32;
 
 /// One consumer's subscriptions: the normalized filter expression for each topic.
 pub(super) type Subscriptions = BTreeMap<String, String>;
+
+/// The attributes of each topic that sets an age for its messages.
+pub(super) type TopicAttributes = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(in crate::tools::commands) struct Facts {
     pub health: Health,
@@ -48,6 +52,8 @@ pub(in crate::tools::commands) struct BrokerFacts {
     /// The open files of the broker's process and the inodes of its store's file system, if the broker runs on this
     /// machine.
     pub(super) machine_resources: Option<(FdUsage, Option<Inodes>)>,
+    /// The topics with an age of their own. It is empty if the broker was not asked, such as a slave with a master.
+    pub(super) topics_with_age: Result<TopicAttributes, admin::Error>,
 }
 
 /// Queries the cluster, and warns about groups whose state is incomplete. Queries that only the `skipped` checks need
@@ -63,8 +69,12 @@ pub(in crate::tools::commands) async fn collect(
     let anonymous = checks_authentication.then(|| admin.clone().with_credentials(None));
     out.set_progress(Progress::items("brokers", Some(health.brokers.len() as u64)));
     let queries = stream::iter(&health.brokers).map(|broker| broker_facts(admin, anonymous.as_ref(), broker));
-    let brokers: Vec<BrokerFacts> =
+    let mut brokers: Vec<BrokerFacts> =
         queries.buffered(CONCURRENT_QUERIES_MAX).inspect(|_| out.progress().advance(1)).collect().await;
+    if !skipped.contains(&Check::Retention) {
+        let primaries = brokers.chunk_by_mut(|a, b| a.broker.name == b.broker.name).map(|replicas| &mut replicas[0]);
+        stream::iter(primaries).for_each_concurrent(CONCURRENT_QUERIES_MAX, |facts| add_topics(admin, facts)).await;
+    }
 
     let mut unprotected_namesrvs = Vec::new();
     // `brokers` is `None` for a NameServer that did not respond.
@@ -110,7 +120,30 @@ async fn broker_facts(admin: &AdminClient, anonymous: Option<&AdminClient>, heal
         Some((FdUsage::for_process_holding(&store_root.join("lock"))?, SystemDisk.inodes(store_root).ok().flatten()))
     });
     let runtime = runtime.unwrap_or_default();
-    BrokerFacts { broker: broker.clone(), runtime, config, error, queried_between, accepts_unsigned, machine_resources }
+    BrokerFacts {
+        broker: broker.clone(),
+        runtime,
+        config,
+        error,
+        queried_between,
+        accepts_unsigned,
+        machine_resources,
+        topics_with_age: Ok(TopicAttributes::new()),
+    }
+}
+
+/// Fetches the topics that have an age of their own, unless the broker is too old to apply it.
+async fn add_topics(admin: &AdminClient, facts: &mut BrokerFacts) {
+    if facts.runtime.retention_rules().is_none() {
+        return;
+    }
+    facts.topics_with_age = admin.topic_configs(&facts.broker).await.map(|configs| {
+        let topics = configs.into_iter().map(|(name, config)| (name, config.attributes));
+        let has_age = |attributes: &BTreeMap<String, String>| {
+            attributes.contains_key(RETENTION_MILLIS) || attributes.contains_key(RESERVE_TIME)
+        };
+        topics.filter(|(_, attributes)| has_age(attributes)).collect()
+    });
 }
 
 /// Returns whether the configuration in a NameServer's response has a loopback address as `bindAddress`.

@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use super::facts::{BrokerFacts, Facts, Subscriptions};
 use super::{Check, Finding, Report};
 use crate::admin::{Error, Group};
+use crate::protocol::retention::RESERVE_TIME;
 use crate::tools::commands::format;
+use crate::tools::commands::retention::USE_RESERVE_TIME_KEY;
 
 /// A problem is reported if the open file limit is below this value, which a busy broker needs for its connections.
 const FILE_LIMIT_MIN: u64 = 16_384;
@@ -18,6 +20,8 @@ const CLOCK_SKEW_MILLIS_MAX: i64 = 2_000;
 /// A problem is reported if the age of a group's oldest unconsumed message has reached this percentage of the retention
 /// time.
 const RETENTION_PERCENT_MAX: i64 = 75;
+/// Maximum number of topics that one finding names.
+const NAMED_TOPICS_MAX: usize = 5;
 /// RocketMQ's default of `diskMaxUsedSpaceRatio`.
 const DEFAULT_DISK_USED_PERCENT_MAX: f64 = 75.0;
 
@@ -56,6 +60,7 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
         check_files_and_inodes(broker, &mut report);
         check_disk(broker, &mut report);
         check_clock(broker, &mut report);
+        check_reserve_time(broker, &mut report);
         if broker.accepts_unsigned {
             let problem = format!("{} accepts requests without credentials", broker.broker);
             let next_step = "Set authenticationEnabled and authorizationEnabled, and check the ACL 1.0 address lists.";
@@ -204,17 +209,51 @@ fn check_subscriptions(group: &str, consumers: &BTreeMap<String, Option<Subscrip
     }
 }
 
+fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &BrokerFacts, report: &mut Report) {
+    let Some(rules) = runtime.retention_rules() else { return };
+    let topics = match topics_with_age {
+        Ok(topics) => topics,
+        Err(error) => {
+            let problem = format!("the retention of the topics of {broker} is not known: {error}");
+            return report.add_not_checked(Check::Retention, problem, "Connect as a user with List on topics.");
+        }
+    };
+    let ignored = topics.iter().filter(|(_, attributes)| rules.ignores_reserve_time(attributes));
+    let names: Vec<&str> = ignored.map(|(name, _)| name.as_str()).collect();
+    if names.is_empty() {
+        return;
+    }
+    let named = names[..names.len().min(NAMED_TOPICS_MAX)].join(", ");
+    let ellipsis = if names.len() > NAMED_TOPICS_MAX { ", ..." } else { "" };
+    let count = format::count(names.len(), "topic");
+    let problem = format!("{RESERVE_TIME} has no effect on {broker}, but is set for {count}: {named}{ellipsis}");
+    let next_step = format!(
+        "Set {USE_RESERVE_TIME_KEY} to let it lengthen the retention, or run mqcontainer topic update with --retention."
+    );
+    report.add_finding(Check::Retention, problem, next_step);
+}
+
+/// Returns the age in milliseconds at which a topic's messages expire on a broker, if it is known.
+fn retention_millis(facts: &BrokerFacts, topic: &str) -> Option<i64> {
+    let Some(rules) = facts.runtime.retention_rules() else {
+        return Some(i64::from(facts.config.get("fileReservedTime")?.parse::<u32>().ok()?) * 3_600_000);
+    };
+    let no_attributes = BTreeMap::new();
+    let attributes = facts.topics_with_age.as_ref().ok()?.get(topic).unwrap_or(&no_attributes);
+    Some(rules.for_topic(topic, &facts.broker).retention(attributes).millis)
+}
+
 fn check_retention(group: &Group, brokers: &[BrokerFacts], report: &mut Report) {
     let name = &group.name;
-    let next_step = format!("Run mqcontainer group show {name}. Start or add consumers, or raise fileReservedTime.");
+    let next_step = format!("Run mqcontainer group show {name}. Start or add consumers, or raise the retention.");
     let expired: i64 = group.queues.iter().map(|queue| queue.expired).sum();
     if expired > 0 {
         let problem = format!("retention deleted {} that {name} had not consumed", format::count(expired, "message"));
         report.add_finding(Check::Retention, problem, &next_step);
     }
     let at_risk = group.queues.iter().filter(|queue| queue.lag > 0).filter_map(|queue| {
-        let config = &brokers.iter().find(|facts| facts.broker.name == queue.broker)?.config;
-        let retention = i64::from(config.get("fileReservedTime")?.parse::<u32>().ok()?) * 3_600_000;
+        let retention =
+            retention_millis(brokers.iter().find(|facts| facts.broker.name == queue.broker)?, &queue.topic)?;
         let age = queue.lag_millis.filter(|age| *age >= retention / 100 * RETENTION_PERCENT_MAX)?;
         Some((age, retention, &queue.topic))
     });
@@ -241,6 +280,7 @@ mod tests {
             queried_between: (100_000, 103_000),
             accepts_unsigned: false,
             machine_resources: None,
+            topics_with_age: Ok(BTreeMap::new()),
         }
     }
 
@@ -274,6 +314,19 @@ mod tests {
         assert!(machine_problems(10, 100_000, 20).contains("20 of 100 inodes"));
         assert_eq!(problems(check_disk, &broker(&[("commitLogDiskRatio", "0.74")])), "");
         assert!(problems(check_disk, &broker(&[("consumeQueueDiskRatio", "0.76")])).contains("76% full"));
+    }
+
+    #[test]
+    fn a_lag_is_compared_with_the_retention_of_its_topic() {
+        let own_age = BTreeMap::from([("retention.ms".to_owned(), "3000".to_owned())]);
+        let facts = BrokerFacts {
+            topics_with_age: Ok(BTreeMap::from([("own".to_owned(), own_age)])),
+            ..broker(&[("logRetentionMillis", "1000"), ("archiveDefaultRetentionMillis", "2000")])
+        };
+        let millis = ["%RETRY%g", "ordinary", "own"].map(|topic| retention_millis(&facts, topic));
+        assert_eq!(millis, [1_000, 2_000, 3_000].map(Some));
+        let java = BrokerFacts { config: BTreeMap::from([("fileReservedTime".into(), "2".into())]), ..broker(&[]) };
+        assert_eq!(retention_millis(&java, "own"), Some(7_200_000));
     }
 
     #[test]

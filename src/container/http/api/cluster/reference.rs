@@ -58,6 +58,17 @@ const TOPIC: &[(&str, &str)] = &[
     ("brokers[].name", "The broker name."),
     ("brokers[].readable", "Whether the topic has the read permission there."),
     ("brokers[].writable", "Whether it has the write permission there."),
+    (
+        "brokers[].retention_ms",
+        "The age at which its messages expire there. Java and 0.1.0 brokers report neither this nor the next four fields.",
+    ),
+    (
+        "brokers[].retention_source",
+        "The setting behind that age: `topic` (`retention.ms`), `reserve_time`, `archive_default` or `broker` (`fileReservedTime`).",
+    ),
+    ("brokers[].max_bytes", "The size above which its oldest messages expire, if it has such a limit."),
+    ("brokers[].archived_bytes", "The size of its records that are in the archive and have not expired."),
+    ("brokers[].oldest_stored_at", "The store time of its oldest message."),
     ("brokers[].queues", "The number of write queues."),
     ("brokers[].messages", "The number of retained messages, without those of lite topics."),
     ("brokers[].in_per_second", "Messages stored per second in the last minute."),

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::groups::Progress;
 use super::{DETAILS_MAX, InventoryRequest};
-use crate::admin::{Group, Inventory, MESSAGE_TYPE, PendingWork, QueueRange, Topic, TopicOnBroker};
+use crate::admin::{Group, Inventory, MESSAGE_TYPE, PendingWork, QueueRange, RetentionSource, Topic, TopicOnBroker};
 use crate::container::http::api::list::{Page, Row, SortOrder};
 use crate::container::http::api::{ApiError, encode, round_rate, truncate_name};
 use crate::observe::http::query_parameter;
@@ -61,6 +61,11 @@ struct Placement {
     name: String,
     readable: bool,
     writable: bool,
+    retention_ms: Option<i64>,
+    retention_source: Option<RetentionSource>,
+    max_bytes: Option<i64>,
+    archived_bytes: Option<i64>,
+    oldest_stored_at: Option<i64>,
     #[serde(flatten)]
     totals: Totals,
 }
@@ -148,6 +153,11 @@ pub(super) fn describe(request: &InventoryRequest<'_>) -> Result<String, ApiErro
         name: part.broker.clone(),
         readable: perm::is_readable(part.permission),
         writable: perm::is_writable(part.permission),
+        retention_ms: part.retention.map(|retention| retention.millis),
+        retention_source: part.retention.map(|retention| retention.source),
+        max_bytes: part.retention.and_then(|retention| retention.max_bytes),
+        archived_bytes: part.archived_bytes,
+        oldest_stored_at: part.oldest_stored_at,
         totals: Totals::of(std::slice::from_ref(part)),
     };
     let mut groups: Vec<_> =

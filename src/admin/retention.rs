@@ -1,0 +1,236 @@
+//! The retention that applies to a topic on a broker, where it comes from, and whether a change lowers it.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::topics::is_internal;
+use super::{AdminClient, Broker, Error, RuntimeInfo, TopicOnBroker};
+use crate::protocol::command::ExtFields;
+use crate::protocol::headers::operations::RetentionSettings;
+use crate::protocol::retention::{RESERVE_TIME, TopicRetention};
+use crate::protocol::topic_name;
+
+const MILLIS_PER_HOUR: i64 = 3_600_000;
+
+/// The limits that apply to a topic on one broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Retention {
+    /// The age in milliseconds at which messages expire.
+    pub millis: i64,
+    /// The setting that determines this age.
+    pub source: RetentionSource,
+    /// The size in bytes above which the oldest messages expire.
+    pub max_bytes: Option<i64>,
+    /// Whether the age exceeds `fileReservedTime`, so that the broker archives the topic's messages.
+    pub is_archived: bool,
+}
+
+/// The setting that determines a topic's retention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RetentionSource {
+    /// The topic attribute `retention.ms`.
+    Topic,
+    /// The topic attribute `reserve.time`.
+    ReserveTime,
+    /// The default retention in the `[archive]` table.
+    ArchiveDefault,
+    /// The broker's `fileReservedTime`.
+    Broker,
+}
+
+/// The settings from which a broker derives the retention of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RetentionRules {
+    /// `fileReservedTime`.
+    log_millis: i64,
+    /// The archive's default retention, if it covers the topic.
+    default_millis: Option<i64>,
+    uses_reserve_time: bool,
+}
+
+impl RetentionRules {
+    /// Returns `None` for a Java or 0.1.0 broker, which reports no such settings.
+    pub(super) fn from_fields(fields: &ExtFields) -> Option<RetentionRules> {
+        let RetentionSettings { log_millis, default_millis, uses_reserve_time } =
+            RetentionSettings::decode(fields).ok()?;
+        Some(RetentionRules { log_millis, default_millis, uses_reserve_time })
+    }
+
+    /// Narrows a broker's rules to one topic, because the default retention covers only ordinary topics.
+    pub(crate) fn for_topic(self, topic: &str, broker: &Broker) -> RetentionRules {
+        let is_ordinary = !is_internal(topic, broker) && !topic_name::is_lmq(topic);
+        RetentionRules { default_millis: self.default_millis.filter(|_| is_ordinary), ..self }
+    }
+
+    /// Returns the retention of a topic that has these attributes.
+    pub(crate) fn retention(self, attributes: &BTreeMap<String, String>) -> Retention {
+        let own = TopicRetention::of(attributes);
+        let from =
+            |source, millis| Retention { millis, source, max_bytes: own.bytes, is_archived: millis > self.log_millis };
+        if let Some(millis) = own.millis {
+            return from(RetentionSource::Topic, millis);
+        }
+        let reserve_millis = reserve_millis(attributes).filter(|_| self.uses_reserve_time);
+        let candidates = [
+            self.default_millis.map(|millis| from(RetentionSource::ArchiveDefault, millis)),
+            reserve_millis.map(|millis| from(RetentionSource::ReserveTime, millis)),
+        ];
+        let archived = candidates.into_iter().flatten().filter(|candidate| candidate.is_archived);
+        archived.max_by_key(|candidate| candidate.millis).unwrap_or(from(RetentionSource::Broker, self.log_millis))
+    }
+
+    /// Returns whether a topic with these attributes has a `reserve.time` that only the broker's settings disable.
+    pub(crate) fn ignores_reserve_time(self, attributes: &BTreeMap<String, String>) -> bool {
+        !self.uses_reserve_time
+            && reserve_millis(attributes).is_some()
+            && TopicRetention::of(attributes).millis.is_none()
+    }
+}
+
+/// Returns a topic's `reserve.time` in milliseconds. Java's default, -1, sets none.
+fn reserve_millis(attributes: &BTreeMap<String, String>) -> Option<i64> {
+    let hours: i64 = attributes.get(RESERVE_TIME)?.parse().ok()?;
+    (hours > 0).then(|| hours.saturating_mul(MILLIS_PER_HOUR))
+}
+
+impl RuntimeInfo {
+    /// Returns the broker's rules for ordinary topics.
+    pub(crate) fn retention_rules(&self) -> Option<RetentionRules> {
+        RetentionRules::from_fields(&self.fields())
+    }
+}
+
+impl TopicOnBroker {
+    /// Returns whether the broker would ignore `reserve.time` if the topic had these attributes.
+    pub(crate) fn ignores_reserve_time(&self, attributes: &BTreeMap<String, String>) -> bool {
+        self.retention_rules.is_some_and(|rules| rules.ignores_reserve_time(attributes))
+    }
+}
+
+/// Returns the limits that the `new` attributes enforce, if they can remove a message that the `old` ones keep.
+fn lowered_limits(
+    rules: Option<RetentionRules>,
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+    has_archived_messages: bool,
+) -> Option<TopicRetention> {
+    let Some(rules) = rules else {
+        return Some(TopicRetention::of(new)).filter(|limits| limits.is_lower_than(TopicRetention::of(old)));
+    };
+    let limits = |retention: Retention, counts_log_retention: bool| TopicRetention {
+        millis: (retention.source != RetentionSource::Broker || counts_log_retention).then_some(retention.millis),
+        bytes: retention.max_bytes,
+    };
+    // `fileReservedTime` removes nothing from the archive: a topic that loses its limit keeps what is archived for the
+    // retention that it had. Any later limit can therefore remove such messages.
+    let old_limits = limits(rules.retention(old), !has_archived_messages);
+    let new_limits = limits(rules.retention(new), false);
+    new_limits.is_lower_than(old_limits).then_some(new_limits)
+}
+
+impl AdminClient {
+    /// Counts the messages that would expire at once if a topic's attributes on a master were replaced by
+    /// `attributes`. Returns `None` if that lowers no limit.
+    pub(crate) async fn messages_lost_with(
+        &self,
+        master: &Broker,
+        topic: &str,
+        current: &TopicOnBroker,
+        attributes: &BTreeMap<String, String>,
+    ) -> Result<Option<i64>, Error> {
+        let has_archived_messages = current.archived_bytes.is_some_and(|bytes| bytes > 0);
+        match lowered_limits(current.retention_rules, &current.attributes, attributes, has_archived_messages) {
+            Some(limits) => self.messages_beyond(master, topic, limits).await.map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RetentionSource::{ArchiveDefault, ReserveTime, Topic};
+    use super::*;
+
+    /// A broker that keeps its commit log for 72 hours, and has no archive settings.
+    const PLAIN: RetentionRules =
+        RetentionRules { log_millis: 72 * MILLIS_PER_HOUR, default_millis: None, uses_reserve_time: false };
+    /// The same broker with a default retention of 100 hours, and with `reserve.time` enabled.
+    const ARCHIVING: RetentionRules =
+        RetentionRules { default_millis: Some(100 * MILLIS_PER_HOUR), uses_reserve_time: true, ..PLAIN };
+
+    /// Parses attributes such as `hours=5 reserve.time=7`, where `hours` stands for `retention.ms`.
+    fn attributes(text: &str) -> BTreeMap<String, String> {
+        let attribute = |pair: &str| match pair.split_once('=').unwrap() {
+            ("hours", hours) => ("retention.ms".into(), (hours.parse::<i64>().unwrap() * MILLIS_PER_HOUR).to_string()),
+            (name, value) => (name.to_owned(), value.to_owned()),
+        };
+        text.split_whitespace().map(attribute).collect()
+    }
+
+    #[test]
+    fn the_topics_own_age_wins_and_the_other_settings_only_lengthen_the_retention() {
+        let short_default = RetentionRules { default_millis: Some(MILLIS_PER_HOUR), ..ARCHIVING };
+        for (rules, text, hours, source) in [
+            (PLAIN, "", 72, RetentionSource::Broker),
+            (PLAIN, "reserve.time=200", 72, RetentionSource::Broker),
+            (PLAIN, "hours=200", 200, Topic),
+            (ARCHIVING, "hours=1 reserve.time=200", 1, Topic),
+            (ARCHIVING, "reserve.time=200", 200, ReserveTime),
+            (ARCHIVING, "reserve.time=80", 100, ArchiveDefault),
+            (ARCHIVING, "reserve.time=-1", 100, ArchiveDefault),
+            (short_default, "reserve.time=72", 72, RetentionSource::Broker),
+        ] {
+            let expected =
+                Retention { millis: hours * MILLIS_PER_HOUR, source, max_bytes: None, is_archived: hours > 72 };
+            assert_eq!(rules.retention(&attributes(text)), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_default_retention_covers_only_ordinary_topics() {
+        let broker = Broker { name: "a".into(), ..Broker::from_address("host:1") };
+        let is_archived = |topic| ARCHIVING.for_topic(topic, &broker).retention(&BTreeMap::new()).is_archived;
+        assert!(is_archived("orders"));
+        assert_eq!(["%DLQ%g", "%RETRY%g", "%LMQ%q", "rmq_sys_x", "a"].map(is_archived), [false; 5]);
+    }
+
+    #[test]
+    fn reserve_time_counts_as_ignored_until_it_is_enabled_or_overridden() {
+        assert!(PLAIN.ignores_reserve_time(&attributes("reserve.time=200")));
+        assert!(!ARCHIVING.ignores_reserve_time(&attributes("reserve.time=200")));
+        for text in ["", "reserve.time=-1", "reserve.time=", "reserve.time=200 hours=1"] {
+            assert!(!PLAIN.ignores_reserve_time(&attributes(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_change_lowers_the_retention_if_it_can_remove_a_message() {
+        let lowered_hours = |rules, old, new, has_archived_messages| {
+            let limits = lowered_limits(rules, &attributes(old), &attributes(new), has_archived_messages);
+            limits.map(|limits| limits.millis.unwrap() / MILLIS_PER_HOUR)
+        };
+        for (rules, old, new, expected) in [
+            (PLAIN, "", "hours=71", Some(71)),
+            (PLAIN, "", "hours=200", None),
+            (PLAIN, "hours=200", "", None),
+            (PLAIN, "reserve.time=200", "reserve.time=200 hours=80", None),
+            (ARCHIVING, "", "hours=80", Some(80)),
+            (ARCHIVING, "", "retention.bytes=2048", Some(100)),
+            (ARCHIVING, "hours=200", "", Some(100)),
+            (ARCHIVING, "hours=80", "", None),
+            (ARCHIVING, "hours=200 reserve.time=300", "reserve.time=300", None),
+            (ARCHIVING, "reserve.time=300", "reserve.time=300 hours=200", Some(200)),
+            (ARCHIVING, "reserve.time=300", "reserve.time=200", Some(200)),
+            (ARCHIVING, "reserve.time=300", "", Some(100)),
+        ] {
+            assert_eq!(lowered_hours(Some(rules), old, new, false), expected, "from {old:?} to {new:?}");
+        }
+        assert_eq!(lowered_hours(Some(PLAIN), "", "hours=200", true), Some(200), "an earlier limit may be longer");
+        assert_eq!(lowered_hours(Some(PLAIN), "", "", true), None);
+        assert_eq!(lowered_hours(None, "", "hours=200", false), Some(200), "the broker reports no settings");
+    }
+}

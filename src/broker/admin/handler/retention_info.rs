@@ -1,0 +1,51 @@
+//! What a broker tells admin tools about its retention settings and its archive.
+
+use std::time::Duration;
+
+use crate::broker::engine::context::BrokerContext;
+use crate::broker::metadata::Metadata;
+use crate::protocol::headers::operations::{ArchiveFields, RetentionSettings};
+use crate::protocol::topic_name;
+use crate::store::ArchiveStatus;
+
+/// Returns the settings that apply to ordinary topics.
+pub(super) fn broker_settings(context: &BrokerContext) -> RetentionSettings {
+    let store = &context.config.store;
+    let millis = |duration: Duration| saturating_i64(duration.as_millis());
+    RetentionSettings {
+        log_millis: millis(store.retention.file_reserved),
+        default_millis: store.archive.default_retention.map(millis),
+        uses_reserve_time: store.archive.uses_reserve_time,
+    }
+}
+
+/// Returns the settings that apply to one topic.
+pub(super) fn topic_settings(metadata: &Metadata, context: &BrokerContext, topic: &str) -> RetentionSettings {
+    let is_internal = metadata.is_system_topic(topic)
+        || topic_name::is_retry(topic)
+        || topic_name::is_dlq(topic)
+        || topic_name::is_lmq(topic);
+    let settings = broker_settings(context);
+    RetentionSettings { default_millis: settings.default_millis.filter(|_| !is_internal), ..settings }
+}
+
+pub(super) fn archive_fields<'a>(context: &BrokerContext, status: &'a ArchiveStatus) -> ArchiveFields<'a> {
+    let settings = &context.config.store.archive;
+    ArchiveFields {
+        uses_bucket: settings.bucket.is_some(),
+        drops_on_full_disk: settings.drops_on_full_disk,
+        bytes: saturating_i64(status.bytes),
+        objects: saturating_i64(status.objects),
+        backlog_bytes: saturating_i64(status.backlog_bytes),
+        oldest_unarchived_time: status.oldest_unarchived_time,
+        damaged_objects: saturating_i64(status.damaged_objects),
+        unknown_objects: saturating_i64(status.unknown_objects),
+        dropped_files: saturating_i64(status.dropped_files),
+        is_incomplete: status.is_incomplete,
+        failure: status.failure.as_deref(),
+    }
+}
+
+pub(super) fn saturating_i64(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
