@@ -1,5 +1,6 @@
 //! The health of a cluster. This file asks the servers, and `rules` compares their reports with what should exist.
 
+mod archive;
 mod drift;
 mod rules;
 

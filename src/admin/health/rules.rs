@@ -120,6 +120,9 @@ impl Health {
         } else if let Some(reason) = report.send_refusal() {
             self.problems.push(format!("{broker} accepts no messages, because {reason}"));
         }
+        if let Ok(runtime) = &report.runtime {
+            self.check_archive(broker, runtime);
+        }
     }
 
     fn check_replicas_exist(&mut self, primary: &Report, registered: usize, replicas: Option<&ReplicasInfo>) {

@@ -14,6 +14,7 @@ use super::sample::MetricsSample;
 use crate::admin::PendingWork;
 use crate::broker::{Snapshot, UpstreamStatus};
 use crate::container::supervisor::status::{BrokerStatus, State};
+use crate::store::ArchiveStatus;
 
 /// Number of 10-second intervals in a broker's rate history.
 const HISTORY_LEN: usize = 30;
@@ -190,6 +191,19 @@ fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
     } else if disk_severity == Health::Warning {
         Some((disk_severity, format!("the disk is {percent:.0} % full, so messages are deleted before they expire")))
     } else {
-        replica_shortage.map(|description| (Health::Warning, description))
+        let archive_problem = snapshot.archive.as_ref().and_then(archive_problem);
+        archive_problem.or(replica_shortage).map(|description| (Health::Warning, description))
+    }
+}
+
+/// Describes a failing, damaged or incomplete archive for the views that do not query the cluster. In the cluster's
+/// views, the corresponding error of `mqcontainer status` replaces this warning.
+fn archive_problem(archive: &ArchiveStatus) -> Option<String> {
+    if let Some(failure) = &archive.failure {
+        Some(format!("the archive is failing, so the disk fills up: {failure}"))
+    } else if archive.damaged_objects > 0 {
+        Some("archived objects are missing or corrupt; \"mqcontainer archive verify\" lists them".to_owned())
+    } else {
+        archive.is_incomplete.then(|| "the archive has not been copied or loaded completely yet".to_owned())
     }
 }
