@@ -244,9 +244,9 @@ mod tests {
     #[test]
     fn flush_releases_each_covered_waiter_once() {
         let mut waiters = three_flush_waiters();
-        assert_eq!(waiters.on_flushed(PhysicalOffset(9)), vec![]);
+        assert!(waiters.on_flushed(PhysicalOffset(9)).is_empty());
         assert_eq!(waiters.on_flushed(PhysicalOffset(20)), vec!['a', 'b']);
-        assert_eq!(waiters.on_flushed(PhysicalOffset(20)), vec![]);
+        assert!(waiters.on_flushed(PhysicalOffset(20)).is_empty());
         assert_eq!(waiters.on_flushed(PhysicalOffset(99)), vec!['c']);
     }
 
@@ -258,7 +258,7 @@ mod tests {
             waiters.take_expired(Moment(6)),
             vec![(DurabilityTimeout::Flush, 'a'), (DurabilityTimeout::Flush, 'b')]
         );
-        assert_eq!(waiters.on_flushed(PhysicalOffset(20)), vec![]);
+        assert!(waiters.on_flushed(PhysicalOffset(20)).is_empty());
         assert_eq!(waiters.take_expired(Moment(7)), vec![(DurabilityTimeout::Flush, 'c')]);
         assert_eq!(waiters.next_deadline(), None);
     }
@@ -273,7 +273,7 @@ mod tests {
         let replicated = |offset| move |replicas| if replicas == 0 { ALL_REPLICATED } else { PhysicalOffset(offset) };
         assert_eq!(waiters.on_replicated(replicated(20)), vec!['b']);
         assert_eq!(waiters.on_flushed(PhysicalOffset(15)), vec!['a']);
-        assert_eq!(waiters.on_replicated(replicated(40)), vec![]);
+        assert!(waiters.on_replicated(replicated(40)).is_empty());
         assert_eq!(waiters.on_flushed(PhysicalOffset(40)), vec!['c', 'd']);
         assert!(waiters.is_empty());
     }
@@ -284,7 +284,7 @@ mod tests {
         for (end, name) in [(10, 'a'), (20, 'b'), (30, 'c')] {
             waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(end), deadlines(9, 5), NONE_REPLICATED, name);
         }
-        assert_eq!(waiters.on_replicated(|_| PhysicalOffset(10)), vec![]);
+        assert!(waiters.on_replicated(|_| PhysicalOffset(10)).is_empty());
         assert_eq!(waiters.next_deadline(), Some(Moment(5)));
         assert_eq!(
             waiters.take_expired(Moment(5)),
@@ -293,7 +293,7 @@ mod tests {
         assert_eq!(waiters.next_deadline(), Some(Moment(9)));
         waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(40), deadlines(19, 15), PhysicalOffset(10), 'd');
         assert_eq!(waiters.take_expired(Moment(9)), vec![(DurabilityTimeout::Flush, 'a')]);
-        assert_eq!(waiters.on_replicated(|_| PhysicalOffset(40)), vec![]);
+        assert!(waiters.on_replicated(|_| PhysicalOffset(40)).is_empty());
         assert_eq!(waiters.on_flushed(PhysicalOffset(40)), vec!['d']);
     }
 
@@ -303,10 +303,10 @@ mod tests {
         for (end, name) in [(10, 'a'), (20, 'b'), (30, 'c')] {
             waiters.push(DLEDGER_COMMIT, PhysicalOffset(end), deadlines(9, 9), ALL_REPLICATED, name);
         }
-        assert_eq!(waiters.on_flushed(PhysicalOffset(99)), vec![]);
+        assert!(waiters.on_flushed(PhysicalOffset(99)).is_empty());
         assert_eq!(waiters.on_committed(PhysicalOffset(10)), vec!['a']);
         assert_eq!(waiters.next_deadline(), Some(Moment(4)));
-        assert_eq!(waiters.take_expired(Moment(3)), vec![]);
+        assert!(waiters.take_expired(Moment(3)).is_empty());
         assert_eq!(
             waiters.take_expired(Moment(4)),
             vec![(DurabilityTimeout::Commit, 'b'), (DurabilityTimeout::Commit, 'c')]
