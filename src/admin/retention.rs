@@ -50,6 +50,8 @@ pub(crate) struct RetentionRules {
     /// The archive's default retention, if it covers the topic.
     default_millis: Option<i64>,
     uses_reserve_time: bool,
+    /// False for the topics that no setting archives: system topics, retry topics and light message queues.
+    can_be_archived: bool,
 }
 
 impl RetentionRules {
@@ -57,13 +59,18 @@ impl RetentionRules {
     pub(super) fn from_fields(fields: &ExtFields) -> Option<RetentionRules> {
         let RetentionSettings { log_millis, default_millis, uses_reserve_time } =
             RetentionSettings::decode(fields).ok()?;
-        Some(RetentionRules { log_millis, default_millis, uses_reserve_time })
+        Some(RetentionRules { log_millis, default_millis, uses_reserve_time, can_be_archived: true })
     }
 
-    /// Narrows a broker's rules to one topic, because the default retention covers only ordinary topics.
+    /// Narrows a broker's rules to one topic, because the default retention covers only ordinary topics, and
+    /// `reserve.time` only those and dead letter topics.
     pub(crate) fn for_topic(self, topic: &str, broker: &Broker) -> RetentionRules {
         let is_ordinary = !is_internal(topic, broker) && !topic_name::is_lmq(topic);
-        RetentionRules { default_millis: self.default_millis.filter(|_| is_ordinary), ..self }
+        RetentionRules {
+            default_millis: self.default_millis.filter(|_| is_ordinary),
+            can_be_archived: is_ordinary || topic_name::is_dlq(topic),
+            ..self
+        }
     }
 
     /// Returns the retention of a topic that has these attributes.
@@ -74,7 +81,7 @@ impl RetentionRules {
         if let Some(millis) = own.millis {
             return from(RetentionSource::Topic, millis);
         }
-        let reserve_millis = reserve_millis(attributes).filter(|_| self.uses_reserve_time);
+        let reserve_millis = reserve_millis(attributes).filter(|_| self.uses_reserve_time && self.can_be_archived);
         let candidates = [
             self.default_millis.map(|millis| from(RetentionSource::ArchiveDefault, millis)),
             reserve_millis.map(|millis| from(RetentionSource::ReserveTime, millis)),
@@ -85,7 +92,8 @@ impl RetentionRules {
 
     /// Returns whether a topic with these attributes has a `reserve.time` that only the broker's settings disable.
     pub(crate) fn ignores_reserve_time(self, attributes: &BTreeMap<String, String>) -> bool {
-        !self.uses_reserve_time
+        self.can_be_archived
+            && !self.uses_reserve_time
             && reserve_millis(attributes).is_some()
             && TopicRetention::of(attributes).millis.is_none()
     }
@@ -156,8 +164,12 @@ mod tests {
     use super::*;
 
     /// A broker that keeps its commit log for 72 hours, and has no archive settings.
-    const PLAIN: RetentionRules =
-        RetentionRules { log_millis: 72 * MILLIS_PER_HOUR, default_millis: None, uses_reserve_time: false };
+    const PLAIN: RetentionRules = RetentionRules {
+        log_millis: 72 * MILLIS_PER_HOUR,
+        default_millis: None,
+        uses_reserve_time: false,
+        can_be_archived: true,
+    };
     /// The same broker with a default retention of 100 hours, and with `reserve.time` enabled.
     const ARCHIVING: RetentionRules =
         RetentionRules { default_millis: Some(100 * MILLIS_PER_HOUR), uses_reserve_time: true, ..PLAIN };
@@ -196,6 +208,16 @@ mod tests {
         let is_archived = |topic| ARCHIVING.for_topic(topic, &broker).retention(&BTreeMap::new()).is_archived;
         assert!(is_archived("orders"));
         assert_eq!(["%DLQ%g", "%RETRY%g", "%LMQ%q", "rmq_sys_x", "a"].map(is_archived), [false; 5]);
+    }
+
+    #[test]
+    fn reserve_time_covers_dead_letter_topics_but_not_retry_topics() {
+        let broker = Broker::from_address("host:1");
+        let attributes = attributes("reserve.time=200");
+        for (topic, is_covered) in [("%DLQ%g", true), ("%RETRY%g", false)] {
+            assert_eq!(ARCHIVING.for_topic(topic, &broker).retention(&attributes).is_archived, is_covered);
+            assert_eq!(PLAIN.for_topic(topic, &broker).ignores_reserve_time(&attributes), is_covered);
+        }
     }
 
     #[test]

@@ -324,7 +324,8 @@ impl AdminClient {
     pub(super) async fn describe_topic_on(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
         let response = self.call(broker, topic_stats_request(&config.topic_name)).await?;
         let stats: TopicStatsTable = decode_body(broker, &response)?;
-        let retention_rules = RetentionRules::from_fields(&response.ext);
+        let retention_rules =
+            RetentionRules::from_fields(&response.ext).map(|rules| rules.for_topic(&config.topic_name, broker));
         let history = TopicHistoryFields::decode(&response.ext).unwrap_or_default();
         Ok(TopicOnBroker {
             broker: broker.name.clone(),

@@ -218,7 +218,8 @@ fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &Bro
             return report.add_not_checked(Check::Retention, problem, "Connect as a user with List on topics.");
         }
     };
-    let ignored = topics.iter().filter(|(_, attributes)| rules.ignores_reserve_time(attributes));
+    let ignored =
+        topics.iter().filter(|(name, attributes)| rules.for_topic(name, broker).ignores_reserve_time(attributes));
     let names: Vec<&str> = ignored.map(|(name, _)| name.as_str()).collect();
     if names.is_empty() {
         return;
