@@ -8,10 +8,8 @@ use super::topics::is_internal;
 use super::{AdminClient, Broker, Error, RuntimeInfo, TopicOnBroker};
 use crate::protocol::command::ExtFields;
 use crate::protocol::headers::operations::RetentionSettings;
-use crate::protocol::retention::{RESERVE_TIME, TopicRetention};
+use crate::protocol::retention::{RetentionAttributes, TopicRetention};
 use crate::protocol::topic_name;
-
-const MILLIS_PER_HOUR: i64 = 3_600_000;
 
 /// The limits that apply to a topic on one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -42,7 +40,8 @@ pub enum RetentionSource {
     Broker,
 }
 
-/// The settings from which a broker derives the retention of a topic.
+/// The settings from which a broker derives the retention of a topic. The broker's own copy of the rules is in
+/// `broker/retention/rules.rs`, and the two must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionRules {
     /// `fileReservedTime`.
@@ -75,13 +74,14 @@ impl RetentionRules {
 
     /// Returns the retention of a topic that has these attributes.
     pub(crate) fn retention(self, attributes: &BTreeMap<String, String>) -> Retention {
-        let own = TopicRetention::of(attributes);
+        let RetentionAttributes { limits: own, reserve_millis } =
+            RetentionAttributes::of(attributes).unwrap_or_default();
         let from =
             |source, millis| Retention { millis, source, max_bytes: own.bytes, is_archived: millis > self.log_millis };
         if let Some(millis) = own.millis {
             return from(RetentionSource::Topic, millis);
         }
-        let reserve_millis = reserve_millis(attributes).filter(|_| self.uses_reserve_time && self.can_be_archived);
+        let reserve_millis = reserve_millis.filter(|_| self.uses_reserve_time && self.can_be_archived);
         let candidates = [
             self.default_millis.map(|millis| from(RetentionSource::ArchiveDefault, millis)),
             reserve_millis.map(|millis| from(RetentionSource::ReserveTime, millis)),
@@ -92,17 +92,9 @@ impl RetentionRules {
 
     /// Returns whether a topic with these attributes has a `reserve.time` that only the broker's settings disable.
     pub(crate) fn ignores_reserve_time(self, attributes: &BTreeMap<String, String>) -> bool {
-        self.can_be_archived
-            && !self.uses_reserve_time
-            && reserve_millis(attributes).is_some()
-            && TopicRetention::of(attributes).millis.is_none()
+        let own = RetentionAttributes::of(attributes).unwrap_or_default();
+        self.can_be_archived && !self.uses_reserve_time && own.reserve_millis.is_some() && own.limits.millis.is_none()
     }
-}
-
-/// Returns a topic's `reserve.time` in milliseconds. Java's default, -1, sets none.
-fn reserve_millis(attributes: &BTreeMap<String, String>) -> Option<i64> {
-    let hours: i64 = attributes.get(RESERVE_TIME)?.parse().ok()?;
-    (hours > 0).then(|| hours.saturating_mul(MILLIS_PER_HOUR))
 }
 
 impl RuntimeInfo {
@@ -163,6 +155,7 @@ mod tests {
     use super::RetentionSource::{ArchiveDefault, ReserveTime, Topic};
     use super::*;
 
+    const MILLIS_PER_HOUR: i64 = 3_600_000;
     /// A broker that keeps its commit log for 72 hours, and has no archive settings.
     const PLAIN: RetentionRules = RetentionRules {
         log_millis: 72 * MILLIS_PER_HOUR,

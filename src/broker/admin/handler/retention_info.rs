@@ -1,17 +1,15 @@
 //! What a broker tells admin tools about its retention settings and its archive.
 
-use std::time::Duration;
-
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::metadata::Metadata;
 use crate::protocol::headers::operations::{ArchiveFields, RetentionSettings};
+use crate::protocol::ids::millis;
 use crate::protocol::topic_name;
 use crate::store::ArchiveStatus;
 
 /// Returns the settings that apply to ordinary topics.
 pub(super) fn broker_settings(context: &BrokerContext) -> RetentionSettings {
     let store = &context.config.store;
-    let millis = |duration: Duration| saturating_i64(duration.as_millis());
     RetentionSettings {
         log_millis: millis(store.retention.file_reserved),
         default_millis: store.archive.default_retention.map(millis),
@@ -46,6 +44,6 @@ pub(super) fn archive_fields<'a>(context: &BrokerContext, status: &'a ArchiveSta
     }
 }
 
-pub(super) fn saturating_i64(number: impl TryInto<i64>) -> i64 {
+pub(super) fn saturating_i64(number: u64) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
