@@ -78,3 +78,20 @@ async fn a_disabled_reserve_time_is_reported_until_a_retention_overrides_it() ->
     shell.ok(&doctor);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_a_long_retention_asks_only_if_a_shorter_default_then_applies() -> TestResult<()> {
+    let file = br#"topic = [{ name = "t", queues = 1 }]"#;
+    let (_with_default, shell, _) = one_master("[archive]\nretention = \"7d\"\n").await?;
+    shell.ok("topic create t --queues 1");
+    shell.ok("topic update t --retention 30d");
+    shell.run("topic update t --retention none").expect(FAILED, "lower the retention and remove 0 messages");
+    shell.run_with_input("definitions apply -", file).expect(FAILED, "older messages for good (0 now)");
+
+    let (_without_default, shell, _) = one_master("").await?;
+    shell.ok("topic create t --queues 1");
+    let raised = br#"topic = [{ name = "t", queues = 1, attributes = { "retention.ms" = "2592000000" } }]"#;
+    shell.run_with_input("definitions apply -", raised).ok();
+    shell.ok("topic update t --retention none");
+    Ok(())
+}

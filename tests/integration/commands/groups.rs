@@ -39,6 +39,20 @@ async fn a_reset_reads_a_compact_time_as_a_time_and_refuses_the_far_future() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_lag_of_a_queue_that_is_no_longer_written_has_an_age() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("").await?;
+    shell.ok("topic create t --queues 2");
+    shell.ok("send t x --count 2");
+    shell.await_messages("t", 2);
+    shell.ok("group create g");
+    Consumer::new(&broker, "g").commit("t", 1).await;
+    shell.ok("topic update t --write-queues 1");
+    let queue = &shell.json("group show g")["queues"][1];
+    assert!(queue["queue"] == 1 && queue["lag"] == 1 && queue["lag_millis"].is_i64(), "{queue}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lag_is_shown_per_queue_with_its_age_and_its_consumer() -> TestResult<()> {
     let (_running, shell, broker) = one_master("").await?;
     shell.ok("topic create t --queues 2");

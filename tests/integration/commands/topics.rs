@@ -94,7 +94,6 @@ async fn lowering_the_retention_asks_and_says_how_many_messages_go() -> TestResu
     shell.await_messages("t", 5);
     shell.run("topic update t --retention 12h").expect(FAILED, "lower the retention and remove 0 messages");
     shell.run("topic update t --max-size 10KiB").expect(FAILED, "remove 3 messages for good; add --yes");
-    shell.run("topic update t --retention 30d").expect(FAILED, "raise fileReservedTime first");
     let file = br#"topic = [{ name = "t", queues = 2, attributes = { "retention.bytes" = "10240" } }]"#;
     shell.run_with_input("definitions apply -", file).expect(FAILED, "older messages for good (3 now)");
 
@@ -103,7 +102,7 @@ async fn lowering_the_retention_asks_and_says_how_many_messages_go() -> TestResu
     assert!(shell.ok("topic show t").contains("2d00h (retention.ms)     10KiB"));
     shell.ok("topic update t --max-size none --retention none");
     assert_eq!(shell.json("topic show t")["brokers"][0]["attributes"], json!({}));
-    shell.run("topic update t --retention 30d").expect(FAILED, "raise fileReservedTime first");
     shell.run("topic update t --attribute reserve.time=5").expect(0, "reserve.time has no effect");
+    shell.ok("topic update t --retention 30d");
     Ok(())
 }
