@@ -289,6 +289,7 @@ pub async fn start(
         upstream: Arc::new(watch::channel(MasterAddresses::default()).0),
         members: watch::channel(None).1,
         escapes: mailbox::bounded(1).0,
+        archive: mqcontainer::broker::ArchiveResources::new(&mqcontainer::config::ArchiveOptions::default()),
         name_servers: Box::new(Vec::new),
         outgoing_raft_messages: envelopes,
         local_links,
