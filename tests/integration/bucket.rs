@@ -283,6 +283,12 @@ fn a_server_that_is_not_s3_reports_no_missing_objects() {
 }
 
 #[test]
+fn a_listing_that_cannot_be_continued_fails() {
+    let mock = Mock::start(|_| response(200, "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"));
+    assert!(connect(&mock.options()).list("").unwrap_err().to_string().contains("lacks ListObjectsV2"));
+}
+
+#[test]
 fn a_denial_is_not_retried_and_its_body_is_not_quoted() {
     let mock = Mock::start(|head| response(403, &format!("<Error><Code>AccessDenied</Code><M>{head}</M></Error>")));
     assert_all_fail(&*connect(&mock.options()), "check the key's permissions");

@@ -156,8 +156,12 @@ impl HttpService for CheckedClient {
         if !status.is_success() {
             return Err(http_error(Failure::Rejected { status, code: error_code(&text) }));
         }
-        if !text.contains("<ListBucketResult") && !text.contains("<ListObjectsV2") {
+        if !text.contains("<ListBucketResult") {
             return Err(http_error(Failure::Malformed("it is not a listing of objects".to_owned())));
+        }
+        // A service that knows only the first version of the listing request would seem to have just one page.
+        if text.contains("<IsTruncated>true") && !text.contains("<NextContinuationToken>") {
+            return Err(http_error(Failure::Malformed("the service lacks ListObjectsV2".to_owned())));
         }
         Ok(HttpResponse::from_parts(head, document.into()))
     }
