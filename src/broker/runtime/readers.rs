@@ -492,8 +492,9 @@ mod tests {
         let (broker, io_pool) = (TestBroker::new(), IoPool::start(1, 16).unwrap());
         let (task_result_sender, _task_results) = mailbox::bounded(1);
         let view = broker.machine.store.view();
-        let readers =
-            Readers::new(view, Tasks::new(), (io_pool.create_share(1, 1), 1), task_result_sender, "test".into());
+        let archive = WaitingThreads::new("test", 1);
+        let threads = ReaderThreads { io_share: io_pool.create_share(1, 1), io_weight: 1, archive };
+        let readers = Readers::new(view, Tasks::new(), threads, task_result_sender, "test".into());
         let (lock, was_locked) = (Arc::clone(&readers.large_response_lock), Arc::new(Mutex::new(Vec::new())));
         let recorded = Arc::clone(&was_locked);
         let read = readers.read_many_queues(INLINE_ITEMS_MAX + 1, move |_, read_mode| {

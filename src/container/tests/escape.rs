@@ -78,6 +78,7 @@ impl Fixture {
             client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
             security: config.security.clone(),
             bind: config.container.bind,
+            archive: crate::broker::ArchiveResources::new(&config.archive),
             process_status: crate::container::process::status::ProcessStatusSource::new(
                 &transport,
                 config.container.bind,
