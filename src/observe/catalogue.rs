@@ -162,7 +162,7 @@ families! {
     STORAGE_DISPATCH_BEHIND = "rocketmq_storage_dispatch_behind_bytes" Gauge Broker ["storage_type", "storage_medium"]
         "Commit log bytes not yet dispatched to the consume queues.";
     STORAGE_MESSAGE_RESERVE_TIME = "rocketmq_storage_message_reserve_time_milliseconds" Gauge Broker ["storage_type", "storage_medium"]
-        "Age of the oldest message.";
+        "Age of the oldest message in the commit log. The archive can hold older ones.";
     TIMER_ENQUEUE_LAG = "rocketmq_timer_enqueue_lag" Gauge Broker ["storage_type", "storage_medium"]
         "Timer messages stored but not yet in the timer wheel. A broker exports timer metrics only after its first \
          timer message.";
