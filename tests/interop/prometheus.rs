@@ -26,6 +26,7 @@ use mqcontainer::protocol::message_id;
 use serde_json::Value;
 
 use crate::server::{free_ports, skip_with_java_peer};
+use crate::support::shell::Shell;
 use crate::support::{DEADLINE, TestClient, TestResult, get, send_command, until};
 use crate::toolchain;
 
@@ -366,6 +367,8 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     prometheus.until("sum(mqcontainer_replicas_in_sync)", 1.0).await;
     let all_up_at = Instant::now();
     until_routed(&client, &fleet, "TBW102").await;
+    // Broker a needs an archive, or the dashboard's row for it would be empty.
+    Shell::new(&format!("127.0.0.1:{}", fleet.namesrv)).ok("topic create history --retention 30d --broker a");
     let sends = fleet.bench("send", "orders", &["--rate", "900", "--connections", "2"])?;
     prometheus.until("count(rate(rocketmq_messages_in_total{topic=\"orders\"}[10s]) > 0)", 4.0).await;
     until_routed(&client, &fleet, "orders").await;
