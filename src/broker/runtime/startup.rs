@@ -208,19 +208,12 @@ pub async fn start(
         stage_metrics: Arc::new(StageMetrics::default()),
     };
     resources.stage_metrics.on_turn_started(env.clock.monotonic());
-    let replication_env = Env { tasks: env.tasks.child(), ..env.clone() };
-    let users = UserService::start(
-        Arc::clone(&config),
-        peers.access,
-        stored_users,
-        &resources,
-        &replication_env,
-        control.clone(),
-    );
+    let env = Env { tasks: env.tasks.child(), ..env.clone() };
+    let users = UserService::start(Arc::clone(&config), peers.access, stored_users, &resources, &env, control.clone());
     let replication = ReplicationTaskSpawner {
         config: &config,
         resources: &resources,
-        env: &replication_env,
+        env: &env,
         link_events,
         security: peers.link_security,
     };
@@ -235,7 +228,7 @@ pub async fn start(
         raft_status: resources.status.raft.subscribe(),
         is_following: resources.status.is_following.subscribe(),
         local_link,
-        replication_tasks: replication_env.tasks,
+        replication_tasks: env.tasks,
         join_handle: spawn_actor(Machine::new(store, core), resources),
     })
 }
@@ -330,15 +323,7 @@ pub fn open_with_archive(
     archive: Option<ArchiveAccess>,
 ) -> Result<(Store, Core), StartError> {
     let is_slave = initial_role(config).0 == Role::Slave;
-    let election_state_file =
-        config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
-    // In DLedger and Controller mode, the store tracks the offset up to which the group has committed the log. The
-    // store's checkpoint has that offset only if the broker has run in this mode before, in which case
-    // `election_state_file` exists.
-    let commit_offset_source = config.uses_elections().then(|| match disk.exists(&election_state_file) {
-        true => CommitOffsetSource::InCheckpoint,
-        false => CommitOffsetSource::Unknown,
-    });
+    let commit_offset_source = commit_offset_source(config, &**disk);
     let store_owner = store_owner(config);
     // Check ownership before modifying anything. The store checks again once it holds the lock.
     store::owner::check(&**disk, &config.store, &store_owner)?;
@@ -409,6 +394,17 @@ pub fn open_with_archive(
         core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), saved, now.steady)));
     }
     Ok((store, core))
+}
+
+/// In DLedger and Controller mode, the store tracks the offset up to which the group has committed the log. The store's
+/// checkpoint has that offset only if the broker has run in this mode before, and so has the mode's state file.
+fn commit_offset_source(config: &Broker, disk: &dyn Disk) -> Option<CommitOffsetSource> {
+    let election_state_file =
+        config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
+    config.uses_elections().then(|| match disk.exists(&election_state_file) {
+        true => CommitOffsetSource::InCheckpoint,
+        false => CommitOffsetSource::Unknown,
+    })
 }
 
 /// Prepares a master that leads from its start, without waiting for any slave.

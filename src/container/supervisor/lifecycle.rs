@@ -341,9 +341,8 @@ impl LifecycleTask {
             // `apart` warns operators that the commit log has, or may have, diverged from that of another broker.
             apart: empty_master_unready_reason(&self.config.identity, &started, &self.shared.registrar),
         };
-        let Serving { messages, recovered, .. } = serving;
-        let (took_ms, is_pre_online) = (serving.took.as_millis(), serving.joining.is_some());
-        tracing::info!(broker = %self.label, messages, recovered, took_ms, joins = is_pre_online, "broker started");
+        log_start(&self.label, &serving);
+        let is_pre_online = serving.joining.is_some();
         // Look up the master before publishing the state. A slave with a known master is ready only after it has caught
         // up, so in the opposite order it could briefly be reported as ready.
         self.update_upstream();
@@ -639,6 +638,12 @@ impl LifecycleTask {
     fn now(&self) -> Duration {
         self.shared.env.clock.monotonic()
     }
+}
+
+fn log_start(label: &str, serving: &Serving) {
+    let Serving { messages, recovered, .. } = serving;
+    let took_ms = serving.took.as_millis();
+    tracing::info!(broker = %label, messages, recovered, took_ms, joins = serving.joining.is_some(), "broker started");
 }
 
 /// Returns the failure reason of a broker task that has ended, or `None` if it stopped cleanly.
