@@ -6,6 +6,7 @@
 mod support;
 
 mod faults {
+    pub mod archive;
     pub mod cluster;
     pub mod crash;
     pub mod hostile;

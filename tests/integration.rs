@@ -7,6 +7,7 @@ mod support;
 
 mod integration {
     pub mod access;
+    pub mod archive;
     pub mod bucket;
     pub mod commands;
     pub mod container;

@@ -100,6 +100,15 @@ impl Site {
         Ok(site)
     }
 
+    /// Adds lines to the `[defaults]` of each node, in place of the usual size of a commit log file, and further tables.
+    pub fn add_settings(&self, defaults: &str, tables: &str) -> TestResult<()> {
+        for config in [0, 1, 2].map(|node| self.config(node)) {
+            let text = fs::read_to_string(&config)?.replacen("mappedFileSizeCommitLog = \"16MiB\"\n", defaults, 1);
+            fs::write(config, text + tables)?;
+        }
+        Ok(())
+    }
+
     /// Returns the administrator's copy of the directory that `mqcontainer secure` wrote.
     pub fn secrets(&self) -> PathBuf {
         self.dir.path().join("secrets")

@@ -4,6 +4,7 @@
 #![allow(dead_code, reason = "no target needs all of it")]
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 
+pub mod archive;
 pub mod consumer;
 pub mod faulty_disk;
 pub mod light_queues;

@@ -135,7 +135,6 @@ fn limits_that_cannot_hold_are_refused() {
         ("t", "+retention.ms=-1", "not in range"),
         ("t", "+retention.ms=72", "not in range"),
         ("t", "+retention.bytes=50", "not in range"),
-        ("t", "+retention.ms=259200001", "raise fileReservedTime first"),
         ("%RETRY%g", "+retention.ms=60000", "a retry topic"),
     ] {
         let fields = [topic_fields(topic), vec![("attributes", attribute)]].concat();

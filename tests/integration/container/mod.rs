@@ -36,7 +36,7 @@ mod replica_divergence;
 mod requests;
 mod saved_settings;
 mod shutdown;
-mod slaves;
+pub mod slaves;
 mod status_api;
 mod store_dirs;
 mod tolerance;
