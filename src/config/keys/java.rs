@@ -27,7 +27,7 @@ pub(super) const REFUSED: &[Refused] = &[
     Refused {
         name: "messageStorePlugIn",
         allowed: "",
-        why: "store plug-ins, such as tiered storage, are Java classes; remove the key and raise fileReservedTime, or \
+        why: "store plug-ins, such as tiered storage, are Java classes; remove the key and use [archive], or \
               stay on Java while consumers need messages that only the plug-in holds",
     },
     Refused {

@@ -40,7 +40,7 @@ fn a_refused_store_setting_says_what_to_do() {
     for (setting, advice) in [
         ("storeType = \"defaultRocksDB\"", "the consume queues are rebuilt from the commit log"),
         ("configManagerVersion = \"v2\"", "export the topics, groups and offsets"),
-        ("messageStorePlugIn = \"org.apache.rocketmq.tieredstore.TieredMessageStore\"", "raise fileReservedTime"),
+        ("messageStorePlugIn = \"org.apache.rocketmq.tieredstore.TieredMessageStore\"", "use [archive]"),
     ] {
         let [error] = errors(&format!("[[broker]]\nbrokerName = \"a\"\n{setting}\n")).try_into().unwrap();
         assert!(error.contains(advice), "{error}");
