@@ -28,7 +28,7 @@ pub struct Options {
     /// An earlier release, which gets its own column in the parts send, consume and access
     #[arg(long, value_name = "FILE", value_parser = parse_file)]
     pub previous: Option<PathBuf>,
-    /// Servers to leave out. Java and Kafka need java and mvn, and NATS needs go
+    /// Servers to leave out. Java and Kafka need java and mvn, NATS needs go, and the part archive needs minio
     #[arg(long, value_name = "SERVER", value_delimiter = ',')]
     pub without: Vec<OtherServer>,
     /// The revision from which --server was built. Default: the last commit that changed the program
@@ -56,6 +56,7 @@ pub enum OtherServer {
     Java,
     Kafka,
     Nats,
+    Minio,
 }
 
 impl Options {

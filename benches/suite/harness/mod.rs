@@ -6,10 +6,13 @@ pub mod driver;
 pub mod files;
 pub mod generator;
 pub mod machine;
+pub mod minio;
 pub mod peer;
 pub mod process;
 pub mod toolchain;
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::Result;
@@ -102,4 +105,14 @@ pub fn wait_for(subject: &str, mut is_done: impl FnMut() -> Result<bool>) -> Res
         std::thread::sleep(Duration::from_millis(5));
     }
     Ok(())
+}
+
+/// Returns the response to an HTTP request, which must have the status 200.
+pub fn http_get(address: &str, path: &str) -> Result<String> {
+    let mut socket = TcpStream::connect(address)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
+    let mut response = String::new();
+    socket.read_to_string(&mut response)?;
+    if response.split(' ').nth(1) == Some("200") { Ok(response) } else { Err(format!("GET {path} has failed").into()) }
 }

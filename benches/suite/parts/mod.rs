@@ -1,6 +1,7 @@
 //! The parts of the suite. Each answers one question and fills one table of the results page.
 
 mod access;
+mod archive;
 mod brokers;
 mod colocation;
 mod consume;
@@ -34,6 +35,7 @@ const fn without_chart(name: &'static str, run: fn(&Suite) -> Result) -> Part {
 pub const PARTS: &[Part] = &[
     Part { name: "send", run: send::run, title: "Sending 1 KiB messages", charted: send::CHARTED },
     Part { name: "consume", run: consume::run, title: "Draining a backlog", charted: consume::CHARTED },
+    without_chart("archive", archive::run),
     without_chart("access", access::run),
     Part { name: "colocation", run: colocation::run, title: "Eight brokers", charted: colocation::CHARTED },
     without_chart("topics", topics::run),
