@@ -404,7 +404,8 @@ pub enum Error {
     /// A change of a user or policy is invalid or forbidden.
     #[error(transparent)]
     UserEdit(#[from] crate::auth::EditError),
-    /// The request is not signed by a super user, which is required to read passwords or change configured addresses.
+    /// The request is not signed by a super user, which is required to read passwords, change configured addresses or copy
+    /// an archive.
     #[error("this request must be signed by a super user")]
     SuperUserRequired,
     /// Any other failure.

@@ -3,6 +3,7 @@
 mod access_check;
 mod acl_v1;
 mod arbitrary_offsets;
+mod archive;
 mod audit;
 mod certificates;
 mod client_certificates;
