@@ -18,19 +18,19 @@ use crate::support::shell::Shell;
 use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf};
 
 /// A stand-in for a Prometheus server that scrapes one container.
-struct AlertWatcher<'a> {
+pub(super) struct AlertWatcher<'a> {
     running: &'a TestContainer,
     history: ScrapeHistory,
 }
 
 impl<'a> AlertWatcher<'a> {
-    fn new(running: &'a TestContainer) -> AlertWatcher<'a> {
+    pub(super) fn new(running: &'a TestContainer) -> AlertWatcher<'a> {
         AlertWatcher { running, history: ScrapeHistory::default() }
     }
 
     /// Scrapes until the alert fires (or, if `fires` is false, does not fire) for a series whose labels contain
     /// `label`.
-    async fn until_alert(&mut self, alert: &str, fires: bool, label: &str) -> TestResult<()> {
+    pub(super) async fn until_alert(&mut self, alert: &str, fires: bool, label: &str) -> TestResult<()> {
         let polling = async {
             loop {
                 self.history.record_scrape(self.running.http_get("/metrics").await.ok().map(|(_, metrics)| metrics));

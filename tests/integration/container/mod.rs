@@ -5,6 +5,7 @@ mod addresses;
 mod admin;
 mod admin_remarks;
 mod alerts;
+mod archive_monitoring;
 mod clock;
 mod cluster_api;
 mod config_errors;
