@@ -86,6 +86,7 @@ mod shared;
 mod store;
 pub mod timers;
 
+pub use crate::protocol::retention::TopicRetention;
 pub use archive::schedule::{ArchiveRole, TopicDefinitions};
 pub use archive::{
     ARCHIVE_DIR, ArchiveAccess, ArchiveCache, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy, ArchiveRequests,

@@ -3,6 +3,7 @@
 //!
 //! `SIM_SEED=n cargo test --test simulation store::seeds` repeats one seed. `SIM_SEEDS=n` runs n seeds.
 
+pub mod archive;
 mod copy_seeds;
 mod corruption;
 mod end_offsets;

@@ -1,0 +1,28 @@
+//! Simulation of the archive on a leader and its followers, with a directory or a bucket as the backend.
+//!
+//! ```text
+//! seed -> scenario (members, backend, frequency of faults)
+//!   world.rs     sends, floors, deletions, replication and elections
+//!   faults.rs    the random choice of the next action or fault
+//!   member.rs    one store and its jobs
+//!   network.rs   the bucket and the requests between replicas
+//!   history.rs   the model: what each replica must and must not serve
+//!   reads.rs     compares every kind of read with the model
+//!   healing.rs   ends the faults, and checks that the group finishes its work
+//! ```
+//!
+//! A step of the archive blocks, so the simulator runs it without the world's lock. Each of its requests may then run
+//! further actions of all members before it returns, including their steps.
+//!
+//! The stores run as in Controller mode, where a failover can truncate dispatched and archived messages.
+
+pub mod coverage;
+mod faults;
+mod healing;
+mod history;
+mod member;
+pub mod network;
+mod reads;
+mod seeds;
+mod stories;
+mod world;

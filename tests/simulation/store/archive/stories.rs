@@ -1,0 +1,39 @@
+//! Scripted runs for the bugs that the seeds or a review have found.
+
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer::store::ArchiveRole;
+
+use super::coverage::Coverage;
+use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects};
+use super::network::{Damage, Outcome};
+use super::reads::Walk;
+use super::world::{FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation};
+use crate::disk::Crash;
+
+const LEADER: usize = 0;
+const FOLLOWER: usize = 1;
+
+fn pair(has_bucket: bool) -> Simulation {
+    Simulation::new(
+        1,
+        Scenario { members: 2, starts_with_bucket: has_bucket, ..Scenario::default() },
+        &Coverage::default(),
+    )
+}
+
+/// Fills a few files with messages of the topics `a` and `b`.
+fn fill_files(simulation: &Simulation) {
+    let mut world = simulation.world();
+    (0..8).for_each(|_| ["a", "b"].into_iter().for_each(|topic| world.send(topic, 0, 1_500)));
+    world.flush_leader();
+}
+
+/// Returns a leader and a follower whose first files are only in the archive.
+fn pair_with_history(has_bucket: bool) -> Simulation {
+    let simulation = pair(has_bucket);
+    ["a", "b"].into_iter().for_each(|topic| simulation.world().set_retention(topic, Some(LONG_RETENTION)));
+    fill_files(&simulation);
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    simulation.expire_files();
+    simulation
+}
