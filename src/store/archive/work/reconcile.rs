@@ -141,6 +141,8 @@ impl Work<'_> {
                         matching.push(Arc::new(manifest));
                         continue;
                     }
+                    // The log of a new replica can start during this step, and then has no anchor before its start.
+                    Ok(_) if name.base < self.shared.log.start().0 => continue,
                     Err(error) if !is_damage(&error) => return Err(error),
                     _ => self.worker.mismatched.insert(*name),
                 };

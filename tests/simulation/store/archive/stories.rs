@@ -37,3 +37,12 @@ fn pair_with_history(has_bucket: bool) -> Simulation {
     simulation.expire_files();
     simulation
 }
+
+#[test]
+fn a_replica_keeps_the_history_if_its_log_starts_during_a_step() {
+    let simulation = pair_with_history(true);
+    simulation.world().wipe(FOLLOWER, false);
+    simulation.world().scripted_action = Some(|world| world.replicate(FOLLOWER));
+    simulation.finish_work(FOLLOWER);
+    simulation.heal_and_check(&ForeignObjects::new());
+}
