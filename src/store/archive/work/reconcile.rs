@@ -144,6 +144,8 @@ impl Work<'_> {
                     // The log of a new replica can start during this step, and then has no anchor before its start.
                     Ok(_) if name.base < self.shared.log.start().0 => continue,
                     Err(error) if !is_damage(&error) => return Err(error),
+                    // Only the writer can archive the file again. A follower waits for that or for a repair.
+                    Err(_) if !self.is_writer() => continue,
                     _ => self.worker.mismatched.insert(*name),
                 };
             }

@@ -46,3 +46,20 @@ fn a_replica_keeps_the_history_if_its_log_starts_during_a_step() {
     simulation.finish_work(FOLLOWER);
     simulation.heal_and_check(&ForeignObjects::new());
 }
+
+#[test]
+fn a_follower_adopts_a_manifest_that_was_corrupt_and_has_been_restored() {
+    let simulation = pair_with_history(true);
+    fill_files(&simulation);
+    simulation.world().now += CLEANING_INTERVAL_MILLIS;
+    simulation.finish_work(LEADER);
+    simulation.world().replicate(FOLLOWER);
+    let network = simulation.world().network.clone();
+    for (_, manifest) in network.state().objects.iter_mut().filter(|(name, _)| name.starts_with("manifests/")) {
+        manifest.damage = Some(Damage::FlippedBit { at: 0 });
+    }
+    for _ in 0..3 {
+        simulation.pass(FILE_RESERVED_MILLIS);
+    }
+    simulation.heal_and_check(&ForeignObjects::new());
+}
