@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::Work;
 use crate::env::ObjectStore;
+use crate::protocol::ids::PhysicalOffset;
 use crate::store::archive::ArchivePeer;
 use crate::store::archive::catalog::{Catalog, RunRef};
 use crate::store::archive::format::corrupt;
@@ -64,6 +65,9 @@ impl Work<'_> {
         drop(knowledge);
         self.save_state()?;
         if has_bucket {
+            if self.step.role == ArchiveRole::Following {
+                self.master_log_start = PhysicalOffset(summary.complete_below);
+            }
             return Ok(summary.id.is_some());
         }
         let is_complete = self.copy_uploads(peer, summary.uploads)?

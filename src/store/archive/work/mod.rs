@@ -123,6 +123,8 @@ struct Work<'a> {
     worker: &'a mut Worker,
     /// The start of the log when the step began.
     log_start: PhysicalOffset,
+    /// The master uploads no file before this offset any more. It is 0 unless this step has asked the master.
+    master_log_start: PhysicalOffset,
     result: StepResult,
 }
 
@@ -140,6 +142,7 @@ impl Step {
             disk,
             worker: &mut archive.worker.lock().unwrap_or_else(PoisonError::into_inner),
             log_start: shared.log.start(),
+            master_log_start: PhysicalOffset(0),
             result: StepResult::default(),
         };
         // Another replica that cannot be reached must not stop this one from archiving.
@@ -169,10 +172,17 @@ impl Work<'_> {
         self.save_state()?;
         let mut backlog = self.find_backlog()?;
         let reached = self.reconcile_if_needed(backlog.is_some());
+        if reached.is_ok() && backlog.is_some() {
+            self.worker.covered.end = self.worker.covered.end.max(self.master_log_start.min(self.due_end()));
+        }
         if backlog.is_some() || self.worker.covered.end < self.due_end() {
             backlog = self.find_backlog()?;
         }
         self.publish_backlog(backlog.as_ref());
+        if !self.is_writer() && backlog.as_ref().is_some_and(|backlog| backlog.base < self.step.wanted_end.0) {
+            // The master may have deleted the file before the topic was archived, so the next step asks it.
+            self.result.peer_sync_unfinished_since = Some(self.step.now);
+        }
         let has_failed = reached.is_err() || self.archive.knowledge().status.failure.is_some();
         let has_released_more = self.release(backlog.as_ref(), has_failed)?;
         reached?;

@@ -56,6 +56,7 @@ impl Work<'_> {
     pub(super) fn audit(&mut self) -> io::Result<()> {
         let listing = self.list_and_adopt(true)?;
         if !listing.is_complete {
+            self.keep_files_of_damaged_uploads(&listing);
             return Ok(());
         }
         let mut objects = Objects::default();
@@ -294,6 +295,7 @@ impl Work<'_> {
         }
         self.result.has_more |= self.worker.has_data_left_to_move;
         self.change_catalog(added, &removed);
+        self.keep_files_of_damaged_uploads(listing);
         for name in removed {
             tracing::warn!(upload = %name, "an upload has lost objects, but its file is still in the commit log; the \
                 master archives the file again");
@@ -305,6 +307,14 @@ impl Work<'_> {
             }
         }
         self.delete_abandoned(listing, objects)
+    }
+
+    /// A follower's file may be the last copy of the messages of an upload that it cannot adopt.
+    fn keep_files_of_damaged_uploads(&mut self, listing: &Listing) {
+        let catalog = self.archive.catalog();
+        let mut names = listing.manifests.range(UploadName::first_of(self.log_start.0)..).map(|(name, _)| name);
+        let damaged = names.find(|name| !catalog.uploads.contains_key(name) && !self.worker.mismatched.contains(name));
+        self.master_log_start.0 = self.master_log_start.0.min(damaged.map_or(i64::MAX, |name| name.base));
     }
 
     /// Returns the objects that an upload needs and lacks, and notes those that were rightly deleted.

@@ -63,3 +63,18 @@ fn a_follower_adopts_a_manifest_that_was_corrupt_and_has_been_restored() {
     }
     simulation.heal_and_check(&ForeignObjects::new());
 }
+
+#[test]
+fn a_follower_does_not_wait_for_the_upload_of_a_file_that_the_leader_has_deleted() {
+    let simulation = pair(true);
+    simulation.world().members[FOLLOWER].disk.set_used_ratio(Some(0.5));
+    fill_files(&simulation);
+    simulation.world().replicate(FOLLOWER);
+    for _ in 0..3 {
+        simulation.pass(FILE_RESERVED_MILLIS);
+    }
+    assert!(simulation.world().members[LEADER].log_start > Some(PhysicalOffset(0)));
+    assert_eq!(simulation.world().members[FOLLOWER].log_start, Some(PhysicalOffset(0)));
+    simulation.world().set_retention("a", Some(LONG_RETENTION));
+    simulation.heal_and_check(&ForeignObjects::new());
+}
