@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::open::INCOMPLETE_FILE;
 use super::work::{Release, Step, StepResult};
 use super::{ArchivePeers, ArchivePolicy};
 use crate::env::ObjectStore;
@@ -94,11 +95,17 @@ impl Store {
         self.archive.peers.iter().for_each(|peers| peers.cancel());
     }
 
-    /// Notes that the empty log of this replica now starts at `start`.
+    /// Notes that the empty log of this replica now starts at `start`. Blocks on disk I/O.
     pub(in crate::store) fn on_log_started_at(&mut self, start: PhysicalOffset) {
-        self.shared.archive.knowledge().awaited_end = Some(start).filter(|start| start.0 > 0);
+        let archive = &self.shared.archive;
+        archive.knowledge().awaited_end = Some(start).filter(|start| start.0 > 0);
         self.archive.peer_sync_at = Some(Moment(0));
         self.archive.is_due = true;
+        if archive.is_used() {
+            // After a crash, only this file shows that history is missing, so it must precede the log's first record.
+            // If the write fails, the next step repeats it and reports the error.
+            drop(archive.backend.directory.put(INCOMPLETE_FILE, start.to_string().into()));
+        }
     }
 
     /// Removes from `to_delete` the files that no step has released, and asks for their release. Returns whether there

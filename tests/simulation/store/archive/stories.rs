@@ -78,3 +78,14 @@ fn a_follower_does_not_wait_for_the_upload_of_a_file_that_the_leader_has_deleted
     simulation.world().set_retention("a", Some(LONG_RETENTION));
     simulation.heal_and_check(&ForeignObjects::new());
 }
+
+#[test]
+fn a_new_replica_that_crashes_before_its_next_step_still_awaits_the_history() {
+    let simulation = pair_with_history(false);
+    let mut world = simulation.world();
+    world.wipe(FOLLOWER, false);
+    world.replicate(FOLLOWER);
+    world.crash(FOLLOWER, Crash::Process);
+    world.start(FOLLOWER);
+    assert!(world.members[FOLLOWER].view().awaits_archive());
+}
