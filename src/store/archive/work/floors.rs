@@ -7,7 +7,7 @@ use super::Work;
 use crate::env::{ObjectStore, is_disk_full};
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::archive::format::manifest::Manifest;
-use crate::store::archive::format::names::Part;
+use crate::store::archive::format::names::{Part, StateName};
 use crate::store::archive::format::state::{self, PublishedState};
 use crate::store::archive::open::{INCOMPLETE_FILE, REPLICA_FILE};
 use crate::store::retention::reserve;
@@ -118,7 +118,12 @@ impl Work<'_> {
             Ok(()) => self.worker.published_state = Some(current),
             // Deleting expired objects may be the only way to free the disk, and the file `replica` has their floors.
             Err(error) if is_disk_full(&error) && !self.archive.backend.has_bucket() => {}
-            Err(error) => return Err(error),
+            Err(error) => {
+                // The write can still arrive, and must then not replace a later state.
+                self.worker.own_state = Some(StateName { generation: name.generation.saturating_add(1), ..name });
+                self.worker.published_state = None;
+                return Err(error);
+            }
         }
         Ok(())
     }

@@ -213,6 +213,7 @@ impl Work<'_> {
         let excluded = published.excluded.iter().filter(|name| !catalog.uploads.contains_key(name));
         self.archive.knowledge().state.excluded.extend(excluded);
         let generation = newest.map_or(0, |(name, _)| name.generation.saturating_add(1));
+        let generation = generation.max(own_state.map_or(0, |name| name.generation));
         self.worker.own_state = self.is_writer().then_some(StateName { generation, archive: id });
         self.worker.published_state = None;
         Ok(published)

@@ -89,3 +89,20 @@ fn a_new_replica_that_crashes_before_its_next_step_still_awaits_the_history() {
     world.start(FOLLOWER);
     assert!(world.members[FOLLOWER].view().awaits_archive());
 }
+
+#[test]
+fn a_late_write_of_the_state_does_not_undo_a_later_purge() {
+    let simulation = pair_with_history(true);
+    let network = simulation.world().network.clone();
+    network.state().scripted_outcomes.insert("state/", Outcome::TakesEffectLate);
+    for topic in ["a", "b"] {
+        // The floor divides a run, so the objects stay and only the state hides the messages.
+        let position = simulation.world().history.messages[2].position;
+        simulation.world().append_floor(topic, position);
+        for _ in 0..2 {
+            simulation.pass(CLEANING_INTERVAL_MILLIS);
+        }
+    }
+    network.apply_late_changes(100);
+    simulation.world().check_at_rest(&ForeignObjects::new());
+}
