@@ -262,6 +262,7 @@ impl Work<'_> {
             end = wanted_end;
         }
         if end <= self.log_start {
+            self.worker.last_release = Release::default();
             return Ok(false);
         }
         self.save_floors(end)?;

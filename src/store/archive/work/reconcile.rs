@@ -4,7 +4,7 @@
 //! | The listing has | Its file is in the log | Its file has left the log |
 //! |---|---|---|
 //! | A manifest that the catalog lacks | Adopted if the log has its anchor | Adopted if it has the archive's id and is not excluded |
-//! | Too few objects for an upload | The upload is dropped, so the file is archived again | Reported as damaged |
+//! | Too few objects for an upload | Dropped and archived again, unless the file is released | Reported as damaged |
 //! | Data without a manifest | Deleted if this replica wrote it | Reported as unknown |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -270,6 +270,8 @@ impl Work<'_> {
                 self.archive.knowledge().state.excluded.insert(manifest.name);
             }
         }
+        // A released file can be deleted at any moment, so its upload must stay even if it is damaged.
+        let kept_from = self.shared.log.start().max(self.worker.last_release.end).0;
         let mut has_moved = false;
         for manifest in &uploads {
             let name = manifest.name;
@@ -277,7 +279,7 @@ impl Work<'_> {
             let is_local = manifest.parts().iter().any(|part| objects.in_directory.contains_key(&name.path_of(*part)));
             let is_listed = listing.manifests.contains_key(&name);
             let may_publish = self.is_writer() || name.writer == self.worker.copy_id && name.base >= self.log_start.0;
-            if name.base >= self.log_start.0 && (!missing.is_empty() || !is_listed && !is_local && !may_publish) {
+            if name.base >= kept_from && (!missing.is_empty() || !is_listed && !is_local && !may_publish) {
                 removed.push(name);
                 continue;
             }

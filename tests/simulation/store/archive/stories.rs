@@ -106,3 +106,38 @@ fn a_late_write_of_the_state_does_not_undo_a_later_purge() {
     network.apply_late_changes(100);
     simulation.world().check_at_rest(&ForeignObjects::new());
 }
+
+#[test]
+fn an_upload_that_loses_an_object_stays_in_the_catalog_once_its_file_is_released() {
+    let simulation = pair(true);
+    simulation.world().set_retention("a", Some(LONG_RETENTION));
+    fill_files(&simulation);
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    let mut world = simulation.world();
+    world.now += FILE_RESERVED_MILLIS;
+    let now = world.clocks();
+    world.members[LEADER].finish_jobs(now);
+    let releasing_step = world.advance_step(LEADER).unwrap();
+    drop(world);
+    simulation.run_step(releasing_step);
+
+    // The files are deleted while the next step lists the bucket.
+    let mut world = simulation.world();
+    world.advance_step(LEADER);
+    // A change of the role starts a step without a disk usage check.
+    for role in [ArchiveRole::Undecided, ArchiveRole::Master] {
+        world.members[LEADER].store().set_archive_role(role);
+    }
+    world.members[LEADER].poll(now);
+    let next_step = world.advance_step(LEADER).unwrap();
+    for (_, locator) in world.network.state().objects.iter_mut().filter(|(name, _)| name.ends_with("locator")) {
+        locator.damage = Some(Damage::Missing);
+    }
+    world.scripted_action = Some(|world| assert!(world.flush_leader().0 > 0));
+    drop(world);
+    simulation.run_step(next_step);
+    let world = simulation.world();
+    assert!(world.members[LEADER].log_start > Some(PhysicalOffset(0)));
+    assert_eq!(world.reader(LEADER, "a").walk(QueueId(0), Walk::Pull).unwrap().len(), 8);
+}
