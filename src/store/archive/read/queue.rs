@@ -50,7 +50,9 @@ impl View {
         let log_start = shared.log.start();
         let knowledge = shared.archive.knowledge();
         let chain = knowledge.catalog.topics.get(topic).and_then(|queues| queues.get(&id)).cloned();
-        let is_uncertain = local_range.min.0 > 0 && knowledge.may_lack_messages_of(topic);
+        // A follower has no offsets for a queue without a message in its log.
+        let has_history = local_range.min.0 > 0 || local_range.max.0 == 0 && chain.is_some();
+        let is_uncertain = has_history && knowledge.may_lack_messages_of(topic);
         drop(knowledge);
         let chain = chain.or_else(|| is_uncertain.then(Chain::default))?;
         let floor = Some(shared.archive_floor(topic)).filter(|floor| *floor < log_start)?;

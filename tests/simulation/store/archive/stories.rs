@@ -141,3 +141,13 @@ fn an_upload_that_loses_an_object_stays_in_the_catalog_once_its_file_is_released
     assert!(world.members[LEADER].log_start > Some(PhysicalOffset(0)));
     assert_eq!(world.reader(LEADER, "a").walk(QueueId(0), Walk::Pull).unwrap().len(), 8);
 }
+
+#[test]
+fn an_incomplete_follower_does_not_skip_in_a_queue_that_has_no_message_in_its_log() {
+    let simulation = pair_with_history(false);
+    simulation.world().wipe(FOLLOWER, false);
+    // The newest uploads are copied first.
+    simulation.world().network.state().failing_peer_request = Some("Manifest { upload: UploadName { base: 0,");
+    simulation.pass(0);
+    assert!(simulation.world().reader(FOLLOWER, "a").walk(QueueId(0), Walk::Pull).is_err());
+}
