@@ -268,6 +268,7 @@ impl StoredArchive {
         let state = ReplicaState {
             id: Some(self.id),
             is_listed: self.damaged.is_empty(),
+            has_corrupt_manifests: false,
             floors: self.state.floors.clone(),
             excluded: self.state.excluded.clone(),
         };

@@ -113,6 +113,7 @@ fn read_knowledge(shared: &Shared, disk: &dyn Disk, dir: &Path, knowledge: &mut 
             Err(error) => return Err(error),
         }
     }
+    knowledge.corrupt_manifests = knowledge.corrupt_manifests.max(knowledge.state.has_corrupt_manifests.into());
     knowledge.catalog = Arc::new(Catalog::new(uploads));
     shared.archive.is_used.store(true, Ordering::Release);
     Ok(())

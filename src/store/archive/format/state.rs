@@ -40,6 +40,8 @@ pub(crate) struct ReplicaState {
     pub(crate) id: Option<ArchiveId>,
     /// Whether the uploads of this id have been listed at least once.
     pub(crate) is_listed: bool,
+    /// Whether the last audit could not read a manifest. Reads must not skip its messages after a restart either.
+    pub(crate) has_corrupt_manifests: bool,
     /// The floors up to the start of the log, whose records the log may no longer have.
     pub(crate) floors: SavedFloors,
     /// See [`PublishedState::excluded`].

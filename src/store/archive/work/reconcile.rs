@@ -73,6 +73,7 @@ impl Work<'_> {
         let mut knowledge = self.archive.knowledge();
         knowledge.state.excluded.retain(|name| listing.manifests.contains_key(name));
         knowledge.state.is_listed = true;
+        knowledge.state.has_corrupt_manifests = knowledge.corrupt_manifests > 0;
         let is_complete = !knowledge.is_incomplete() && knowledge.corrupt_manifests == 0;
         drop(knowledge);
         if is_complete {

@@ -143,6 +143,20 @@ fn an_upload_that_loses_an_object_stays_in_the_catalog_once_its_file_is_released
 }
 
 #[test]
+fn a_replica_remembers_a_corrupt_manifest_across_a_restart() {
+    let simulation = pair_with_history(true);
+    let network = simulation.world().network.clone();
+    for (_, manifest) in network.state().objects.iter_mut().filter(|(name, _)| name.starts_with("manifests/")).take(1) {
+        manifest.damage = Some(Damage::FlippedBit { at: 0 });
+    }
+    simulation.world().wipe(FOLLOWER, false);
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    let mut world = simulation.world();
+    world.restart_gracefully(FOLLOWER);
+    assert!(world.reader(FOLLOWER, "a").walk(QueueId(0), Walk::Pull).is_err());
+}
+
+#[test]
 fn an_incomplete_follower_does_not_skip_in_a_queue_that_has_no_message_in_its_log() {
     let simulation = pair_with_history(false);
     simulation.world().wipe(FOLLOWER, false);
