@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::cache::ArchiveCache;
 use super::format::manifest::{MANIFEST_BYTES_MAX, Manifest};
-use super::format::names::UploadName;
+use super::format::names::{DATA_DIR, UploadName};
 use super::format::state::{self, PublishedState, STATE_BYTES_MAX};
 use super::format::{corrupt, is_damage};
 use super::status::ArchiveStatus;
@@ -90,7 +90,8 @@ impl ObjectStore for Backend {
     }
 
     fn get(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
-        if self.has_data_to_move {
+        // The directory also has an outdated state, whose name the bucket's state may share.
+        if self.has_data_to_move && name.starts_with(DATA_DIR) {
             match self.directory.get(name, range.clone()) {
                 Err(error) if is_damage(&error) => {}
                 result => return result,

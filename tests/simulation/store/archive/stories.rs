@@ -157,6 +157,22 @@ fn a_replica_remembers_a_corrupt_manifest_across_a_restart() {
 }
 
 #[test]
+fn the_state_in_the_directory_is_ignored_after_a_switch_to_a_bucket() {
+    let simulation = pair_with_history(false);
+    // With a floor, the directory's state is longer than the one that the bucket will end up with.
+    let position = simulation.world().history.messages[2].position;
+    simulation.world().append_floor("a", position);
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    let mut world = simulation.world();
+    world.switch_to_bucket();
+    world.promote(LEADER);
+    world.purge("a");
+    world.purge("b");
+    drop(world);
+    simulation.heal_and_check(&ForeignObjects::new());
+}
+
+#[test]
 fn an_incomplete_follower_does_not_skip_in_a_queue_that_has_no_message_in_its_log() {
     let simulation = pair_with_history(false);
     simulation.world().wipe(FOLLOWER, false);
