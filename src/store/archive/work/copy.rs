@@ -117,13 +117,15 @@ impl Work<'_> {
         if !self.has_all_messages_of(&manifest, catalog) && self.merge_floors_of(peer, upload)? {
             let live = manifest.live_parts(|topic| self.shared.archive_floor(topic));
             if !self.has_all_messages_of(&manifest, catalog) {
-                live.iter().try_for_each(|part| self.copy_part(peer, &manifest, *part))?;
+                let copied = live.iter().try_for_each(|part| self.copy_part(peer, &manifest, *part));
                 // The peer may have deleted objects meanwhile, after raising a floor.
-                if self.merge_floors_of(peer, upload)? {
+                let is_still_there = copied.and_then(|()| self.merge_floors_of(peer, upload));
+                if matches!(is_still_there, Ok(true)) {
                     self.archive.backend.put(&upload.manifest_path(), content)?;
                     return Ok(Some(Arc::new(manifest)));
                 }
                 live.iter().try_for_each(|part| self.archive.backend.delete(&upload.path_of(*part)))?;
+                is_still_there?;
             }
         }
         self.worker.redundant.insert(upload);

@@ -173,6 +173,18 @@ fn the_state_in_the_directory_is_ignored_after_a_switch_to_a_bucket() {
 }
 
 #[test]
+fn a_failed_copy_from_another_replica_leaves_no_objects() {
+    let simulation = pair_with_history(false);
+    simulation.world().wipe(FOLLOWER, false);
+    // The locator is copied last.
+    simulation.world().network.state().failing_peer_request = Some("object: None");
+    simulation.pass(0);
+    simulation.world().purge("a");
+    simulation.world().purge("b");
+    simulation.heal_and_check(&ForeignObjects::new());
+}
+
+#[test]
 fn an_incomplete_follower_does_not_skip_in_a_queue_that_has_no_message_in_its_log() {
     let simulation = pair_with_history(false);
     simulation.world().wipe(FOLLOWER, false);
