@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::format::is_damage;
-use super::format::names::{ArchiveId, Part, UploadName};
+use super::format::names::{ArchiveId, DATA_DIR, Part, UploadName};
 use super::format::state::SavedFloors;
 use super::read::blocks::unavailable;
 use crate::env::ObjectStore;
@@ -66,6 +66,8 @@ pub(super) struct Summary {
     pub(super) id: Option<ArchiveId>,
     /// The offset below which the replica's catalog has all that was archived.
     pub(super) complete_below: i64,
+    /// Whether the replica uses a bucket and has moved all of its directory there.
+    pub(super) is_in_bucket: bool,
     pub(super) uploads: Vec<UploadName>,
     pub(super) has_more: bool,
 }
@@ -117,6 +119,9 @@ impl View {
         let is_incomplete = knowledge.awaited_end.is_some() || is_used && knowledge.is_incomplete();
         let id = knowledge.state.id;
         drop(knowledge);
+        let backend = &self.shared.archive.backend;
+        let has_local_data =
+            || backend.has_data_to_move && !backend.directory.list(DATA_DIR).is_ok_and(|it| it.is_empty());
         let names = catalog.uploads.range((after.map_or(Unbounded, Excluded), Unbounded)).map(|(name, _)| *name);
         let mut names = names.take_while(|name| name.base < below);
         Summary {
@@ -127,6 +132,7 @@ impl View {
                 true => log_start.0,
                 false => i64::MAX,
             },
+            is_in_bucket: backend.has_bucket() && !has_local_data(),
             uploads: names.by_ref().take(NAMES_MAX).collect(),
             has_more: names.next().is_some(),
         }

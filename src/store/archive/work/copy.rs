@@ -65,7 +65,7 @@ impl Work<'_> {
         drop(knowledge);
         self.save_state()?;
         if has_bucket {
-            if self.step.role == ArchiveRole::Following {
+            if self.step.role == ArchiveRole::Following && summary.is_in_bucket {
                 self.master_log_start = PhysicalOffset(summary.complete_below);
             }
             return Ok(summary.id.is_some());

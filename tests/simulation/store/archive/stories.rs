@@ -193,3 +193,24 @@ fn an_incomplete_follower_does_not_skip_in_a_queue_that_has_no_message_in_its_lo
     simulation.pass(0);
     assert!(simulation.world().reader(FOLLOWER, "a").walk(QueueId(0), Walk::Pull).is_err());
 }
+
+#[test]
+fn a_follower_keeps_the_files_whose_uploads_are_still_in_the_leaders_directory() {
+    let simulation = pair(false);
+    let mut world = simulation.world();
+    world.set_retention("a", Some(LONG_RETENTION));
+    drop(world);
+    fill_files(&simulation);
+    simulation.world().replicate(FOLLOWER);
+    simulation.world().now += FILE_RESERVED_MILLIS + 1;
+    simulation.finish_work(LEADER);
+    world = simulation.world();
+    assert!(world.members[LEADER].log_start > Some(PhysicalOffset(0)));
+    world.uses_bucket = true;
+    world.restart_gracefully(FOLLOWER);
+    drop(world);
+    for _ in 0..3 {
+        simulation.pass(FILE_RESERVED_MILLIS);
+    }
+    assert_eq!(simulation.world().members[FOLLOWER].log_start, Some(PhysicalOffset(0)));
+}
