@@ -27,6 +27,7 @@
 //! `SIM_SEEDS=n` runs n seeds, starting at `SIM_FROM`. With `SIM_JOINS=1` all runs use the pre-online phase, and with
 //! `SIM_JOINS=0` none do. Regression seeds are listed in `seeds.rs`.
 
+mod archive;
 mod bugs;
 mod controlled;
 mod dledger;

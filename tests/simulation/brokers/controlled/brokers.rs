@@ -160,7 +160,10 @@ impl World {
         broker.disk.fail_syncs(0);
         broker.disk.fail_writes(0);
         let disk: Arc<dyn Disk> = Arc::new(broker.disk.clone());
-        let (store, core) = mqcontainer::broker::open(&broker.config, &disk, now, seed, &Progress::default()).unwrap();
+        let archive = self.archive.as_ref().filter(|_| broker.group == 0).map(|archive| archive.access(process));
+        let opened =
+            mqcontainer::broker::open_with_archive(&broker.config, &disk, now, seed, &Progress::default(), archive);
+        let (store, core) = opened.unwrap();
         let (machine, (inputs, replies, observed)) = (Machine::new(store, core), Default::default());
         let links = Links::new(&broker.config, machine.log_state(), now.steady);
         broker.running = Some(RunningBroker { machine, inputs, replies, links, observed });

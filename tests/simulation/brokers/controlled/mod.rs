@@ -13,6 +13,7 @@
 //! `SIM_SEED=n cargo test --test simulation controlled_seeds -- --nocapture` prints the trace of seed `n`.
 //! `SIM_SEEDS=n` runs `n` seeds, starting at `SIM_FROM`.
 
+mod archive;
 mod backups;
 mod brokers;
 mod bugs;
@@ -36,6 +37,7 @@ use std::path::{Path, PathBuf};
 use mqcontainer::config::{Config, HostEnv};
 use mqcontainer::protocol::ids::{Millis, Moment, Now};
 
+use crate::brokers::archive::GroupArchive;
 use crate::support::rng::SeededRng;
 use brokers::Broker;
 use bugs::Bug;
@@ -88,6 +90,8 @@ struct World {
     uses_light_queues: bool,
     /// Whether the slaves of group 0 copy their master's tables (`older_tables.rs`).
     copies_tables: bool,
+    /// The archive of group 0, if it has one.
+    archive: Option<GroupArchive>,
     rng: SeededRng,
     scenario: Scenario,
     bug: Option<Bug>,
@@ -164,6 +168,7 @@ impl World {
             may_crash_in_disk_jobs: true,
             uses_light_queues: false,
             copies_tables: false,
+            archive: None,
             now: 0,
             wall_clock_offset: 0,
             last_id: 0,

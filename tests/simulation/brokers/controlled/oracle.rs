@@ -105,7 +105,7 @@ impl AcknowledgedMessage {
 }
 
 impl World {
-    fn running_brokers(&self, group: usize) -> impl Iterator<Item = (usize, &RunningBroker)> {
+    pub fn running_brokers(&self, group: usize) -> impl Iterator<Item = (usize, &RunningBroker)> {
         let group_members = self.brokers.iter().enumerate().filter(move |(_, broker)| broker.group == group);
         group_members.filter_map(|(number, broker)| Some((number, broker.running.as_ref()?)))
     }

@@ -420,12 +420,14 @@ impl World {
             max_bytes: 1 << 20,
             filter: None,
         };
-        let batch = running
-            .machine
-            .store
-            .view()
-            .read_batch(&request, ReadMode::Blocking)
-            .map_err(|error| format!("{error:?}"))?;
+        let view = running.machine.store.view().with_archive_reads();
+        let batch = match view.read_batch(&request, ReadMode::Blocking) {
+            Err(_) if view.archive_status().is_some_and(|status| status.is_impaired()) => {
+                let response = Command { code: response::SYSTEM_ERROR, ..Command::default() };
+                return self.reply(member, running.incarnation, pull.request_id, &response);
+            }
+            result => result.map_err(|error| format!("{error:?}"))?,
+        };
         if batch.result.status != GetStatus::Found {
             let read = batch.result;
             if pull.hold_until.is_some() {
@@ -449,7 +451,9 @@ impl World {
             match response.code {
                 response::SUCCESS => {
                     let running = self.nodes[member].running.as_ref();
-                    let log_start = running.map_or(0, |running| running.machine.store.view().log_range().0.0);
+                    // With an archive, no message expires.
+                    let expiring = running.filter(|_| self.archive.is_none());
+                    let log_start = expiring.map_or(0, |running| running.machine.store.view().log_range().0.0);
                     let is_leader = running.is_some_and(RunningBroker::is_leader);
                     let from = self.clients.first_unexpired_offset(queue, from, &response.body.to_bytes(), log_start);
                     let count = self.check_pulled(queue, from, &response.body.to_bytes())?;
@@ -459,6 +463,9 @@ impl World {
                     );
                     check_next_offset(member, (queue, from, next), response)?;
                     self.clients.consumers[consumer].next = next;
+                }
+                response::PULL_OFFSET_MOVED if self.archive.is_some() && next > from => {
+                    return Err(format!("n{member} moves a consumer of archived queue {queue} from {from} to {next}"));
                 }
                 response::PULL_OFFSET_MOVED => {
                     check_next_offset(member, (queue, from, next), response)?;

@@ -106,7 +106,7 @@ impl World {
         let disk = SimDisk::new(self.loss_rng.next());
         disk.mount(&config.store.root, copy.files);
         let now = self.clocks(member);
-        let mut second = RunningBroker::open(&config, &disk, (0, None), now, self.loss_rng.next())?;
+        let mut second = RunningBroker::open(&config, &disk, (0, None), now, self.loss_rng.next(), None)?;
         second.push_input(now, refusal());
         let mut hard_state = second.machine.core.ha.dledger_member().unwrap().raft().saved_hard_state().clone();
         for write in second.turn(now).files {

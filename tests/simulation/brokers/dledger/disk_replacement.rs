@@ -94,7 +94,7 @@ impl World {
         }
         own_node.disk.mount(root, foreign_files.clone());
         let (incarnation, bug) = (0, None);
-        let refused = RunningBroker::open(&own_node.config, &own_node.disk, (incarnation, bug), now, seed).err();
+        let refused = RunningBroker::open(&own_node.config, &own_node.disk, (incarnation, bug), now, seed, None).err();
         let is_untouched = own_node.disk.snapshot(root) == foreign_files;
         own_node.disk.crash(Crash::Process);
         own_node.disk.mount(root, own_files);

@@ -19,7 +19,7 @@ use mqcontainer::raft::{HardState, Options, Raft};
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::Follower;
 use mqcontainer::replication::sender::{LogState, Sender};
-use mqcontainer::store::{Progress, Store};
+use mqcontainer::store::{ArchiveAccess, Progress, Store};
 
 use super::Bug;
 use super::bug_injection::InjectionState;
@@ -149,9 +149,10 @@ impl RunningBroker {
         (incarnation, bug): (u64, Option<Bug>),
         now: Now,
         seed: u64,
+        archive: Option<ArchiveAccess>,
     ) -> Result<RunningBroker, String> {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let opened = mqcontainer::broker::open(config, &shared, now, seed, &Progress::default());
+        let opened = mqcontainer::broker::open_with_archive(config, &shared, now, seed, &Progress::default(), archive);
         let (store, mut core) = opened.map_err(|error| error.to_string())?;
         if bug == Some(Bug::VoteDespiteLogLoss) {
             vote_despite_log_loss(&mut core, &store, now, seed);

@@ -268,7 +268,7 @@ impl World {
     }
 
     /// Returns the members in the current leader's membership.
-    fn current_members(&self) -> Vec<usize> {
+    pub(super) fn current_members(&self) -> Vec<usize> {
         let leader = (0..self.nodes.len()).find(|member| self.may_write(*member));
         let running = leader.and_then(|leader| self.nodes[leader].running.as_ref());
         let group = running.and_then(|running| running.machine.core.ha.dledger_member());

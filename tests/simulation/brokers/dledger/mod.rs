@@ -12,7 +12,7 @@
 //!   data_loss.rs, corruption.rs         power failures, flipped bits, deleted files
 //!   copies.rs                           a member is restored from a copy, or started twice
 //!   reachability.rs                     a member's address accepts no connections
-//!   retention.rs                        commit log files expire
+//!   retention.rs, archive.rs            commit log files expire, with or without an archive
 //!   operators.rs, disk_replacement.rs   membership changes, leader transfers, disk replacement, a wrong store path
 //!   clients.rs, delayed.rs, metadata.rs producers, consumers, topic and group changes
 //!   bugs.rs, bug_injection.rs           injected bugs
@@ -32,6 +32,7 @@
 //! `SIM_SEED=n cargo test --test simulation dledger_seeds` repeats seed `n`. `SIM_SEEDS=n` runs `n` seeds, starting at
 //! `SIM_FROM`.
 
+mod archive;
 mod bug_injection;
 mod bugs;
 mod clients;
@@ -77,6 +78,7 @@ use mqcontainer::protocol::raft::Content;
 use mqcontainer::raft::HardState;
 use mqcontainer::store::{Job, QueueRange};
 
+use crate::brokers::archive::GroupArchive;
 use crate::brokers::invariants::durable_hard_state;
 use crate::brokers::invariants::log_agreement::CommittedLog;
 use crate::brokers::invariants::single_leader::LeadersByTerm;
@@ -204,6 +206,8 @@ enum SimEvent {
     /// An operator changes the membership or transfers leadership.
     Reconfigure,
     ReplaceDisk,
+    /// The members' archives learn which members run and which one leads.
+    UpdateArchive,
     /// An operator tries to put a copy in the place of a member's store.
     Restore(Box<copies::StoreCopy>),
     Fault,
@@ -278,6 +282,7 @@ struct World {
     timers: timers::Timers,
     pops: Option<crate::brokers::pops::consumers::Consumers>,
     pop_admin: Option<crate::brokers::pops::admin::AdminClient>,
+    archive: Option<GroupArchive>,
     metadata: MetadataState,
     corruption: Corruption,
     disk_replacement: DiskReplacement,
@@ -319,6 +324,7 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
         timers: timers::Timers::default(),
         pops: None,
         pop_admin: None,
+        archive: None,
         corruption: Corruption::default(),
         disk_replacement: DiskReplacement::default(),
         metadata: MetadataState::default(),
@@ -490,7 +496,7 @@ impl World {
     }
 
     /// Returns whether the delayed message, lite topic, timer, POP and transaction workloads have finished, no disk
-    /// replacement is in progress, and no leader has a corrupt log.
+    /// replacement is in progress, no archive is impaired, and no leader has a corrupt log.
     fn are_workloads_done(&self) -> bool {
         self.delayed_messages.are_all_acknowledged_delivered()
             && self.lite.as_ref().is_none_or(crate::brokers::lite::clients::Clients::is_done)
@@ -498,6 +504,7 @@ impl World {
             && self.pops.as_ref().is_none_or(|consumers| consumers.check_done().is_ok())
             && self.pop_admin.as_ref().is_none_or(|client| client.check_done().is_ok())
             && self.transactions.are_done()
+            && self.are_archives_healthy()
             && !self.is_replacing_disks()
             && !self.has_corrupt_leader()
     }
@@ -602,6 +609,7 @@ impl World {
             SimEvent::SyncMetadata => self.sync_random_metadata(),
             SimEvent::Reconfigure => self.reconfigure_group(),
             SimEvent::ReplaceDisk => self.replace_disk(),
+            SimEvent::UpdateArchive => self.update_archive(),
             SimEvent::Restore(copy) => self.restore(copy),
             SimEvent::Fault => return self.inject_fault(),
             SimEvent::Heal => self.heal(),
@@ -629,6 +637,7 @@ impl World {
         }
         let (now, seed) = (self.clocks(member), self.rng.next());
         let bug = self.bug;
+        let archive = self.archive.as_ref().map(|archive| archive.access(member));
         let node = &mut self.nodes[member];
         if bug == Some(Bug::ForgetVote)
             && let Some(mut hard_state) = node.read_hard_state()?
@@ -638,7 +647,8 @@ impl World {
         }
         node.incarnations += 1;
         node.errors_before = node.disk.error_count();
-        let running = match RunningBroker::open(&node.config, &node.disk, (node.incarnations, bug), now, seed) {
+        let running = match RunningBroker::open(&node.config, &node.disk, (node.incarnations, bug), now, seed, archive)
+        {
             Ok(running) => running,
             Err(reason) if node.disk.error_count() == node.errors_before => {
                 return Err(format!("n{member} failed to start: {reason}"));

@@ -147,7 +147,7 @@ impl World {
     fn check_queues(&mut self, member: usize) -> Result<(), String> {
         let node = &mut self.nodes[member];
         let Some(running) = &node.running else { return Ok(()) };
-        let view = running.machine.store.view();
+        let view = running.machine.store.view().with_archive_reads();
         for (queue, previous_range) in (0..).zip(&mut node.ranges) {
             let range = view.queue_range(TOPIC, QueueId(queue));
             // Skip a queue that is unchanged or reports the max offset 0. Such a 0 is not a decrease: a replica whose
@@ -157,7 +157,10 @@ impl World {
                 continue;
             }
             let last = view.queue_entry(TOPIC, QueueId(queue), QueueOffset(range.max.0 - 1), ReadMode::Blocking);
-            let last = last.map_err(|error| format!("{error:?}"))?;
+            let last = match last {
+                Err(_) if view.archive_status().is_some_and(|status| status.is_impaired()) => continue,
+                result => result.map_err(|error| format!("{error:?}"))?,
+            };
             if last.is_none() && range.min < range.max && !self.corruption.has_occurred() {
                 return Err(format!(
                     "n{member} has no consume queue entry before offset {} of queue {queue}",

@@ -90,6 +90,8 @@ pub struct Consumers {
     /// Whether the next response comes from a master with fewer than `minInSyncReplicas` replicas. Such a master does
     /// not wait for its slaves, so a failover may undo the request. The response must still honor earlier guarantees.
     pub is_master_short_of_replicas: bool,
+    /// Whether a new group must start at the first message. It skips old messages, such as archived ones.
+    pub is_first_message_recent: bool,
     messages: Vec<Message>,
     unacked: Vec<Delivery>,
     /// Offsets that were consumed in each queue of the ordered topic.
@@ -116,6 +118,7 @@ impl Consumers {
             bug,
             responses_are_durable: true,
             is_master_short_of_replicas: false,
+            is_first_message_recent: true,
             messages: Vec::new(),
             unacked: Vec::new(),
             consumed,
@@ -274,7 +277,7 @@ impl Consumers {
             }
             RequestPurpose::FirstPop => {
                 let first = records(&response.body.to_bytes(), BodyCrc::Check).next().unwrap().unwrap().queue_offset;
-                if first.0 > 0 {
+                if first.0 > 0 && self.is_first_message_recent {
                     return Err(format!("a new group skips to offset {first}"));
                 }
             }

@@ -4,10 +4,12 @@
 //! `SIM_SEEDS=n cargo test --test simulation pop_seeds` runs n seeds of each simulation. `SIM_SEED=n` runs only seed n.
 
 pub mod admin;
+mod archive;
 pub mod consumers;
 
 use std::collections::BTreeMap;
 
+use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::record::{BodyCrc, records};
@@ -61,14 +63,26 @@ fn run(seed: u64, bug: Option<PopBug>) -> Result<Consumers, String> {
     ];
     let (flush, crash, responses_are_durable) = scenarios[seed as usize % scenarios.len()];
     let mut broker = Broker::new(seed, &format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 100"));
-    let (mut consumers, mut rng) = (Consumers::new(seed, bug), SeededRng::new(seed));
+    let mut consumers = Consumers::new(seed, bug);
     consumers.responses_are_durable = responses_are_durable;
     let sends =
         (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.push_command(command), purpose));
-    let mut pending: BTreeMap<_, RequestPurpose> = sends.collect();
+    let pending = sends.collect();
     // Wait until the messages are flushed. Odd seeds wait for more than a minute, after which the consume queues are
     // flushed too, so that a restart finds them outside the page cache.
     broker.advance(if seed.is_multiple_of(2) { 20_000 } else { 70_000 });
+    consume_through_crashes(&mut broker, consumers, pending, crash, seed)
+}
+
+/// Runs the consumers, first with crashes and then without. `pending` has the requests that await their response.
+fn consume_through_crashes(
+    broker: &mut Broker,
+    mut consumers: Consumers,
+    mut pending: BTreeMap<RequestId, RequestPurpose>,
+    crash: Crash,
+    seed: u64,
+) -> Result<Consumers, String> {
+    let mut rng = SeededRng::new(seed);
     for step in 0..3 * FAULT_PHASE_STEPS {
         for (id, response) in broker.replies.drain(..) {
             consumers.on_response(pending.remove(&id).unwrap(), &response, broker.now.wall)?;

@@ -1,0 +1,96 @@
+//! Turns the archive on for a group of whole brokers. `store/archive` simulates the archive's own faults in depth. These
+//! runs check that the broker gives it the right policy and role in each HA mode.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqcontainer::config::Broker;
+use mqcontainer::env::ObjectStore;
+use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+use mqcontainer::store::{ArchiveAccess, ArchiveCache, ReadMode, ScanLimit, Store, View};
+
+use crate::store::archive::coverage::Coverage;
+use crate::store::archive::network::{Connection, Network};
+
+/// Longer than any run, whatever happens to the clocks.
+const RETENTION: Duration = Duration::from_hours(24 * 3_650);
+/// Short enough for many steps in a run of some seconds.
+const CLEANING_INTERVAL: Duration = Duration::from_millis(300);
+const FAILURE_PERCENT: u64 = 5;
+
+/// The bucket of a group, and the requests between its archives.
+pub struct GroupArchive {
+    network: Arc<Network>,
+    has_bucket: bool,
+    /// The incarnation of each member that was last connected.
+    incarnations: BTreeMap<usize, u64>,
+}
+
+impl GroupArchive {
+    /// Odd seeds use a bucket, and even seeds each store's directory.
+    pub fn new(seed: u64) -> GroupArchive {
+        let network = Arc::new(Network::new(seed, Coverage::default(), || {}));
+        network.state().failure_percent = FAILURE_PERCENT;
+        GroupArchive { network, has_bucket: seed % 2 == 1, incarnations: BTreeMap::new() }
+    }
+
+    /// Archives all ordinary topics.
+    pub fn configure(config: &mut Arc<Broker>) {
+        let store = &mut Arc::make_mut(config).store;
+        store.archive.default_retention = Some(RETENTION);
+        store.retention.clean_interval = CLEANING_INTERVAL;
+    }
+
+    pub fn access(&self, member: usize) -> ArchiveAccess {
+        let connection = Connection::new(&self.network, member, member as u64);
+        let bucket = self.has_bucket.then(|| Arc::new(connection) as Arc<dyn ObjectStore>);
+        ArchiveAccess { bucket, cache: ArchiveCache::new(0) }
+    }
+
+    /// Makes a running member and the others reachable for each other.
+    pub fn connect(&mut self, member: usize, incarnation: u64, store: &mut Store) {
+        if self.incarnations.insert(member, incarnation) != Some(incarnation) {
+            store.set_archive_peers(Arc::new(Connection::new(&self.network, member, member as u64)));
+            self.network.state().views.insert(member, store.view().with_archive_reads());
+        }
+    }
+
+    pub fn disconnect(&self, member: usize) {
+        self.network.state().views.remove(&member);
+    }
+
+    /// Must be called regularly.
+    pub fn update(&self, leader: Option<usize>, is_fault_phase: bool) {
+        self.network.apply_late_changes(if is_fault_phase { 5 } else { 100 });
+        let mut network = self.network.state();
+        network.leader = leader;
+        network.failure_percent = if is_fault_phase { FAILURE_PERCENT } else { 0 };
+    }
+}
+
+impl Drop for GroupArchive {
+    fn drop(&mut self) {
+        self.network.forget_views();
+    }
+}
+
+pub fn is_healthy(view: &View) -> bool {
+    view.archive_status().is_some_and(|status| !status.is_impaired())
+}
+
+/// Returns the records of a queue, which must start at offset 0 and have no gap.
+pub fn read_whole_queue(view: &View, topic: &str, queue: QueueId) -> Result<Vec<Bytes>, String> {
+    let view = view.with_archive_reads();
+    let mut records = Vec::new();
+    let limit = ScanLimit { messages: usize::MAX, bytes: usize::MAX };
+    while (records.len() as i64) < view.queue_range(topic, queue).max.0 {
+        let from = QueueOffset(records.len() as i64);
+        let scan = view.scan_queue(topic, queue, from, limit, ReadMode::Blocking).map_err(|error| error.to_string())?;
+        let is_missing = scan.entries.first().is_none_or(|entry| entry.offset != from);
+        let batch: Option<Vec<_>> = scan.entries.into_iter().map(|entry| entry.record).collect();
+        records.extend(batch.filter(|_| !is_missing).ok_or(format!("queue {queue} has lost messages from {from} on"))?);
+    }
+    Ok(records)
+}
