@@ -21,9 +21,10 @@ use std::path::{Path, PathBuf};
 
 use super::truncate::record_boundary;
 use crate::config::StoreOptions;
-use crate::env::{Disk, OpenMode, local_timestamp};
+use crate::env::{DirEntry, Disk, OpenMode, local_timestamp};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::RECORD_SIZE_MIN;
+use crate::store::archive::ARCHIVE_DIR;
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
@@ -209,12 +210,14 @@ pub(crate) fn quarantine_entries(
             // For a mount point or a link to another disk, move only the contents, so that new data goes to the same
             // disk.
             Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::CrossesDevices) => {
-                move_files(disk, &path, &to)?;
+                // Unlike consume queues, the subdirectories of the archive cannot be rebuilt.
+                let is_archive = path == root.join(ARCHIVE_DIR);
+                move_entries(disk, &path, &to, |entry| !entry.is_dir || is_archive && entry.name != DIR_NAME)?;
             }
             moved => moved.map_err(Error::io("move to set-aside", &path))?,
         }
     }
-    move_files(disk, log_dir, &quarantine_dir.join("commitlog"))?;
+    move_entries(disk, log_dir, &quarantine_dir.join("commitlog"), |entry| !entry.is_dir)?;
     for dir in [&quarantine_dir, &root.join(DIR_NAME), root] {
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     }
@@ -250,15 +253,15 @@ pub(crate) fn quarantine_on_own_disk(dir: &Path, name: &OsStr) -> PathBuf {
     dir.join(DIR_NAME).join(name)
 }
 
-/// Moves the files of the directory `from` to `to`, and leaves `from` itself in place. If `to` is on another disk, the
-/// files go to a directory under `from/set-aside` instead. Subdirectories, which hold consume queues, are not moved;
-/// they are deleted when the store opens without a log.
-fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
+/// Moves the selected entries of the directory `from` to `to`, and leaves `from` itself in place. If `to` is on another
+/// disk, they go to a directory under `from/set-aside` instead. Consume queues need not be selected, because they are
+/// deleted when the store opens without a log.
+fn move_entries(disk: &dyn Disk, from: &Path, to: &Path, should_move: impl Fn(&DirEntry) -> bool) -> Result<(), Error> {
     let same_disk_dir = quarantine_on_own_disk(from, to.parent().and_then(Path::file_name).unwrap_or_default());
     let mut to = to.to_owned();
     disk.create_dir(&to).map_err(Error::io("create", &to))?;
     let entries = disk.list(from).map_err(Error::io("list", from))?;
-    for entry in entries.iter().filter(|entry| !entry.is_dir) {
+    for entry in entries.iter().filter(|entry| should_move(entry)) {
         let path = from.join(&entry.name);
         let mut moved = disk.rename(&path, &to.join(&entry.name));
         if to != same_disk_dir && moved.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices) {
