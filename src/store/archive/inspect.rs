@@ -1,6 +1,6 @@
 //! An archive without its store, for the commands that list, verify and restore it. Everything here blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::catalog::{Catalog, RunRef};
 use super::format::entry::{ENTRY_BYTES, Entry};
 use super::format::manifest::{Manifest, ObjectSummary};
 use super::format::names::{ArchiveId, MANIFESTS_DIR, Part, StateName, UploadName};
-use super::format::state::{self, PublishedState, ReplicaState};
+use super::format::state::{self, PublishedState, ReplicaState, STATE_BYTES_MAX};
 use super::format::{corrupt, is_damage};
 use super::open::{INCOMPLETE_FILE, REPLICA_FILE, SET_ASIDE_DIR, read_manifests};
 use crate::env::{Disk, ObjectEntry, ObjectStore};
@@ -21,6 +21,8 @@ pub struct Contents {
     pub archives: Vec<StoredArchive>,
     /// The objects that belong to none of them. A running upload is among these.
     pub unknown: Vec<ObjectEntry>,
+    /// Whether this is the directory of a replica that was still waiting for older uploads from another replica.
+    pub is_incomplete: bool,
 }
 
 /// The archive of one commit log.
@@ -57,8 +59,6 @@ pub struct StoredTopic {
     pub oldest: Millis,
     /// The store time of the newest.
     pub newest: Millis,
-    /// The offset after the last message, by queue id.
-    pub queue_ends: BTreeMap<i32, i64>,
     /// The retention with which the newest was archived, in milliseconds.
     pub retention_millis: i64,
     /// The topic's settings, unless the broker had not published them yet.
@@ -69,6 +69,62 @@ pub struct StoredTopic {
 #[must_use]
 pub fn bucket_dir(cluster: &str, broker: &str) -> String {
     format!("{cluster}/{broker}")
+}
+
+/// Returns each [`bucket_dir`] that has a manifest or a state. `objects` are all those below the bucket's prefix.
+///
+/// # Errors
+/// A request fails.
+pub fn list_bucket_dirs(objects: &dyn ObjectStore) -> io::Result<BTreeSet<String>> {
+    let dir_of = |entry: ObjectEntry| {
+        let (cluster, rest) = entry.name.split_once('/')?;
+        let (broker, path) = rest.split_once('/')?;
+        matches!(FileKind::of(path), FileKind::Manifest { .. } | FileKind::State).then(|| bucket_dir(cluster, broker))
+    };
+    Ok(objects.list("")?.into_iter().filter_map(dir_of).collect())
+}
+
+/// What a copy of a store's archive directory must know about one of its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileKind {
+    /// Never changes. It is created after the data of its upload, and deleted after that data.
+    Manifest {
+        /// The start of the commit log file that the upload covers.
+        base: PhysicalOffset,
+    },
+    /// Never changes. A file that the archive does not know has this kind too.
+    Data,
+    /// Has floors, and is replaced before the data that they hide is deleted. It forgets a floor once the manifests of
+    /// that data are gone.
+    State,
+    /// Exists while the replica may lack uploads from before its log.
+    IncompleteMarker,
+    /// Is being written, or was set aside.
+    Ignored,
+}
+
+impl FileKind {
+    /// Returns the kind of the file at `path`, which is relative to the directory.
+    #[must_use]
+    pub fn of(path: &str) -> FileKind {
+        match UploadName::from_manifest_path(path) {
+            Some(name) => FileKind::Manifest { base: PhysicalOffset(name.base) },
+            None if path == REPLICA_FILE || StateName::from_path(path).is_some() => FileKind::State,
+            None if path == INCOMPLETE_FILE => FileKind::IncompleteMarker,
+            None if is_file_of_replica(path) => FileKind::Ignored,
+            None => FileKind::Data,
+        }
+    }
+}
+
+/// Lists only the manifests.
+///
+/// # Errors
+/// A request fails.
+pub fn list_manifests(objects: &dyn ObjectStore) -> io::Result<Vec<ObjectEntry>> {
+    let mut entries = objects.list(MANIFESTS_DIR)?;
+    entries.retain(|entry| UploadName::from_manifest_path(&entry.name).is_some());
+    Ok(entries)
 }
 
 /// Returns whether a file in a store's archive directory is no object.
@@ -89,6 +145,8 @@ pub fn read_contents(disk: &dyn Disk, objects: &dyn ObjectStore) -> io::Result<C
     let manifests: BTreeMap<_, _> =
         manifests.into_iter().filter_map(|entry| Some((UploadName::from_manifest_path(&entry.name)?, entry))).collect();
     let mut all = objects.list("")?;
+    let replica = read_replica_file(objects, &all)?;
+    let is_incomplete = all.iter().any(|entry| entry.name == INCOMPLETE_FILE);
     all.retain(|entry| !is_file_of_replica(&entry.name));
     let states: BTreeMap<_, _> =
         all.iter().filter_map(|entry| Some((StateName::from_path(&entry.name)?, entry))).collect();
@@ -97,7 +155,7 @@ pub fn read_contents(disk: &dyn Disk, objects: &dyn ObjectStore) -> io::Result<C
 
     let mut archives = Vec::new();
     for (id, state) in newest_states {
-        archives.push(StoredArchive::read(disk, objects, id, state, &manifests)?);
+        archives.push(StoredArchive::read(disk, objects, id, state, &replica, &manifests)?);
     }
     // Uploads that another archive includes are not an archive of their own.
     let included: Vec<_> = archives.iter().flat_map(|archive| archive.state.included.clone()).collect();
@@ -114,7 +172,17 @@ pub fn read_contents(disk: &dyn Disk, objects: &dyn ObjectStore) -> io::Result<C
             |name| manifests.contains_key(&name) && archives.iter().any(|it| it.state.has_upload(it.id, name));
         StateName::from_path(&entry.name).is_none() && !upload.is_some_and(is_known)
     });
-    Ok(Contents { archives, unknown: all })
+    Ok(Contents { archives, unknown: all, is_incomplete })
+}
+
+/// Returns an empty state if the file is absent, as in a bucket, or corrupt.
+fn read_replica_file(objects: &dyn ObjectStore, listing: &[ObjectEntry]) -> io::Result<ReplicaState> {
+    let entry = listing.iter().find(|entry| entry.name == REPLICA_FILE && entry.len <= STATE_BYTES_MAX);
+    match entry.map(|entry| objects.get(&entry.name, 0..entry.len)) {
+        Some(Ok(bytes)) => Ok(state::decode(&bytes).unwrap_or_default()),
+        Some(Err(error)) if !is_damage(&error) => Err(error),
+        _ => Ok(ReplicaState::default()),
+    }
 }
 
 impl StoredArchive {
@@ -123,6 +191,7 @@ impl StoredArchive {
         objects: &dyn ObjectStore,
         id: ArchiveId,
         state_entry: Option<&ObjectEntry>,
+        replica: &ReplicaState,
         manifests: &BTreeMap<UploadName, ObjectEntry>,
     ) -> io::Result<StoredArchive> {
         let mut damaged = Vec::new();
@@ -139,7 +208,11 @@ impl StoredArchive {
                 None
             }
         };
-        let state = state.unwrap_or_default();
+        let mut state = state.unwrap_or_default();
+        // On a full disk, a replica saves its floors only in its own file.
+        if replica.id == Some(id) {
+            replica.floors.iter().for_each(|(topic, floor)| state::raise(&mut state.floors, topic, *floor));
+        }
         let own = manifests.iter().filter(|(name, _)| state.has_upload(id, **name));
         let entries: Vec<_> = own.map(|(_, entry)| entry.clone()).collect();
         let mut uploads = BTreeMap::new();
@@ -182,6 +255,23 @@ impl StoredArchive {
         !self.damaged.iter().any(|damage| StateName::from_path(&damage.object).is_some())
     }
 
+    /// Returns whether all manifests could be read. If not, the last offsets of the queues are uncertain.
+    #[must_use]
+    pub fn has_all_manifests(&self) -> bool {
+        self.unreadable_uploads().next().is_none()
+    }
+
+    fn unreadable_uploads(&self) -> impl Iterator<Item = UploadName> {
+        self.damaged.iter().filter_map(|damage| UploadName::from_manifest_path(&damage.object))
+    }
+
+    /// Returns the names of the objects that have not expired, and of those that are known to be damaged.
+    #[must_use]
+    pub fn needed_objects(&self) -> BTreeSet<String> {
+        let live = self.live_objects().map(|(manifest, part, _)| manifest.name.path_of(part));
+        live.chain(self.damaged.iter().map(|damage| damage.object.clone())).collect()
+    }
+
     /// Returns the number of objects that have messages or their indexes, and have not expired.
     #[must_use]
     pub fn object_count(&self) -> u64 {
@@ -203,7 +293,22 @@ impl StoredArchive {
     /// Returns the commit log offset at or after which a restored log must start.
     #[must_use]
     pub fn end(&self) -> PhysicalOffset {
-        self.catalog.uploads.values().map(|manifest| manifest.end).max().unwrap_or_default()
+        let uploads = || self.catalog.uploads.values();
+        // An unreadable manifest may be repaired later, and its file probably had the size of the others.
+        let file_bytes = uploads().map(|manifest| manifest.end.0 - manifest.name.base).max().unwrap_or(1);
+        let unreadable = self.unreadable_uploads().map(|name| PhysicalOffset(name.base.saturating_add(file_bytes)));
+        uploads().map(|manifest| manifest.end).chain(unreadable).max().unwrap_or_default()
+    }
+
+    /// Returns the offset after the last message of each queue, by topic and queue id, even if a floor hides it.
+    #[must_use]
+    pub fn queue_ends(&self) -> BTreeMap<String, BTreeMap<i32, i64>> {
+        let mut ends: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+        for (topic, queues) in &self.catalog.topics {
+            let last_runs = queues.values().filter_map(|chain| chain.last());
+            ends.insert(topic.to_string(), last_runs.map(|run| (run.queue.0, run.offsets().end)).collect());
+        }
+        ends
     }
 
     /// Returns the topics that have messages, in name order.
@@ -217,9 +322,10 @@ impl StoredArchive {
             let definition = self.state.topics.get(&**name).cloned();
             let mut topic =
                 StoredTopic { name: Arc::clone(name), oldest: Millis(i64::MAX), definition, ..Default::default() };
+            let mut counted_ends = BTreeMap::new();
             for run in queues.values().flat_map(|chain| chain.iter()).filter(|run| run.last_position >= floor) {
                 let first = first_visible(objects, run, floor)?;
-                let counted_to = topic.queue_ends.insert(run.queue.0, run.offsets().end).unwrap_or(0);
+                let counted_to = counted_ends.insert(run.queue.0, run.offsets().end).unwrap_or(0);
                 topic.messages += (run.offsets().end - counted_to.max(first.offset)).max(0).unsigned_abs();
                 topic.bytes += u64::from(run.bytes - first.start);
                 topic.oldest = topic.oldest.min(first.store_time);
@@ -267,8 +373,9 @@ impl StoredArchive {
         }
         let state = ReplicaState {
             id: Some(self.id),
-            is_listed: self.damaged.is_empty(),
-            has_corrupt_manifests: false,
+            // Damage must not count here, because only a broker that has listed the archive replaces a corrupt state.
+            is_listed: true,
+            has_corrupt_manifests: !self.has_all_manifests(),
             floors: self.state.floors.clone(),
             excluded: self.state.excluded.clone(),
         };
