@@ -22,7 +22,7 @@ use crate::java_commands::{self, CommandOutcome};
 use crate::observe::{build_info, catalogue, logs};
 use crate::protocol::ids::Millis;
 use crate::proxy;
-use crate::tools::{backup, bench, commands, import, mqadmin, secure};
+use crate::tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 /// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
 /// filter, a failed `health` check, output that could not be written, and a Java command (such as `mqbroker` or
@@ -100,6 +100,8 @@ enum Command {
     Backup(Box<backup::BackupArguments>),
     #[command(arg(config_option()))]
     Restore(backup::RestoreArguments),
+    #[command(arg(config_option()))]
+    Archive(archive::Arguments),
     Secure(secure::Arguments),
     Mqadmin(mqadmin::Arguments),
     /// Check that every mqcontainer server of this user in this PID namespace is ready; exit code 0 or 1
@@ -129,6 +131,7 @@ pub fn main() -> ExitCode {
         Command::Import(arguments) => import(&arguments),
         Command::Backup(arguments) => run_store_command(file, |context| backup::run_backup(&arguments, context)),
         Command::Restore(arguments) => run_store_command(file, |context| backup::run_restore(&arguments, context)),
+        Command::Archive(arguments) => run_store_command(file, |context| archive::run(&arguments, context)),
         Command::Secure(arguments) => secure(&arguments),
         Command::Mqadmin(arguments) => run_mqadmin(&arguments, log_filter),
         Command::Health => health(),
@@ -266,7 +269,7 @@ fn import(arguments: &import::Arguments) -> ExitCode {
     }
 }
 
-/// Runs `backup` or `restore`, which work on the stores of the configured brokers.
+/// Runs `backup`, `restore` or `archive`, which work on the stores of the configured brokers.
 fn run_store_command(
     file: Option<&Path>,
     command: impl FnOnce(&backup::Context<'_>) -> Result<commands::Outcome, commands::Error>,
@@ -277,6 +280,7 @@ fn run_store_command(
             disk: Arc::new(SystemDisk),
             host_env: &host_env,
             brokers: &config.brokers,
+            bucket: config.archive.bucket.as_ref(),
             controller_file: config.controller.as_ref().map(config::Controller::file),
             local_namesrv: namesrv_address(&config),
             now: Millis(SystemClock::new().now_millis()),

@@ -115,7 +115,7 @@ pub use read::message_at::MessageLookup;
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read::view::{KeyQuery, KeyRecords, Usage, View};
 pub(crate) use recovery::checkpoint::Checkpoint;
-pub(crate) use recovery::corruption::next_candidate;
+pub(crate) use recovery::corruption::{filler_record, next_candidate};
 pub use recovery::{Phase, Progress, check_log_not_missing};
 pub use replica::quarantine::QuarantineKind;
 pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};

@@ -80,12 +80,12 @@ pub(crate) struct RestoreArguments {
 }
 
 /// Returns the name by which `--broker` selects exactly this broker.
-pub(super) fn label(broker: &Broker) -> String {
+pub(in crate::tools) fn label(broker: &Broker) -> String {
     format!("{}/{}", broker.identity.name, broker.identity.id)
 }
 
 /// Returns the brokers that the values of `--broker` select, or all brokers if there are no values.
-pub(super) fn select<'a>(brokers: &'a [Broker], names: &[String]) -> Result<Vec<&'a Broker>, Error> {
+pub(in crate::tools) fn select<'a>(brokers: &'a [Broker], names: &[String]) -> Result<Vec<&'a Broker>, Error> {
     if brokers.is_empty() {
         return Err(Error::Refused("the configuration has no broker; name the right file with -c".to_owned()));
     }

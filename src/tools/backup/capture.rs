@@ -1,6 +1,7 @@
 //! The backup of one store, whose broker may be running. An attempt has three steps:
 //!
-//! 1. [`Capture::take_snapshot`] copies the log, and then reads the state files.
+//! 1. [`Capture::take_snapshot`] copies the archive and the log, reads the state files, and then copies what has been
+//!    archived meanwhile. The archive then covers every file before the start of the log.
 //! 2. [`Capture::extend_log`] copies what was written meanwhile. The log then has every record that the state files
 //!    refer to, including the pending messages that were copied forward from the files that retention has deleted.
 //! 3. [`Capture::finish`] checks that the log still belongs to those state files, and saves them.
@@ -8,7 +9,9 @@
 //! If the check fails, the next attempt keeps the part of the log that is still valid.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use super::archive_copy::{ArchiveCopy, ArchiveSnapshot, bucket_url};
 use super::error::Error;
 use super::log_copy::{LogCopy, list_log};
 use super::manifest::{SavedFile, SavedStore, StoreSummary};
@@ -28,6 +31,7 @@ pub(super) struct Capture<'a> {
     dir_name: String,
     dir: PathBuf,
     log: LogCopy<'a>,
+    archive: ArchiveCopy<'a>,
     /// The epochs of the copied log. A replica saves a new epoch before it writes data of that epoch, so a part of the
     /// log that was truncated and written again shows as a change of the epochs.
     epochs: Epochs,
@@ -37,6 +41,7 @@ pub(super) struct Capture<'a> {
 pub(super) struct Snapshot {
     log_start: Option<PhysicalOffset>,
     files: StateFiles,
+    archive: ArchiveSnapshot,
 }
 
 /// Returns whether the configuration makes the broker a master, so that no other replica can have newer messages.
@@ -47,19 +52,23 @@ pub(super) fn is_fixed_master(broker: &Broker) -> bool {
 impl<'a> Capture<'a> {
     /// Prepares the backup of the store at `paths`, in a new subdirectory of `backup`.
     pub(super) fn new(
-        disk: &'a dyn Disk,
+        shared_disk: &'a Arc<dyn Disk>,
         broker: &'a Broker,
         paths: &'a StorePaths,
         backup: &Path,
     ) -> Result<Capture<'a>, Error> {
+        let disk = shared_disk.as_ref();
         let dir_name = broker.identity.to_string().replace('/', "_");
         let dir = backup.join(&dir_name);
         let log = LogCopy::new(disk, &paths.store, &dir)?;
-        Ok(Capture { disk, broker, paths, dir_name, dir, log, epochs: Epochs::default() })
+        let archive = ArchiveCopy::new(shared_disk, &paths.archive, &dir);
+        Ok(Capture { disk, broker, paths, dir_name, dir, log, archive, epochs: Epochs::default() })
     }
 
-    /// Returns `None` if retention deleted a log file while the state files were read.
+    /// Returns `None` if retention deleted a log file while the state files were read, or the archive kept changing.
     pub(super) fn take_snapshot(&mut self, progress: &Progress) -> Result<Option<Snapshot>, Error> {
+        // Most of the archive is copied first, because the log must not expire between the snapshot and its extension.
+        self.archive.catch_up(progress)?;
         let epochs = self.paths.read_epochs(self.disk)?;
         if epochs != self.epochs {
             let shared_end =
@@ -80,7 +89,7 @@ impl<'a> Capture<'a> {
         let queue_ends = store::complete_queue_ends(self.disk, &self.paths.store, files.remove(QUEUE_ENDS), start)?;
         files.extend(queue_ends.map(|content| (QUEUE_ENDS.to_owned(), content)));
         files.extend(self.epochs.newest().map(|_| (EPOCHS.to_owned(), self.epochs.to_file().into_bytes())));
-        Ok(Some(Snapshot { log_start, files }))
+        Ok(self.archive.take_snapshot(start, progress)?.map(|archive| Snapshot { log_start, files, archive }))
     }
 
     /// Copies the log up to its current end, and returns that end.
@@ -95,6 +104,14 @@ impl<'a> Capture<'a> {
             return Ok(None);
         }
         let mut files = self.log.finish()?;
+        let uses_bucket = self.broker.store.archive.bucket.is_some();
+        let lacks_history = (snapshot.archive.is_incomplete && !uses_bucket).then(|| {
+            "the replica has not yet received all archived messages from the others; back up another replica".to_owned()
+        });
+        let archive_files = self.archive.finish(snapshot.archive)?;
+        let archive_bytes = archive_files.iter().map(|file| file.bytes).sum();
+        let bucket = bucket_url(self.broker).filter(|_| !archive_files.is_empty());
+        files.extend(archive_files);
         let config_dir = self.dir.join(CONFIG_DIR);
         create_private_dir(&config_dir).map_err(Error::io("create", &config_dir))?;
         for (name, content) in snapshot.files {
@@ -119,7 +136,9 @@ impl<'a> Capture<'a> {
             log_start: snapshot.log_start.unwrap_or_default().0,
             log_end: self.log.end().0,
             bytes: files.iter().map(|file| file.bytes).sum(),
-            warnings: corruption.into_iter().collect(),
+            archive_bytes,
+            bucket,
+            warnings: corruption.into_iter().chain(lacks_history).collect(),
         };
         Ok(Some(SavedStore {
             summary,

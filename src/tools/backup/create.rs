@@ -1,17 +1,19 @@
 //! The command `backup`.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::Context;
+use super::archive_copy::archive_bytes;
 use super::arguments::{BackupArguments, label, select};
 use super::capture::{Capture, is_fixed_master};
 use super::error::Error;
 use super::log_copy::list_log;
 use super::log_source::durable_end;
-use super::manifest::{FORMAT, Manifest, SavedStore, StoreSummary};
+use super::manifest::{Manifest, SavedStore, StoreSummary};
 use super::placement::{check_outside, check_space};
 use super::state_files::StorePaths;
 use crate::admin::{self, AdminClient, Scope};
@@ -36,7 +38,7 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 struct Source<'a> {
     broker: &'a Broker,
     paths: StorePaths,
-    /// A lower bound of the size of its commit log.
+    /// A lower bound of the size of its commit log and its archive directory.
     bytes: u64,
 }
 
@@ -68,10 +70,10 @@ pub(crate) fn run_backup(arguments: &BackupArguments, context: &Context<'_>) -> 
         for source in &sources {
             let is_local = arguments.local || arguments.store.is_some() || is_fixed_master(source.broker);
             let admin = (!is_local).then_some(admin);
-            stores.push(save_store(disk, source, &unfinished.dir, admin, arguments.wait).await?);
+            stores.push(save_store(&context.disk, source, &unfinished.dir, admin, arguments.wait).await?);
         }
         let version = build_info::VERSION.to_owned();
-        let manifest = Manifest { format: FORMAT, version, started_at: context.now.0, stores };
+        let manifest = Manifest::new(version, context.now.0, stores);
         manifest.save(&unfinished.dir)?;
         unfinished.complete()?;
         report(&manifest, &arguments.dir, "Created", out)
@@ -105,7 +107,8 @@ fn find_sources<'a>(arguments: &BackupArguments, context: &Context<'a>) -> Resul
             return Err(refuse("holds no store; check the configuration and the working directory"));
         }
         let log_start = list_log(disk, store)?.first().copied().unwrap_or_default();
-        let bytes = u64::try_from(durable_end(disk, store)? - log_start).unwrap_or(0);
+        let log_bytes = u64::try_from(durable_end(disk, store)? - log_start).unwrap_or(0);
+        let bytes = log_bytes + archive_bytes(&context.disk, &paths.archive)?;
         Ok(Source { broker, paths, bytes })
     };
     brokers.into_iter().map(to_source).collect()
@@ -113,7 +116,7 @@ fn find_sources<'a>(arguments: &BackupArguments, context: &Context<'a>) -> Resul
 
 /// Copies one store into `backup`. With `admin`, it waits until the copy has everything that the broker's master has.
 async fn save_store(
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
     source: &Source<'_>,
     backup: &Path,
     admin: Option<&AdminClient>,
@@ -183,6 +186,12 @@ fn report(manifest: &Manifest, dir: &Path, verb: &str, out: &mut Output) -> Resu
     let stores: Vec<&StoreSummary> = manifest.stores.iter().map(|store| &store.summary).collect();
     for store in &stores {
         store.warnings.iter().for_each(|warning| out.warn_incomplete(format_args!("{}: {warning}", store.label())));
+        if let Some(bucket) = &store.bucket {
+            out.note(format_args!(
+                "note: the archived messages of {} are not in the backup, but in {bucket}",
+                store.label()
+            ));
+        }
     }
     let report = Report { dir: dir.display().to_string(), started_at: manifest.started_at, stores };
     out.show(&report, |out| {

@@ -7,7 +7,7 @@ use crate::store;
 use crate::tools::commands;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(in crate::tools) enum Error {
     /// A file cannot be read or written, or the store is invalid.
     #[error(transparent)]
     Store(#[from] store::Error),
@@ -21,7 +21,7 @@ pub(super) enum Error {
 
 impl Error {
     /// Returns a function that converts the failure of `action` on `path`, for `map_err`.
-    pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    pub(in crate::tools) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
         move |source| Error::Store(store::Error::io(action, path)(source))
     }
 }

@@ -6,11 +6,13 @@
 //! |---|---|
 //! | The name of a quarantine directory | Old data, which is being moved to that directory |
 //! | Nothing | A part of a backup, which can be deleted |
+//! | `archive` | A part of what `archive restore` writes, and perhaps the only copy of an archive |
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::archive_copy::{has_archive, remove_archive, restore_archive};
 use super::arguments::label;
 use super::error::{Error, none_if_missing};
 use super::identity::{self, MEMBERSHIP_FILES, OwnIdentity};
@@ -24,7 +26,8 @@ use crate::broker::store_owner;
 use crate::config::Broker;
 use crate::env::{Disk, LockGuard, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::store::{self, CommitOffsetSource, Options, durable_offset, layout, owner};
+use crate::protocol::record::BLANK_SIZE;
+use crate::store::{self, ARCHIVE_DIR, CommitOffsetSource, Options, durable_offset, layout, owner};
 use crate::tools::progress::Progress;
 use crate::tools::rebuild::build_queues_and_index;
 
@@ -44,22 +47,32 @@ const REPLACED_FILES: [&str; 10] = [
     "timerwheel",
 ];
 
+/// The content of the restore marker once `archive restore` has emptied the store.
+const ARCHIVE_RESTORE: &str = "archive";
+
+/// What a store is restored from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Backup,
+    Archive,
+}
+
 /// The store of a configured broker.
-pub(super) struct Target<'a> {
+pub(in crate::tools) struct Target<'a> {
     disk: &'a Arc<dyn Disk>,
-    pub(super) broker: &'a Broker,
+    pub(in crate::tools) broker: &'a Broker,
     pub(super) paths: StorePaths,
     /// The locks that a broker takes on its store. Empty while the store is not locked.
     locks: Vec<Box<dyn LockGuard>>,
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn new(disk: &'a Arc<dyn Disk>, broker: &'a Broker) -> Target<'a> {
+    pub(in crate::tools) fn new(disk: &'a Arc<dyn Disk>, broker: &'a Broker) -> Target<'a> {
         Target { disk, broker, paths: StorePaths::new(broker), locks: Vec::new() }
     }
 
     /// Creates the store's directories and locks them, unless that is already done.
-    pub(super) fn lock(&mut self) -> Result<(), Error> {
+    pub(in crate::tools) fn lock(&mut self) -> Result<(), Error> {
         if !self.locks.is_empty() {
             return Ok(());
         }
@@ -91,22 +104,37 @@ impl<'a> Target<'a> {
     }
 
     /// Returns whether an interrupted restore has left a part of a backup in the store.
-    pub(super) fn has_partial_restore(&self) -> Result<bool, Error> {
+    pub(in crate::tools) fn has_partial_restore(&self) -> Result<bool, Error> {
         Ok(self.read_marker()?.is_some_and(|content| content.is_empty()))
     }
 
     /// Returns whether the store has data that a restore must quarantine.
     pub(super) fn has_old_data(&self) -> Result<bool, Error> {
-        match self.read_marker()? {
+        match self.read_marker()?.filter(|content| content != ARCHIVE_RESTORE) {
             Some(quarantine_name) => Ok(!quarantine_name.is_empty()),
-            None => self.paths.has_data(self.disk.as_ref()),
+            None => Ok(self.paths.has_data(self.disk.as_ref())? || has_archive(self.disk, &self.paths.archive)?),
         }
+    }
+
+    /// Returns whether the commit log has a record that an interrupted `archive restore` has not written.
+    pub(in crate::tools) fn has_messages(&self) -> Result<bool, Error> {
+        if self.read_marker()?.is_some_and(|content| content == ARCHIVE_RESTORE) {
+            return Ok(false);
+        }
+        let store = &self.broker.store;
+        store::check_log_not_missing(self.disk.as_ref(), store)?;
+        let Some(start) = list_log(self.disk.as_ref(), store)?.first().copied() else { return Ok(false) };
+        let path = store.commit_log.join(layout::file_name_for_offset(start.0));
+        let mut header = [0; BLANK_SIZE];
+        let read = self.disk.open_to_read(&path).and_then(|file| file.read_exact_at(0, &mut header));
+        read.map_err(Error::io("read", &path))?;
+        Ok(header != [0; BLANK_SIZE])
     }
 
     /// Marks the store as incomplete, so that no broker opens it until [`Target::complete`].
     pub(super) fn begin(&mut self, now: Millis) -> Result<(), Error> {
         self.lock()?;
-        if self.read_marker()?.is_none() {
+        if self.read_marker()?.is_none_or(|content| content == ARCHIVE_RESTORE) {
             let quarantine_name = self.has_old_data()?.then(|| store::whole_store_quarantine_name(now));
             self.write_marker(&quarantine_name.unwrap_or_default())?;
         }
@@ -115,20 +143,47 @@ impl<'a> Target<'a> {
 
     /// Empties the store. Returns the directory to which its old data was moved, if it had any.
     pub(super) fn clear(&self) -> Result<Option<PathBuf>, Error> {
+        let quarantine_dir = self.clear_for(Source::Backup)?;
+        remove_archive(self.disk, &self.paths.archive)?;
+        Ok(quarantine_dir)
+    }
+
+    /// Like [`Target::begin`] and [`Target::clear`], but leaves the archive directory in place. The replica also
+    /// forgets its group, whose log no longer exists.
+    pub(in crate::tools) fn clear_for_archive(&mut self, now: Millis) -> Result<Option<PathBuf>, Error> {
+        self.lock()?;
+        if self.read_marker()?.is_none() {
+            match self.paths.has_data(self.disk.as_ref())? {
+                true => self.write_marker(&store::whole_store_quarantine_name(now))?,
+                false => self.write_marker(ARCHIVE_RESTORE)?,
+            }
+        }
+        let quarantine_dir = self.clear_for(Source::Archive)?;
+        self.remove_state_files(&MEMBERSHIP_FILES)?;
+        self.remove_state_files(&[SLAVES])?;
+        // With a bucket, the directory has only the catalog, perhaps that of another archive.
+        if self.broker.store.archive.bucket.is_some() {
+            remove_archive(self.disk, &self.paths.archive)?;
+        }
+        Ok(quarantine_dir)
+    }
+
+    fn clear_for(&self, source: Source) -> Result<Option<PathBuf>, Error> {
         let disk = self.disk.as_ref();
         let store = &self.broker.store;
         let in_root = |name: &str| store.root.join(name);
         let dirs = REPLACED_DIRS.map(in_root);
         let mut files: Vec<PathBuf> = DATA_FILES.into_iter().chain(REPLACED_FILES).map(in_root).collect();
         let mut quarantine_dir = None;
-        if let Some(name) = self.read_marker()?.filter(|name| !name.is_empty()) {
-            let is_replaced = |path: &Path| dirs.iter().chain(&files).any(|replaced| replaced == path);
+        if let Some(name) = self.read_marker()?.filter(|name| !name.is_empty() && name != ARCHIVE_RESTORE) {
+            let archive = (source == Source::Backup).then(|| in_root(ARCHIVE_DIR));
+            let is_replaced = |path: &Path| dirs.iter().chain(&files).chain(&archive).any(|replaced| replaced == path);
             let dir = store::quarantine_entries(store, disk, &name, is_replaced)?;
             // The epoch file is still in its place if it is configured outside the root.
             if let Some(epochs) = self.paths.read(disk, EPOCHS)? {
                 disk.replace(&dir.join(EPOCHS), &epochs, None).map_err(Error::io("write to", &dir))?;
             }
-            self.write_marker("")?;
+            self.write_marker(if source == Source::Archive { ARCHIVE_RESTORE } else { "" })?;
             quarantine_dir = Some(dir);
         }
         // The directories stay, because they may be mount points or links.
@@ -147,7 +202,8 @@ impl<'a> Target<'a> {
         let store = &self.broker.store;
         let progress = Progress::bytes("restoring", saved.summary.bytes);
         let mut state_files = StateFiles::new();
-        for file in &saved.files {
+        restore_archive(disk, backup, saved, &store.root, &progress)?;
+        for file in saved.files.iter().filter(|file| !file.is_in_archive()) {
             let Ok(log_file_name) = Path::new(&file.name).strip_prefix(LOG_DIR) else {
                 let content = state_files.entry(file.name.clone()).or_default();
                 saved.read_file(disk, backup, file, |_, chunk| {
@@ -231,7 +287,7 @@ impl<'a> Target<'a> {
     }
 
     /// Gives the store to its broker as a copy, and lets that broker open it.
-    pub(super) fn complete(&self) -> Result<(), Error> {
+    pub(in crate::tools) fn complete(&self) -> Result<(), Error> {
         let store = &self.broker.store;
         owner::mark_as_copy(self.disk.as_ref(), store, &store_owner(self.broker))?;
         let marker = owner::restore_marker(store);

@@ -8,14 +8,17 @@ use serde::{Deserialize, Serialize};
 use super::error::{Error, none_if_missing};
 use crate::config::Broker;
 use crate::env::{Disk, create_private_file};
+use crate::store::ARCHIVE_DIR;
 use crate::tools::commands::Table;
 use crate::tools::progress::Progress;
 
 const FILE_NAME: &str = "backup.json";
-/// The version of the layout of a backup. It is raised if an older release could not restore it correctly.
-pub(super) const FORMAT: u32 = 1;
+/// The versions of the layout of a backup. A new one is added if an older release could not restore it correctly, and
+/// a backup gets the lowest that fits its contents.
+const FORMAT_WITHOUT_ARCHIVE: u32 = 1;
+const FORMAT_WITH_ARCHIVE: u32 = 2;
 /// Files are read in pieces of this many bytes.
-const CHUNK_BYTES: u64 = 4 << 20;
+pub(super) const CHUNK_BYTES: u64 = 4 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
@@ -58,11 +61,17 @@ pub(super) struct StoreSummary {
     pub(super) log_end: i64,
     /// The total length of the files.
     pub(super) bytes: u64,
+    /// The part of `bytes` that belongs to the store's archive directory.
+    #[serde(default)]
+    pub(super) archive_bytes: u64,
+    /// The URL of the broker's directory in the bucket, if the backup refers to messages there.
+    #[serde(default)]
+    pub(super) bucket: Option<String>,
     /// What the backup of this store may lack.
     pub(super) warnings: Vec<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SavedFile {
     /// The path below the store's subdirectory.
     pub(super) name: String,
@@ -70,7 +79,19 @@ pub(super) struct SavedFile {
     pub(super) crc32: u32,
 }
 
+impl SavedFile {
+    pub(super) fn is_in_archive(&self) -> bool {
+        Path::new(&self.name).starts_with(ARCHIVE_DIR)
+    }
+}
+
 impl Manifest {
+    pub(super) fn new(version: String, started_at: i64, stores: Vec<SavedStore>) -> Manifest {
+        let has_archive = stores.iter().flat_map(|store| &store.files).any(SavedFile::is_in_archive);
+        let format = if has_archive { FORMAT_WITH_ARCHIVE } else { FORMAT_WITHOUT_ARCHIVE };
+        Manifest { format, version, started_at, stores }
+    }
+
     pub(super) fn save(&self, backup: &Path) -> Result<(), Error> {
         let path = backup.join(FILE_NAME);
         let content = serde_json::to_vec_pretty(self).map_err(std::io::Error::from);
@@ -94,7 +115,7 @@ impl Manifest {
         let corrupt = |problem: String| Error::Corrupt { path: path.clone(), problem };
         let malformed = |error: serde_json::Error| corrupt(format!("is malformed ({error})"));
         let Header { format, version } = serde_json::from_slice(&content).map_err(malformed)?;
-        if format != FORMAT {
+        if ![FORMAT_WITHOUT_ARCHIVE, FORMAT_WITH_ARCHIVE].contains(&format) {
             let backup = backup.display();
             return Err(Error::Refused(format!("{backup} has format {format}; use mqcontainer {version} or later")));
         }

@@ -4,6 +4,7 @@
 //! BACKUP/backup.json                     the manifest: each store, and the length and CRC of each of its files
 //!        CLUSTER_NAME_ID/commitlog/...   the used part of each commit log file
 //!                        config/...      topics, groups, offsets and users
+//!                        archive/...     the store's archive directory (`archive_copy`), but nothing from a bucket
 //!                        ...             the other state files (`state_files`)
 //! ```
 //!
@@ -21,6 +22,7 @@
 //! - No broker opens a store whose restore has not finished (`store::owner::restore_marker`).
 //! - A restored store is marked as a copy, so that its broker does not trust it over the other replicas.
 
+mod archive_copy;
 mod arguments;
 mod capture;
 mod create;
@@ -43,8 +45,14 @@ pub(crate) use arguments::{BackupArguments, RestoreArguments};
 pub(crate) use create::run_backup;
 pub(crate) use restore::run_restore;
 
+// For `archive restore`, which fills a store from another source.
+pub(super) use arguments::{label, select};
+pub(super) use error::Error;
+pub(super) use install::Target;
+pub(super) use restore::{warn_about_controller_state, warn_about_file_owner};
+
 use crate::config::{Broker, HostEnv};
-use crate::env::Disk;
+use crate::env::{BucketOptions, Disk};
 use crate::protocol::ids::Millis;
 
 /// What the commands need from the process that runs them.
@@ -53,6 +61,8 @@ pub(crate) struct Context<'a> {
     pub(crate) host_env: &'a HostEnv,
     /// The brokers of the configuration.
     pub(crate) brokers: &'a [Broker],
+    /// The archive's bucket, which a configuration can have without any broker.
+    pub(crate) bucket: Option<&'a BucketOptions>,
     /// The state file of the configuration's Controller.
     pub(crate) controller_file: Option<PathBuf>,
     /// The NameServers of the configuration, which are used unless the user names others.

@@ -8,6 +8,7 @@ use super::arguments::label;
 use super::error::Error;
 use crate::config::{Broker, StoreOptions};
 use crate::env::{DeviceId, Disk, DiskSpace, is_same_file};
+use crate::store::ARCHIVE_DIR;
 
 /// Returns the nearest ancestor of `path` that exists, which may be `path` itself, without symbolic links.
 fn existing_ancestor(path: &Path) -> Result<PathBuf, Error> {
@@ -24,7 +25,7 @@ pub(super) fn device(disk: &dyn Disk, path: &Path) -> Result<DeviceId, Error> {
 pub(super) fn check_outside(backup: &Path, store: &StoreOptions) -> Result<(), Error> {
     let existing = existing_ancestor(backup)?;
     let contains_backup = |dir: &&PathBuf| existing.ancestors().any(|ancestor| is_same_file(ancestor, dir));
-    match [&store.root, &store.commit_log].into_iter().find(contains_backup) {
+    match [&store.root, &store.commit_log, &store.root.join(ARCHIVE_DIR)].into_iter().find(contains_backup) {
         Some(dir) => Err(Error::Refused(format!(
             "{} is inside the store directory {}; keep backups elsewhere",
             backup.display(),

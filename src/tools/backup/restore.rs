@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use super::Context;
+use super::archive_copy::bucket_url;
 use super::arguments::{RestoreArguments, label, select};
 use super::error::Error;
 use super::identity::MEMBERSHIP_FILES;
@@ -14,8 +15,10 @@ use super::manifest::{Manifest, SavedStore, StoreSummary};
 use super::placement::{check_outside, check_space, device};
 use super::state_files::REPLICA_ID;
 use crate::broker::store_owner;
+use crate::config::Broker;
 use crate::env::{Disk, other_owner_if_root, raise_file_limit};
 use crate::store::owner::{self, StoreOwner};
+use crate::store::stored_archive::bucket_dir;
 use crate::tools::commands::{self, Outcome, Output, Table, format};
 
 /// The output of `--json`.
@@ -62,14 +65,8 @@ pub(crate) fn run_restore(arguments: &RestoreArguments, context: &Context<'_>) -
             Some(backup) => restore_from_backup(backup, &mut targets, arguments, context, out)?,
             None => restore_in_place(&mut targets, arguments, context, out)?,
         };
-        for root in targets.iter().map(|target| &target.broker.store.root).filter(|_| !arguments.dry_run) {
-            if let Some(user) = other_owner_if_root(root) {
-                let root = root.display();
-                out.note(format_args!(
-                    "warning: the new files belong to root, but {root} belongs to user {user}; if the broker runs as \
-                     that user, run chown -R {user} on the store's directories"
-                ));
-            }
+        if !arguments.dry_run {
+            targets.iter().for_each(|target| warn_about_file_owner(target.broker, out));
         }
         if let Some(started_at) = report.started_at.filter(|_| arguments.new_group) {
             out.note(format_args!(
@@ -78,18 +75,54 @@ pub(crate) fn run_restore(arguments: &RestoreArguments, context: &Context<'_>) -
                 format::time(started_at)
             ));
         }
-        if arguments.new_group
-            && targets.iter().any(|target| target.broker.controller_mode.is_some())
-            && let Some(file) = context.controller_file.as_ref().filter(|file| context.disk.exists(file))
-        {
-            out.note(format_args!(
-                "warning: the Controller still has its state in {}, so it will wait for the old replicas and elect no \
-                 master; to restore a whole site, give every Controller an empty controllerStorePath",
-                file.display()
-            ));
+        if arguments.new_group && targets.iter().any(|target| target.broker.controller_mode.is_some()) {
+            warn_about_controller_state(context, out);
         }
         out.show(&report, |out| print(&report, out))
     })
+}
+
+/// Warns if the broker may be unable to write to the files that this process has created in its store.
+pub(in crate::tools) fn warn_about_file_owner(broker: &Broker, out: &mut Output) {
+    if let Some(user) = other_owner_if_root(&broker.store.root) {
+        let root = broker.store.root.display();
+        out.note(format_args!(
+            "warning: the new files belong to root, but {root} belongs to user {user}; if the broker runs as that user, \
+             run chown -R {user} on the store's directories"
+        ));
+    }
+}
+
+/// Warns if the configuration's Controller would not accept a new group.
+pub(in crate::tools) fn warn_about_controller_state(context: &Context<'_>, out: &mut Output) {
+    if let Some(file) = context.controller_file.as_ref().filter(|file| context.disk.exists(file)) {
+        out.note(format_args!(
+            "warning: the Controller still has its state in {}, so it will wait for the old replicas and elect no \
+             master; to restore a whole site, give every Controller an empty controllerStorePath",
+            file.display()
+        ));
+    }
+}
+
+/// Warns about the bucket that the restored store will use. `former_url` is where its archived messages are.
+fn warn_about_bucket(broker: &Broker, former_url: Option<&str>, out: &mut Output) {
+    let name = label(broker);
+    match (former_url, bucket_url(broker)) {
+        (Some(former), None) => out.warn_incomplete(format_args!(
+            "the archived messages of {name} are in {former}, but the configuration has no bucket, so they cannot be \
+             read; set url in [archive] before the start"
+        )),
+        (Some(former), Some(url)) if former != url => out.note(format_args!(
+            "warning: the archived messages of {name} are in {former}, but the broker will look for them in {url}; \
+             copy all objects there before the start"
+        )),
+        (_, Some(url)) => out.note(format_args!(
+            "warning: as a master, {name} will write to {url} and delete the objects there that its retention has \
+             expired; if the original broker still runs elsewhere, give this copy another url in [archive], and copy \
+             the objects there"
+        )),
+        (None, None) => {}
+    }
 }
 
 fn restore_from_backup(
@@ -104,6 +137,9 @@ fn restore_from_backup(
     let sources = targets.iter().map(|target| find_source(disk, &manifest, backup, target));
     let sources: Vec<&SavedStore> = sources.collect::<Result<_, _>>()?;
     check_targets_have_space(targets, &sources, context)?;
+    for (target, saved) in targets.iter().zip(&sources) {
+        warn_about_bucket(target.broker, saved.summary.bucket.as_deref(), out);
+    }
     if !arguments.dry_run {
         confirm_replacement(targets, &manifest, arguments, disk, out)?;
     }
@@ -180,10 +216,15 @@ fn check_targets_have_space(
     let mut bytes_by_device = BTreeMap::new();
     for (target, saved) in targets.iter().zip(sources) {
         // The files of an interrupted restore occupy the space that the first attempt has found sufficient.
-        if !target.has_partial_restore()? {
-            let dir = &target.broker.store.commit_log;
+        if target.has_partial_restore()? {
+            continue;
+        }
+        let archive_bytes = saved.summary.archive_bytes;
+        let log_bytes = saved.summary.bytes.saturating_sub(archive_bytes);
+        let needs = [(&target.broker.store.commit_log, log_bytes), (&target.paths.archive, archive_bytes)];
+        for (dir, needed) in needs.into_iter().filter(|(_, needed)| *needed > 0) {
             let bytes: &mut u64 = bytes_by_device.entry(device(disk, dir)?).or_default();
-            *bytes = bytes.saturating_add(saved.summary.bytes);
+            *bytes = bytes.saturating_add(needed);
             check_space(disk, dir, *bytes, context.brokers)?;
         }
     }
@@ -220,7 +261,9 @@ fn restore_in_place(
     let disk = context.disk.as_ref();
     let mut changes = Vec::new();
     for target in targets.iter_mut() {
-        changes.push(check_in_place(disk, target, arguments)?);
+        let change = check_in_place(disk, target, arguments)?;
+        warn_about_bucket(target.broker, change.former_bucket_url.as_deref(), out);
+        changes.push(change);
         if !arguments.dry_run {
             target.lock()?;
         }
@@ -242,6 +285,8 @@ fn restore_in_place(
 struct InPlaceChange {
     description: String,
     files_to_remove: &'static [&'static str],
+    /// The broker's directory in the bucket under its former name.
+    former_bucket_url: Option<String>,
 }
 
 fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArguments) -> Result<InPlaceChange, Error> {
@@ -253,11 +298,15 @@ fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArgum
     }
     // The copy may come from any member of the group.
     let any_member = StoreOwner { member: None, ..store_owner(target.broker) };
-    let former_name = match owner::check_owner(disk, store, &any_member) {
+    let former_owner = match owner::check_owner(disk, store, &any_member) {
         Ok(()) => None,
-        Err(crate::store::Error::ForeignStore(foreign)) if arguments.rename => Some(foreign.marker.broker),
+        Err(crate::store::Error::ForeignStore(foreign)) if arguments.rename => Some(foreign.marker),
         Err(error) => return Err(error.into()),
     };
+    let former_bucket_url = store.archive.bucket.as_ref().zip(former_owner.as_ref());
+    let former_bucket_url = former_bucket_url
+        .map(|(bucket, owner)| format!("{}/{}", bucket.url(), bucket_dir(&owner.cluster, &owner.broker)));
+    let former_name = former_owner.map(|owner| owner.broker);
     let files_to_remove: &[&str] = match former_name {
         _ if arguments.new_group => &MEMBERSHIP_FILES,
         // The Controllers gave the id for the former name.
@@ -268,7 +317,7 @@ fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArgum
         Some(former_name) => format!("give the store of {former_name} in {} to {name}", store.root.display()),
         None => format!("mark the store of {name} as restored"),
     };
-    Ok(InPlaceChange { description, files_to_remove })
+    Ok(InPlaceChange { description, files_to_remove, former_bucket_url })
 }
 
 fn print(report: &Report, out: &mut Output) -> Result<(), commands::Error> {

@@ -7,7 +7,7 @@ use super::error::{Error, none_if_missing};
 use crate::config::{Broker, StoreOptions};
 use crate::env::Disk;
 use crate::replication::epochs::Epochs;
-use crate::store::quarantine_on_own_disk;
+use crate::store::{ARCHIVE_DIR, quarantine_on_own_disk};
 
 pub(super) const LOG_DIR: &str = "commitlog";
 pub(super) const CONFIG_DIR: &str = "config";
@@ -30,6 +30,7 @@ pub(super) type StateFiles = BTreeMap<String, Vec<u8>>;
 /// The locations of a store's files.
 pub(super) struct StorePaths {
     pub(super) store: StoreOptions,
+    pub(super) archive: PathBuf,
     epochs: PathBuf,
     replica_id: PathBuf,
 }
@@ -39,16 +40,20 @@ impl StorePaths {
         let store = broker.store.clone();
         let mode = broker.controller_mode.as_ref();
         let replica_id = mode.map_or_else(|| store.root.join(REPLICA_ID), |mode| mode.identity_file.clone());
-        StorePaths { store, epochs: broker.epoch_file(), replica_id }
+        StorePaths { archive: store.root.join(ARCHIVE_DIR), store, epochs: broker.epoch_file(), replica_id }
     }
 
     /// Returns the paths of a store of `broker` that lies in `root`, whatever the configuration says.
     pub(super) fn in_dir(disk: &dyn Disk, broker: &Broker, root: &Path) -> StorePaths {
-        // If `root` is a quarantined store, a log that was on a separate disk is still there.
-        let on_log_disk = root.file_name().map(|name| quarantine_on_own_disk(&broker.store.commit_log, name));
-        let commit_log = on_log_disk.filter(|dir| disk.exists(dir)).unwrap_or_else(|| root.join(LOG_DIR));
+        // If `root` is a quarantined store, a log or an archive that was on a separate disk is still there.
+        let locate = |configured: &Path, name_in_root: &str| {
+            let on_own_disk = root.file_name().map(|name| quarantine_on_own_disk(configured, name));
+            on_own_disk.filter(|dir| disk.exists(dir)).unwrap_or_else(|| root.join(name_in_root))
+        };
+        let commit_log = locate(&broker.store.commit_log, LOG_DIR);
+        let archive = locate(&broker.store.root.join(ARCHIVE_DIR), ARCHIVE_DIR);
         let store = StoreOptions { root: root.to_owned(), commit_log, ..broker.store.clone() };
-        StorePaths { store, epochs: root.join(EPOCHS), replica_id: root.join(REPLICA_ID) }
+        StorePaths { store, archive, epochs: root.join(EPOCHS), replica_id: root.join(REPLICA_ID) }
     }
 
     /// Returns the path of the state file that has this name in a backup.

@@ -5,6 +5,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tempfile::TempDir;
 
@@ -42,6 +43,7 @@ fn broker(dir: &Path, settings: &str) -> Broker {
 /// A store whose files a test writes by hand, and a directory for its backup.
 struct Fixture {
     dir: TempDir,
+    disk: Arc<dyn Disk>,
     broker: Broker,
     paths: StorePaths,
 }
@@ -51,7 +53,7 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let broker = broker(dir.path(), "");
         fs::create_dir_all(&broker.store.commit_log).unwrap();
-        Fixture { dir, paths: StorePaths::new(&broker), broker }
+        Fixture { dir, disk: Arc::new(SystemDisk), paths: StorePaths::new(&broker), broker }
     }
 
     fn log_file(&self, position: i64) -> PathBuf {
@@ -84,7 +86,7 @@ impl Fixture {
     }
 
     fn capture(&self) -> Capture<'_> {
-        Capture::new(&SystemDisk, &self.broker, &self.paths, &self.dir.path().join("backup")).unwrap()
+        Capture::new(&self.disk, &self.broker, &self.paths, &self.dir.path().join("backup")).unwrap()
     }
 
     fn saved_file(&self, saved: &SavedStore, name: &str) -> Vec<u8> {
@@ -272,4 +274,61 @@ fn a_master_that_is_restored_from_a_slave_waits_for_that_slave() {
     let own = OwnIdentity { slaves: b"*\n1\n".to_vec(), ..OwnIdentity::default() };
     adapt(&mut files, &saved, &store.broker, &own, false);
     assert_eq!(files["slaves"], b"1\n2\n");
+}
+
+/// The names of the manifest and the data object of an upload.
+struct Upload {
+    manifest: String,
+    data: String,
+}
+
+impl Fixture {
+    fn write_to_archive(&self, name: &str, content: &str) {
+        let path = self.paths.archive.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+
+    /// Archives and deletes the commit log file that starts at `base`.
+    fn archive_file(&self, base: i64) -> Upload {
+        let id = format!("{0:016x}-{0:016x}-{0:016x}", 1);
+        let upload = Upload { manifest: format!("manifests/{base:020}-{id}"), data: format!("data/{base:020}/{id}-0") };
+        self.write_to_archive(&upload.data, "data");
+        self.write_to_archive(&upload.manifest, "manifest");
+        fs::remove_file(self.log_file(base)).unwrap();
+        upload
+    }
+}
+
+#[test]
+fn the_archive_is_copied_as_it_was_when_its_floors_were_read() {
+    let store = Fixture::new();
+    let second = store.seal(store.append(0, "first"));
+    let third = store.seal(store.append(second, "second"));
+    store.append(third, "third");
+    let expired = store.archive_file(0);
+    store.write_to_archive("replica", "old floors");
+    let mut capture = store.capture();
+    snapshot(&mut capture);
+
+    // Before the next attempt, the copied upload expires, its floor is forgotten, and another file leaves the log.
+    [expired.data, expired.manifest].iter().for_each(|name| fs::remove_file(store.paths.archive.join(name)).unwrap());
+    let kept = store.archive_file(second);
+    store.write_to_archive("replica", "new floors");
+    store.write_to_archive("replica.new", "unfinished");
+    let saved = whole_attempt(&mut capture);
+    let names = saved.files.iter().filter_map(|file| file.name.strip_prefix("archive/"));
+    assert_eq!(names.collect::<Vec<_>>(), [kept.data.as_str(), kept.manifest.as_str(), "replica"]);
+    assert_eq!(store.saved_file(&saved, "archive/replica"), b"new floors");
+    saved.verify(&SystemDisk, &store.dir.path().join("backup")).unwrap();
+}
+
+#[test]
+fn the_backup_of_a_replica_that_lacks_archived_messages_has_a_warning() {
+    let store = Fixture::new();
+    store.append(FILE_BYTES, "first");
+    store.write_to_archive("incomplete", "4096");
+    let saved = whole_attempt(&mut store.capture());
+    assert!(saved.summary.warnings[0].contains("not yet received all archived messages"));
+    assert_eq!(store.saved_file(&saved, "archive/incomplete"), b"4096");
 }

@@ -12,7 +12,7 @@ pub(super) fn value_or_dash(value: Option<impl Display>) -> String {
 }
 
 /// Formats a count with a noun that has a regular plural, such as "1 broker" or "2 brokers".
-pub(super) fn count<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+pub(in crate::tools) fn count<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     format!("{number} {noun}{}", if number == N::from(1) { "" } else { "s" })
 }
 
@@ -23,7 +23,7 @@ pub(in crate::tools) fn time(millis: i64) -> String {
 }
 
 /// Formats a duration in its two largest units, or in a single unit if it is shorter than a minute.
-pub(super) fn duration(millis: i64) -> String {
+pub(in crate::tools) fn duration(millis: i64) -> String {
     match millis / 1_000 {
         ..=0 if millis > 0 => format!("{millis}ms"),
         seconds @ ..60 => format!("{}s", seconds.max(0)),

@@ -149,7 +149,7 @@ fn a_damaged_or_unsuitable_backup_changes_nothing() -> TestResult<()> {
         fs::write(&path, content)?;
     }
     let manifest = fs::read_to_string(host.path("saved/backup.json"))?;
-    let edits = [("config/topics.json", "../topics.json", "outside"), ("\"format\": 1", "\"format\": 2", "or later")];
+    let edits = [("config/topics.json", "../topics.json", "outside"), ("\"format\": 1", "\"format\": 3", "or later")];
     for (old, new, text) in edits {
         fs::write(host.path("saved/backup.json"), manifest.replace(old, new))?;
         assert_refused(text);

@@ -1,5 +1,6 @@
 //! Tests of the shell commands. They run the real binary against a container in the test process.
 
+mod archive;
 mod backup;
 mod brokers;
 mod conventions;

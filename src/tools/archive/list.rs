@@ -1,0 +1,148 @@
+//! The command `archive list`, and the rows that the other commands share with it.
+
+use indicatif::HumanBytes;
+use serde::Serialize;
+use serde_json::json;
+
+use super::location::{self, Location};
+use crate::store::ArchiveId;
+use crate::store::stored_archive::{Damage, StoredArchive, StoredTopic};
+use crate::tools::backup::Context;
+use crate::tools::commands::{Error, Output, Table, format};
+
+/// The number of unknown objects whose names are shown for one location.
+const UNKNOWN_NAMES_MAX: usize = 20;
+
+#[derive(Serialize)]
+struct BrokerRow {
+    cluster: String,
+    broker: String,
+    location: String,
+    archives: Vec<ArchiveRow>,
+    unknown_objects: usize,
+    unknown_bytes: u64,
+    /// The first few of the unknown objects.
+    unknown_names: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct ArchiveRow {
+    id: ArchiveId,
+    objects: u64,
+    bytes: u64,
+    topics: Vec<TopicRow>,
+    damaged: Vec<DamageRow>,
+}
+
+#[derive(Serialize)]
+pub(super) struct TopicRow {
+    topic: String,
+    messages: u64,
+    bytes: u64,
+    oldest: i64,
+    newest: i64,
+}
+
+#[derive(Serialize)]
+pub(super) struct DamageRow {
+    object: String,
+    problem: &'static str,
+    topics: Vec<String>,
+}
+
+impl TopicRow {
+    pub(super) fn new(topic: &StoredTopic) -> TopicRow {
+        let StoredTopic { name, messages, bytes, oldest, newest, .. } = topic;
+        TopicRow { topic: name.to_string(), messages: *messages, bytes: *bytes, oldest: oldest.0, newest: newest.0 }
+    }
+
+    pub(super) fn table(rows: &[TopicRow]) -> Table {
+        let mut table = Table::new(&["TOPIC", ">MESSAGES", ">SIZE", "OLDEST", "NEWEST"]);
+        for TopicRow { topic, messages, bytes, oldest, newest } in rows {
+            table.row(&[topic, messages, &HumanBytes(*bytes), &format::time(*oldest), &format::time(*newest)]);
+        }
+        table
+    }
+}
+
+impl DamageRow {
+    pub(super) fn new(damage: &Damage) -> DamageRow {
+        DamageRow {
+            object: damage.object.clone(),
+            problem: if damage.is_missing { "missing" } else { "corrupt" },
+            topics: damage.topics.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    pub(super) fn table(rows: &[DamageRow]) -> Table {
+        let mut table = Table::new(&["DAMAGED OBJECT", "PROBLEM", "TOPICS"]);
+        for DamageRow { object, problem, topics } in rows {
+            table.row(&[object, problem, &if topics.is_empty() { "-".to_owned() } else { topics.join(", ") }]);
+        }
+        table
+    }
+}
+
+pub(super) fn run(names: &[String], context: &Context<'_>, out: &mut Output) -> Result<(), Error> {
+    let locations = location::of_all(names, context)?;
+    let rows: Vec<BrokerRow> = locations.iter().map(|location| read(location, context)).collect::<Result<_, _>>()?;
+    out.show(&json!({ "brokers": rows }), |out| {
+        if rows.is_empty() {
+            return out.line("The bucket has no archive below the configured prefix.");
+        }
+        rows.iter().enumerate().try_for_each(|(index, row)| {
+            if index > 0 {
+                out.line("")?;
+            }
+            print(row, out)
+        })
+    })
+}
+
+fn read(location: &Location<'_>, context: &Context<'_>) -> Result<BrokerRow, Error> {
+    let contents = location.read(context.disk.as_ref())?;
+    let to_row = |archive: &StoredArchive| {
+        let topics = archive.topics(&*location.objects).map_err(|error| location.unreadable(&error))?;
+        Ok(ArchiveRow {
+            id: archive.id,
+            objects: archive.object_count(),
+            bytes: archive.bytes(),
+            topics: topics.iter().map(TopicRow::new).collect(),
+            damaged: archive.damaged.iter().map(DamageRow::new).collect(),
+        })
+    };
+    Ok(BrokerRow {
+        cluster: location.cluster.clone(),
+        broker: location.broker.clone(),
+        location: location.address.clone(),
+        archives: contents.archives.iter().map(to_row).collect::<Result<_, Error>>()?,
+        unknown_objects: contents.unknown.len(),
+        unknown_bytes: contents.unknown.iter().map(|entry| entry.len).sum(),
+        unknown_names: contents.unknown.into_iter().take(UNKNOWN_NAMES_MAX).map(|entry| entry.name).collect(),
+    })
+}
+
+fn print(row: &BrokerRow, out: &mut Output) -> Result<(), Error> {
+    let archives = format::count(row.archives.len(), "archive");
+    out.line(format!("Broker {} (cluster {}) has {archives} in {}.", row.broker, row.cluster, row.location))?;
+    for archive in &row.archives {
+        let objects = format::count(archive.objects, "object");
+        out.line("")?;
+        out.line(format!("Archive {}: {objects}, {}", archive.id, HumanBytes(archive.bytes)))?;
+        out.section(&TopicRow::table(&archive.topics))?;
+        out.section(&DamageRow::table(&archive.damaged))?;
+    }
+    if row.unknown_objects > 0 {
+        out.line("")?;
+        out.line(format!(
+            "{}, {}:",
+            format::count(row.unknown_objects, "unknown object"),
+            HumanBytes(row.unknown_bytes)
+        ))?;
+        row.unknown_names.iter().try_for_each(|name| out.line(format!("  {name}")))?;
+    }
+    match row.unknown_objects - row.unknown_names.len() {
+        0 => Ok(()),
+        rest => out.line(format!("  and {rest} more")),
+    }
+}
