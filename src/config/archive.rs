@@ -57,7 +57,7 @@ pub(super) fn build(
 pub(super) fn warn_short_retention(table: Option<&RawTable>, brokers: &[Broker], warnings: &mut Warnings) {
     const WARNING: &str = "has no effect, because fileReservedTime is at least as long; a plain number means seconds";
     let is_covered = |broker: &Broker| {
-        broker.store.archive.default_retention.is_some_and(|time| time <= broker.store.retention.file_reserved)
+        broker.archive.default_retention.is_some_and(|time| time <= broker.store.retention.file_reserved)
     };
     let entry = table.and_then(|table| table.entries.iter().rfind(|entry| entry.key == "retention"));
     if let Some(entry) = entry.filter(|_| !brokers.is_empty() && brokers.iter().all(is_covered)) {

@@ -36,6 +36,8 @@ pub struct Options {
     pub owner: Option<(StoreOwner, u64)>,
     /// The container's bucket and cache. With `None`, an archive is in the store's directory and has its own cache.
     pub archive: Option<ArchiveAccess>,
+    /// Whether a full disk deletes commit log files that are not archived yet, instead of refusing sends.
+    pub drops_unarchived_on_full_disk: bool,
 }
 
 /// The source of the commit offset when a replication group's log is opened.
@@ -62,6 +64,7 @@ impl Options {
             is_resyncing: false,
             owner: None,
             archive: None,
+            drops_unarchived_on_full_disk: false,
         }
     }
 

@@ -35,9 +35,9 @@ pub(crate) fn check_new_retention(metadata: &Metadata, topic: &TopicConfig) -> R
 /// Gives the store's archive the broker's role and, if they have changed, the rules. Runs in every turn.
 pub(crate) fn update_archive(core: &mut Core, store: &mut Store) {
     let Core { retention_sweeps, metadata, context, ha, .. } = core;
-    let options = &context.config.store;
-    if retention_sweeps.rules_in_store.as_ref().is_none_or(|rules| !rules.are_current(metadata, options)) {
-        let rules = retention_sweeps.rules_in_store.insert(RetentionRules::new(metadata, options));
+    let config = &context.config;
+    if retention_sweeps.rules_in_store.as_ref().is_none_or(|rules| !rules.are_current(metadata, config)) {
+        let rules = retention_sweeps.rules_in_store.insert(RetentionRules::new(metadata, config));
         store.set_archive_policy(Arc::new(rules.clone()));
     }
     store.set_archive_role(match ha.follows_matching_log() {

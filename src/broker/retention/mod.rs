@@ -88,8 +88,7 @@ fn next_topic(metadata: &Metadata, view: &View, after: Option<&str>) -> Option<A
 }
 
 fn enforced_limits(metadata: &Metadata, context: &BrokerContext, topic: &str) -> TopicRetention {
-    RetentionRules::new(metadata, &context.config.store)
-        .enforced_limits(topic, context.view.last_archived_retention(topic))
+    RetentionRules::new(metadata, &context.config).enforced_limits(topic, context.view.last_archived_retention(topic))
 }
 
 /// Returns how long a jump of the clock can matter to a message's age.

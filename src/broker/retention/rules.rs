@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::topic_index::RetentionTable;
-use crate::config::StoreOptions;
+use crate::config::Broker;
 use crate::protocol::ids::millis;
 use crate::protocol::retention::TopicRetention;
 use crate::protocol::topic_name;
@@ -27,26 +27,26 @@ struct Settings {
 }
 
 impl Settings {
-    fn of(store: &StoreOptions) -> Settings {
+    fn of(config: &Broker) -> Settings {
         Settings {
-            log_millis: millis(store.retention.file_reserved),
-            default_millis: store.archive.default_retention.map(millis),
-            uses_reserve_time: store.archive.uses_reserve_time,
+            log_millis: millis(config.store.retention.file_reserved),
+            default_millis: config.archive.default_retention.map(millis),
+            uses_reserve_time: config.archive.uses_reserve_time,
         }
     }
 }
 
 impl RetentionRules {
-    pub(crate) fn new(metadata: &Metadata, store: &StoreOptions) -> RetentionRules {
+    pub(crate) fn new(metadata: &Metadata, config: &Broker) -> RetentionRules {
         RetentionRules {
             attributes: metadata.topics.with_retention().clone(),
             system_topics: metadata.topics.system_topic_names().to_vec(),
-            settings: Settings::of(store),
+            settings: Settings::of(config),
         }
     }
 
-    pub(super) fn are_current(&self, metadata: &Metadata, store: &StoreOptions) -> bool {
-        self.attributes.ptr_eq(metadata.topics.with_retention()) && self.settings == Settings::of(store)
+    pub(super) fn are_current(&self, metadata: &Metadata, config: &Broker) -> bool {
+        self.attributes.ptr_eq(metadata.topics.with_retention()) && self.settings == Settings::of(config)
     }
 
     /// Returns a topic's limits. `reserve.time` and the default apply only where they outlast the commit log.

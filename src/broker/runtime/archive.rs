@@ -53,7 +53,7 @@ impl ArchiveResources {
     pub(super) fn access_for(&self, config: &Broker) -> io::Result<ArchiveAccess> {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         if bucket.is_none() {
-            *bucket = config.store.archive.bucket.as_ref().map(Bucket::connect).transpose()?;
+            *bucket = config.archive.bucket.as_ref().map(Bucket::connect).transpose()?;
         }
         let dir = bucket_dir(&config.identity.cluster, &config.identity.name);
         Ok(ArchiveAccess { bucket: bucket.as_ref().map(|bucket| bucket.objects(&dir)), cache: self.cache.clone() })

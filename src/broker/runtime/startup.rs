@@ -344,6 +344,7 @@ pub fn open_with_archive(
         timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
         open_files_max: config.limits.open_files,
         archive,
+        drops_unarchived_on_full_disk: config.archive.drops_on_full_disk,
         ..store::Options::new(config.store.clone(), config.delay_levels.clone())
     };
     let (slaves, awaited_slaves) = load_slaves(config, &**disk)?;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::access::BrokerAccess;
+use super::archive::ArchiveOptions;
 use super::controller_mode::ControllerMode;
 use super::dledger::{Dledger, Peer};
 use super::group::Group;
@@ -34,6 +35,8 @@ pub struct Broker {
     pub addresses: Addresses,
     /// Options of the message store.
     pub store: StoreOptions,
+    /// `[archive]`, which is the same for all brokers of the process.
+    pub archive: ArchiveOptions,
     /// Options of commit log replication.
     pub replication: Replication,
     /// Options of the broker group, such as acting master.
@@ -151,11 +154,7 @@ impl Broker {
     }
 
     /// Builds the options. The caller must also check the values with `config::rules` and discard the result on errors.
-    pub(in crate::config) fn from_values(
-        values: Values,
-        origin: Option<PathBuf>,
-        archive: super::ArchiveOptions,
-    ) -> Broker {
+    pub(in crate::config) fn from_values(values: Values, origin: Option<PathBuf>, archive: ArchiveOptions) -> Broker {
         let main: u16 = values.number("listenPort");
         let dledger = Dledger::from_values(&values);
         let controller_mode = ControllerMode::from_values(&values);
@@ -185,7 +184,8 @@ impl Broker {
                 client: ip_or_unspecified(&values, "brokerIP1"),
                 ha: ip_or_unspecified(&values, "brokerIP2"),
             },
-            store: StoreOptions::from_values(&values, archive),
+            store: StoreOptions::from_values(&values),
+            archive,
             replication: Replication::from_values(&values),
             group: Group::from_values(&values),
             dledger,

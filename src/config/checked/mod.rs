@@ -62,7 +62,7 @@ pub struct Config {
     pub security: Security,
     /// `[tls]`.
     pub tls: super::Tls,
-    /// `[archive]`. Each broker has a copy in its [`StoreOptions`].
+    /// `[archive]`. Each [`Broker`] has a copy.
     pub archive: ArchiveOptions,
     /// The brokers: first the `[[broker]]` tables in file order, then the files in `brokerConfigPaths`.
     pub brokers: Vec<Broker>,

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::archive::ArchiveOptions;
 use crate::config::values::Values;
 
 /// Bytes of one consume queue entry; file sizes are rounded up to a multiple of it, as Java does.
@@ -38,8 +37,6 @@ pub struct StoreOptions {
     /// Whether messages are added to the light message queues that their properties name. As in Java, that requires
     /// both `enableMultiDispatch` and `enableLmq`.
     pub multi_dispatch: bool,
-    /// `[archive]`, which is the same for all brokers of the process.
-    pub archive: ArchiveOptions,
 }
 
 impl StoreOptions {
@@ -126,7 +123,7 @@ impl StoreOptions {
         self.root.join("lock")
     }
 
-    pub(in crate::config) fn from_values(values: &Values, archive: ArchiveOptions) -> StoreOptions {
+    pub(in crate::config) fn from_values(values: &Values) -> StoreOptions {
         let root = values.path("storePathRootDir");
         let commit_log = values.optional_path("storePathCommitLog").unwrap_or_else(|| root.join("commitlog"));
         StoreOptions {
@@ -155,7 +152,6 @@ impl StoreOptions {
             },
             lmq: values.bool("enableLmq"),
             multi_dispatch: values.bool("enableMultiDispatch") && values.bool("enableLmq"),
-            archive,
         }
     }
 }

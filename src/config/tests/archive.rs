@@ -41,7 +41,7 @@ fn every_broker_gets_the_settings_and_keeps_them_through_an_update() {
     let added = config.broker_from_conf(Path::new("b.conf"), &host_env).unwrap().0;
     let updated = added.update("fileReservedTime=1").unwrap().0;
     for broker in [&config.brokers[0], &added, &updated] {
-        assert_eq!(&broker.store.archive, archive);
+        assert_eq!(&broker.archive, archive);
     }
 }
 
@@ -50,7 +50,7 @@ fn only_the_main_java_file_may_have_the_keys() {
     let host_env = fake_host(&[("a.conf", "brokerName=a\narchive.url=s3://b")], &KEY_VARIABLES);
     let load_conf = |text: &str| Config::load(Path::new("main.conf"), text.as_bytes(), &host_env);
     let config = load_conf("brokerName=a\narchive.url=s3://b/p").unwrap().0;
-    assert_eq!(config.brokers[0].store.archive.bucket.as_ref().unwrap().url(), "s3://b/p");
+    assert_eq!(config.brokers[0].archive.bucket.as_ref().unwrap().url(), "s3://b/p");
     assert!(load_conf("brokerName=a\narchive.retension=30d").is_err());
     let errors = load_conf("brokerConfigPaths=a.conf").unwrap_err().to_string();
     assert!(errors.contains("under [archive] or as archive.KEY"), "{errors}");

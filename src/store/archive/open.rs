@@ -14,6 +14,7 @@ use super::format::state::{self, ReplicaState};
 use super::format::{corrupt, is_damage};
 use super::work::Worker;
 use super::{ARCHIVE_DIR, Archive, ArchiveCache, Knowledge};
+use crate::config::ArchiveOptions;
 use crate::env::{Disk, ObjectDirectory, ObjectEntry, ObjectStore, local_timestamp};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::files::owner;
@@ -32,7 +33,7 @@ impl Archive {
         let dir = options.store.root.join(ARCHIVE_DIR);
         let ArchiveAccess { bucket, cache } = options.archive.clone().unwrap_or_else(|| ArchiveAccess {
             bucket: None,
-            cache: ArchiveCache::new(options.store.archive.cache_bytes),
+            cache: ArchiveCache::new(ArchiveOptions::default().cache_bytes),
         });
         let has_data = bucket.is_some() && disk.exists(&dir.join(DATA_DIR));
         Archive {

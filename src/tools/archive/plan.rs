@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::arguments::RestoreOptions;
 use super::location::Location;
-use crate::config::StoreOptions;
+use crate::config::{Broker, StoreOptions};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use crate::protocol::ids::{Millis, PhysicalOffset, millis};
@@ -79,12 +79,12 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the retention that a broker with these options will apply to a topic, in milliseconds.
-    pub(super) fn retention_of(&self, topic: &StoredTopic, store: &StoreOptions) -> i64 {
+    pub(super) fn retention_of(&self, topic: &StoredTopic, broker: &Broker) -> i64 {
         let config = self.topic_table.topic_config_table.get(&*topic.name);
         let own = config.and_then(|config| RetentionAttributes::of(&config.attributes)).unwrap_or_default();
-        let log_millis = millis(store.retention.file_reserved);
-        let reserve_millis = own.reserve_millis.filter(|_| store.archive.uses_reserve_time);
-        let default_millis = store.archive.default_retention.map(millis).filter(|_| !topic_name::is_dlq(&topic.name));
+        let log_millis = millis(broker.store.retention.file_reserved);
+        let reserve_millis = own.reserve_millis.filter(|_| broker.archive.uses_reserve_time);
+        let default_millis = broker.archive.default_retention.map(millis).filter(|_| !topic_name::is_dlq(&topic.name));
         let longer = reserve_millis.max(default_millis).filter(|millis| *millis > log_millis);
         own.limits.millis.or(longer).unwrap_or(topic.retention_millis.max(log_millis))
     }

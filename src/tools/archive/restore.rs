@@ -155,7 +155,7 @@ fn warn_about_archive(plan: &Plan<'_>, context: &Context<'_>, out: &mut Output) 
                  retention after the start"
             ));
         }
-        let retention = plan.location.replicas.iter().map(|broker| plan.retention_of(topic, &broker.store)).min();
+        let retention = plan.location.replicas.iter().map(|broker| plan.retention_of(topic, broker)).min();
         let is_expired = |millis: &i64| topic.oldest.0.saturating_add(*millis) <= context.now.0;
         if let Some(retention) = retention.filter(is_expired) {
             let share = if topic.newest.0.saturating_add(retention) <= context.now.0 { "all" } else { "some" };

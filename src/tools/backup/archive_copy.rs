@@ -45,7 +45,7 @@ pub(super) struct ArchiveSnapshot {
 
 /// Returns the URL of the broker's directory in the bucket, if it has one.
 pub(super) fn bucket_url(broker: &Broker) -> Option<String> {
-    let bucket = broker.store.archive.bucket.as_ref()?;
+    let bucket = broker.archive.bucket.as_ref()?;
     Some(format!("{}/{}", bucket.url(), bucket_dir(&broker.identity.cluster, &broker.identity.name)))
 }
 

@@ -104,7 +104,7 @@ impl<'a> Capture<'a> {
             return Ok(None);
         }
         let mut files = self.log.finish()?;
-        let uses_bucket = self.broker.store.archive.bucket.is_some();
+        let uses_bucket = self.broker.archive.bucket.is_some();
         let lacks_history = (snapshot.archive.is_incomplete && !uses_bucket).then(|| {
             "the replica has not yet received all archived messages from the others; back up another replica".to_owned()
         });

@@ -162,7 +162,7 @@ impl<'a> Target<'a> {
         self.remove_state_files(&MEMBERSHIP_FILES)?;
         self.remove_state_files(&[SLAVES])?;
         // With a bucket, the directory has only the catalog, perhaps that of another archive.
-        if self.broker.store.archive.bucket.is_some() {
+        if self.broker.archive.bucket.is_some() {
             remove_archive(self.disk, &self.paths.archive)?;
         }
         Ok(quarantine_dir)

@@ -303,7 +303,7 @@ fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArgum
         Err(crate::store::Error::ForeignStore(foreign)) if arguments.rename => Some(foreign.marker),
         Err(error) => return Err(error.into()),
     };
-    let former_bucket_url = store.archive.bucket.as_ref().zip(former_owner.as_ref());
+    let former_bucket_url = target.broker.archive.bucket.as_ref().zip(former_owner.as_ref());
     let former_bucket_url = former_bucket_url
         .map(|(bucket, owner)| format!("{}/{}", bucket.url(), bucket_dir(&owner.cluster, &owner.broker)));
     let former_name = former_owner.map(|owner| owner.broker);

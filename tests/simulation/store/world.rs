@@ -40,7 +40,6 @@ pub fn options(flush: FlushDiskType) -> Options {
         check_crc_on_recover: true,
         lmq: true,
         multi_dispatch: true,
-        archive: mqcontainer::config::ArchiveOptions::default(),
         flush: Flush {
             disk: flush,
             commit_log_interval: Duration::from_millis(500),

@@ -12,8 +12,8 @@ pub(super) fn broker_settings(context: &BrokerContext) -> RetentionSettings {
     let store = &context.config.store;
     RetentionSettings {
         log_millis: millis(store.retention.file_reserved),
-        default_millis: store.archive.default_retention.map(millis),
-        uses_reserve_time: store.archive.uses_reserve_time,
+        default_millis: context.config.archive.default_retention.map(millis),
+        uses_reserve_time: context.config.archive.uses_reserve_time,
     }
 }
 
@@ -28,7 +28,7 @@ pub(super) fn topic_settings(metadata: &Metadata, context: &BrokerContext, topic
 }
 
 pub(super) fn archive_fields<'a>(context: &BrokerContext, status: &'a ArchiveStatus) -> ArchiveFields<'a> {
-    let settings = &context.config.store.archive;
+    let settings = &context.config.archive;
     ArchiveFields {
         uses_bucket: settings.bucket.is_some(),
         drops_on_full_disk: settings.drops_on_full_disk,

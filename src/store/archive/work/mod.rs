@@ -257,7 +257,7 @@ impl Work<'_> {
             end = self.log_start;
         }
         let is_urgent = self.step.pressure == Pressure::Full || self.step.pressure == Pressure::Low && has_failed;
-        if end < wanted_end && is_urgent && self.shared.settings().archive.drops_on_full_disk {
+        if end < wanted_end && is_urgent && self.shared.options.drops_unarchived_on_full_disk {
             self.note_dropped_files(end);
             end = wanted_end;
         }

@@ -69,11 +69,11 @@ impl Work<'_> {
         if self.archive.catalog().run_count >= CATALOG_RUNS_MAX {
             return Err(io::Error::other("the catalog is full; archive fewer queues, or keep them for a shorter time"));
         }
-        let settings = self.shared.settings();
-        if !settings.archive.drops_on_full_disk || self.archive.backend.has_bucket() {
+        if !self.shared.options.drops_unarchived_on_full_disk || self.archive.backend.has_bucket() {
             return Ok(());
         }
         // The operator prefers sends to the archive, so the archive must leave them the space that cleaning can free.
+        let settings = self.shared.settings();
         let dir = settings.root.join(crate::store::archive::ARCHIVE_DIR);
         let space = self.disk.space(&dir)?;
         let shares_disk = self.disk.device(&dir)? == self.disk.device(&settings.commit_log)?;
