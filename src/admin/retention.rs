@@ -40,8 +40,7 @@ pub enum RetentionSource {
     Broker,
 }
 
-/// The settings from which a broker derives the retention of a topic. The broker's own copy of the rules is in
-/// `broker/retention/rules.rs`, and the two must agree.
+/// The settings from which a broker derives the retention of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionRules {
     /// `fileReservedTime`.
@@ -74,20 +73,21 @@ impl RetentionRules {
 
     /// Returns the retention of a topic that has these attributes.
     pub(crate) fn retention(self, attributes: &BTreeMap<String, String>) -> Retention {
-        let RetentionAttributes { limits: own, reserve_millis } =
-            RetentionAttributes::of(attributes).unwrap_or_default();
-        let from =
-            |source, millis| Retention { millis, source, max_bytes: own.bytes, is_archived: millis > self.log_millis };
-        if let Some(millis) = own.millis {
-            return from(RetentionSource::Topic, millis);
-        }
-        let reserve_millis = reserve_millis.filter(|_| self.uses_reserve_time && self.can_be_archived);
-        let candidates = [
-            self.default_millis.map(|millis| from(RetentionSource::ArchiveDefault, millis)),
-            reserve_millis.map(|millis| from(RetentionSource::ReserveTime, millis)),
-        ];
-        let archived = candidates.into_iter().flatten().filter(|candidate| candidate.is_archived);
-        archived.max_by_key(|candidate| candidate.millis).unwrap_or(from(RetentionSource::Broker, self.log_millis))
+        let own = RetentionAttributes::of(attributes).unwrap_or_default();
+        let settings = RetentionSettings {
+            log_millis: self.log_millis,
+            default_millis: self.default_millis,
+            uses_reserve_time: self.uses_reserve_time && self.can_be_archived,
+        };
+        let limit = settings.age_limit(own);
+        let source = match limit {
+            None => RetentionSource::Broker,
+            _ if own.limits.millis.is_some() => RetentionSource::Topic,
+            _ if limit == self.default_millis => RetentionSource::ArchiveDefault,
+            _ => RetentionSource::ReserveTime,
+        };
+        let millis = limit.unwrap_or(self.log_millis);
+        Retention { millis, source, max_bytes: own.limits.bytes, is_archived: millis > self.log_millis }
     }
 
     /// Returns whether a topic with these attributes has a `reserve.time` that only the broker's settings disable.

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::headers::operations::RetentionSettings;
+use super::topic_name;
+
 /// The attribute with the age, in milliseconds, at which a topic's messages expire.
 pub const RETENTION_MILLIS: &str = "retention.ms";
 /// The attribute with the size, in bytes on each broker, above which a topic's oldest messages expire.
@@ -33,6 +36,22 @@ impl RetentionAttributes {
         let reserve_millis = hours.map(|hours| hours.saturating_mul(3_600_000));
         Some(RetentionAttributes { limits: TopicRetention::of(attributes), reserve_millis })
             .filter(|found| *found != RetentionAttributes::default())
+    }
+}
+
+impl RetentionSettings {
+    /// Narrows the settings for ordinary topics to one topic. The default does not cover dead letter topics.
+    pub(crate) fn for_topic(&self, topic: &str) -> RetentionSettings {
+        let default_millis = self.default_millis.filter(|_| !topic_name::is_dlq(topic));
+        RetentionSettings { default_millis, ..self.clone() }
+    }
+
+    /// Returns the age at which the messages of a topic expire, or `None` if only `fileReservedTime` limits it.
+    /// `retention.ms` wins. `reserve.time` and the default apply only where they outlast the commit log.
+    pub(crate) fn age_limit(&self, attributes: RetentionAttributes) -> Option<i64> {
+        let reserve_millis = attributes.reserve_millis.filter(|_| self.uses_reserve_time);
+        let longer = reserve_millis.max(self.default_millis).filter(|millis| *millis > self.log_millis);
+        attributes.limits.millis.or(longer)
     }
 }
 

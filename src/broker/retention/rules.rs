@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::topic_index::RetentionTable;
 use crate::config::Broker;
-use crate::protocol::ids::millis;
+use crate::protocol::headers::operations::RetentionSettings;
 use crate::protocol::retention::TopicRetention;
 use crate::protocol::topic_name;
 use crate::store::ArchivePolicy;
@@ -15,25 +15,7 @@ use crate::store::ArchivePolicy;
 pub(crate) struct RetentionRules {
     attributes: RetentionTable,
     system_topics: Vec<Arc<str>>,
-    settings: Settings,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-struct Settings {
-    /// `fileReservedTime`.
-    log_millis: i64,
-    default_millis: Option<i64>,
-    uses_reserve_time: bool,
-}
-
-impl Settings {
-    fn of(config: &Broker) -> Settings {
-        Settings {
-            log_millis: millis(config.store.retention.file_reserved),
-            default_millis: config.archive.default_retention.map(millis),
-            uses_reserve_time: config.archive.uses_reserve_time,
-        }
-    }
+    settings: RetentionSettings,
 }
 
 impl RetentionRules {
@@ -41,15 +23,14 @@ impl RetentionRules {
         RetentionRules {
             attributes: metadata.topics.with_retention().clone(),
             system_topics: metadata.topics.system_topic_names().to_vec(),
-            settings: Settings::of(config),
+            settings: config.retention_settings(),
         }
     }
 
     pub(super) fn are_current(&self, metadata: &Metadata, config: &Broker) -> bool {
-        self.attributes.ptr_eq(metadata.topics.with_retention()) && self.settings == Settings::of(config)
+        self.attributes.ptr_eq(metadata.topics.with_retention()) && self.settings == config.retention_settings()
     }
 
-    /// Returns a topic's limits. `reserve.time` and the default apply only where they outlast the commit log.
     fn limits(&self, topic: &str) -> TopicRetention {
         let is_excluded = topic_name::is_system(topic)
             || topic_name::is_lmq(topic)
@@ -59,10 +40,7 @@ impl RetentionRules {
             return TopicRetention::default();
         }
         let own = self.attributes.get(topic).copied().unwrap_or_default();
-        let reserve_millis = own.reserve_millis.filter(|_| self.settings.uses_reserve_time);
-        let default_millis = self.settings.default_millis.filter(|_| !topic_name::is_dlq(topic));
-        let longer = reserve_millis.max(default_millis).filter(|millis| *millis > self.settings.log_millis);
-        TopicRetention { millis: own.limits.millis.or(longer), ..own.limits }
+        TopicRetention { millis: self.settings.for_topic(topic).age_limit(own), ..own.limits }
     }
 
     /// Returns the limits that a sweep enforces. A topic that has lost its retention, perhaps by mistake, keeps its

@@ -18,7 +18,8 @@ use super::store::StoreOptions;
 use super::transactions::Transactions;
 use crate::config::address_updates::UpdateConstraints;
 use crate::config::values::Values;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::protocol::headers::operations::RetentionSettings;
+use crate::protocol::ids::{BrokerId, BrokerIdentity, millis};
 use crate::protocol::networks::{NetworkAddresses, NetworkError};
 use crate::protocol::raft::MemberId;
 
@@ -102,6 +103,15 @@ impl Broker {
     #[must_use]
     pub fn epoch_file(&self) -> PathBuf {
         self.controller_mode.as_ref().map_or_else(|| self.store.epoch_file(), |mode| mode.epoch_file.clone())
+    }
+
+    /// Returns the settings from which the retention of an ordinary topic follows.
+    pub(crate) fn retention_settings(&self) -> RetentionSettings {
+        RetentionSettings {
+            log_millis: millis(self.store.retention.file_reserved),
+            default_millis: self.archive.default_retention.map(millis),
+            uses_reserve_time: self.archive.uses_reserve_time,
+        }
     }
 
     /// Returns `name-id`, which distinguishes this broker from the other replicas in its group.

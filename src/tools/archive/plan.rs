@@ -11,7 +11,6 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use crate::protocol::ids::{Millis, PhysicalOffset, millis};
 use crate::protocol::retention::{RETENTION_MILLIS, RetentionAttributes, TopicRetention};
-use crate::protocol::topic_name;
 use crate::store::stored_archive::{StoredArchive, StoredTopic};
 use crate::tools::backup::{Context, Error};
 
@@ -82,11 +81,8 @@ impl<'a> Plan<'a> {
     pub(super) fn retention_of(&self, topic: &StoredTopic, broker: &Broker) -> i64 {
         let config = self.topic_table.topic_config_table.get(&*topic.name);
         let own = config.and_then(|config| RetentionAttributes::of(&config.attributes)).unwrap_or_default();
-        let log_millis = millis(broker.store.retention.file_reserved);
-        let reserve_millis = own.reserve_millis.filter(|_| broker.archive.uses_reserve_time);
-        let default_millis = broker.archive.default_retention.map(millis).filter(|_| !topic_name::is_dlq(&topic.name));
-        let longer = reserve_millis.max(default_millis).filter(|millis| *millis > log_millis);
-        own.limits.millis.or(longer).unwrap_or(topic.retention_millis.max(log_millis))
+        let settings = broker.retention_settings().for_topic(&topic.name);
+        settings.age_limit(own).unwrap_or(topic.retention_millis.max(settings.log_millis))
     }
 }
 

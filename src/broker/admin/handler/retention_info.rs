@@ -3,19 +3,8 @@
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::metadata::Metadata;
 use crate::protocol::headers::operations::{ArchiveFields, RetentionSettings};
-use crate::protocol::ids::millis;
 use crate::protocol::topic_name;
 use crate::store::ArchiveStatus;
-
-/// Returns the settings that apply to ordinary topics.
-pub(super) fn broker_settings(context: &BrokerContext) -> RetentionSettings {
-    let store = &context.config.store;
-    RetentionSettings {
-        log_millis: millis(store.retention.file_reserved),
-        default_millis: context.config.archive.default_retention.map(millis),
-        uses_reserve_time: context.config.archive.uses_reserve_time,
-    }
-}
 
 /// Returns the settings that apply to one topic.
 pub(super) fn topic_settings(metadata: &Metadata, context: &BrokerContext, topic: &str) -> RetentionSettings {
@@ -23,7 +12,7 @@ pub(super) fn topic_settings(metadata: &Metadata, context: &BrokerContext, topic
         || topic_name::is_retry(topic)
         || topic_name::is_dlq(topic)
         || topic_name::is_lmq(topic);
-    let settings = broker_settings(context);
+    let settings = context.config.retention_settings();
     RetentionSettings { default_millis: settings.default_millis.filter(|_| !is_internal), ..settings }
 }
 

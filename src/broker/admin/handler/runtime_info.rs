@@ -56,7 +56,7 @@ pub(crate) fn runtime_info(core: &Core) -> Query {
 fn add_own_keys(core: &Core, table: &mut RuntimeInfoTable) {
     let mut fields = ExtFields::default();
     core.pending_work(None).encode(&mut fields);
-    retention_info::broker_settings(&core.context).encode(&mut fields);
+    core.context.config.retention_settings().encode(&mut fields);
     if let Some(archive) = core.context.view.archive_status() {
         retention_info::archive_fields(&core.context, &archive).encode(&mut fields);
     }
