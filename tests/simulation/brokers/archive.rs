@@ -38,9 +38,9 @@ impl GroupArchive {
 
     /// Archives all ordinary topics.
     pub fn configure(config: &mut Arc<Broker>) {
-        let store = &mut Arc::make_mut(config).store;
-        store.archive.default_retention = Some(RETENTION);
-        store.retention.clean_interval = CLEANING_INTERVAL;
+        let config = Arc::make_mut(config);
+        config.archive.default_retention = Some(RETENTION);
+        config.store.retention.clean_interval = CLEANING_INTERVAL;
     }
 
     pub fn access(&self, member: usize) -> ArchiveAccess {
