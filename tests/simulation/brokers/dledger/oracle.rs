@@ -170,8 +170,10 @@ impl World {
             // If the last entry is missing, it has expired. Use the physical offset 0 for it, which always counts as
             // committed.
             let last = last.map_or(0, |unit| unit.physical_offset.0);
+            // An archived message is committed, even if a new member has not learned the commit offset yet.
+            let committed = node.committed.max(view.log_range().0).0.max(1);
             node.visible_ends
-                .observe(queue, range.max.0, last, node.committed.0.max(1))
+                .observe(queue, range.max.0, last, committed)
                 .map_err(|error| format!("n{member}: {error}"))?;
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! The fault phase: each action is a piece of load or a fault, followed by some of one member's background work.
 
-use mqcontainer::env::Disk;
+use mqcontainer::env::{Disk, ObjectStore};
 use mqcontainer::protocol::ids::Millis;
 use mqcontainer::store::{FloorLimits, TopicRetention};
 
@@ -163,6 +163,8 @@ impl World {
         for member in 0..self.members.len() {
             self.coverage.record_if(self.members[member].has_local_data(), "switches of a used directory to a bucket");
             self.restart_gracefully(member);
+            let objects = self.members[member].archive_directory().list("data").unwrap();
+            self.objects_to_move.extend(objects.into_iter().map(|object| object.name));
         }
     }
 

@@ -183,9 +183,8 @@ impl World {
     /// A failover can also interrupt the move of a directory, whose owner continues it only as the leader.
     fn is_unknown_to_its_writer(&self, name: &str) -> bool {
         self.network.state().objects.get(name).is_some_and(|object| {
-            let is_being_moved = |member: &Member| member.archive_directory().get(name, 0..1).is_ok();
             object.has_arrived_late
-                || self.members.iter().any(is_being_moved)
+                || self.objects_to_move.contains(name)
                 || self.members.iter().all(|member| member.disk_id != object.writer)
         })
     }

@@ -1,6 +1,6 @@
 //! The group, and what its brokers and its Controller would do with the stores.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -69,6 +69,8 @@ pub struct World {
     pub network: Arc<Network>,
     /// Whether a member that starts now uses the bucket.
     pub uses_bucket: bool,
+    /// The data objects that were in the members' directories at the switch to the bucket.
+    pub objects_to_move: BTreeSet<String>,
     pub policy: Policy,
     pub history: History,
     /// No failover truncates the log before this offset: it follows each deletion of a topic or of a file, and the
@@ -108,6 +110,7 @@ impl Simulation {
                 leader: None,
                 network: Arc::new(Network::new(rng.next(), coverage.clone(), wait)),
                 uses_bucket: scenario.starts_with_bucket,
+                objects_to_move: BTreeSet::new(),
                 policy: Policy::default(),
                 history: History::default(),
                 stable_end: PhysicalOffset(0),
