@@ -94,8 +94,8 @@ pub enum FileKind {
     },
     /// Never changes. A file that the archive does not know has this kind too.
     Data,
-    /// Has floors, and is replaced before the data that they hide is deleted. It forgets a floor once the manifests of
-    /// that data are gone.
+    /// Has floors, and is replaced before the data that they hide is deleted. It may forget a floor once the manifests
+    /// of that data are gone.
     State,
     /// Exists while the replica may lack uploads from before its log.
     IncompleteMarker,
@@ -376,7 +376,8 @@ impl StoredArchive {
             // Damage must not count here, because only a broker that has listed the archive replaces a corrupt state.
             is_listed: true,
             has_corrupt_manifests: !self.has_all_manifests(),
-            floors: self.state.floors.clone(),
+            // A floor can lie beyond the remaining uploads, where the new log will have other messages.
+            floors: self.state.floors.iter().map(|(topic, floor)| (topic.clone(), self.end().0.min(*floor))).collect(),
             excluded: self.state.excluded.clone(),
         };
         directory.put(REPLICA_FILE, state::encode(&state)?.into())?;

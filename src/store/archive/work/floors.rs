@@ -1,5 +1,6 @@
 //! Saves the floors before the log loses their records, publishes them, and deletes the objects that they hide.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -15,6 +16,8 @@ use crate::store::{Error, ReadError};
 
 /// The number of deletions after which a step ends, so that an upload need not wait for a large purge.
 const DELETIONS_PER_STEP: usize = 256;
+/// The number of topics whose floors stay published after their uploads are deleted. The lowest floors leave first.
+const SPENT_FLOORS_MAX: usize = 10_000;
 
 impl Work<'_> {
     /// Saves the floors and the deletions of all topics, as far as they concern the log before `end`. Even a topic that
@@ -46,6 +49,19 @@ impl Work<'_> {
         let mut knowledge = self.archive.knowledge();
         for (topic, position) in floors {
             state::raise(&mut knowledge.state.floors, topic, self.log_start.0.min(*position));
+        }
+    }
+
+    /// Keeps floors in the published state, as far as they concern files that have left the log.
+    pub(super) fn keep_published<'t>(&mut self, floors: impl Iterator<Item = (&'t str, i64)>) {
+        let spent = &mut self.worker.spent_floors;
+        for (topic, position) in floors {
+            state::raise(spent, topic, self.log_start.0.min(position));
+        }
+        if spent.len() > SPENT_FLOORS_MAX {
+            let mut highest: Vec<_> = std::mem::take(spent).into_iter().collect();
+            highest.sort_by_key(|(_, position)| Reverse(*position));
+            spent.extend(highest.into_iter().take(SPENT_FLOORS_MAX));
         }
     }
 
@@ -99,6 +115,7 @@ impl Work<'_> {
             return Ok(());
         }
         let mut current = PublishedState {
+            floors: self.worker.spent_floors.clone(),
             excluded: self.archive.knowledge().state.excluded.clone(),
             included: catalog.uploads.keys().copied().filter(|upload| upload.archive != name.archive).collect(),
             ..PublishedState::default()
@@ -106,7 +123,7 @@ impl Work<'_> {
         for (topic, span) in &catalog.spans {
             let floor = self.shared.archive_floor(topic);
             if span.start < floor {
-                current.floors.insert(topic.to_string(), floor.min(span.end).0);
+                state::raise(&mut current.floors, topic, floor.min(span.end).0);
             }
             let definition = self.step.definitions.as_ref().filter(|_| floor < span.end).and_then(|get| get(topic));
             current.topics.extend(definition.map(|definition| (topic.to_string(), definition)));
@@ -159,6 +176,7 @@ impl Work<'_> {
         }
         // A floor can have risen since the state was published.
         self.save_floors(self.log_start)?;
+        self.keep_published(floors.iter().map(|(topic, floor)| (*topic, catalog.spans[*topic].end.min(*floor).0)));
         self.publish_state(false)?;
         let mut removed = Vec::new();
         let result = expired.iter().try_for_each(|expired| {

@@ -21,7 +21,7 @@ use std::sync::{Arc, PoisonError};
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
 use super::format::names::{Part, StateName, UploadName};
-use super::format::state::{PublishedState, ReplicaState};
+use super::format::state::{PublishedState, ReplicaState, SavedFloors};
 use super::open::has_anchor;
 use super::schedule::{ArchiveRole, Pressure, TopicDefinitions};
 use super::{Archive, ArchivePeer};
@@ -81,6 +81,9 @@ pub(super) struct Worker {
     /// The state that this replica writes as the writer, and its last content.
     own_state: Option<StateName>,
     published_state: Option<PublishedState>,
+    /// The floors by which writers have deleted uploads. They stay published, because a replica that still lists those
+    /// uploads may have lost the floors' records in a failover.
+    spent_floors: SavedFloors,
     /// When the last audit ended. Before the first one, the catalog proves nothing about the backend.
     audited_at: Option<Moment>,
     is_audit_requested: bool,

@@ -210,6 +210,9 @@ impl Work<'_> {
             }
         }
         self.merge_floors(&published.floors);
+        if self.is_writer() {
+            self.keep_published(published.floors.iter().map(|(topic, position)| (topic.as_str(), *position)));
+        }
         let catalog = self.archive.catalog();
         let excluded = published.excluded.iter().filter(|name| !catalog.uploads.contains_key(name));
         self.archive.knowledge().state.excluded.extend(excluded);

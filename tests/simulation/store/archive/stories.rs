@@ -214,3 +214,15 @@ fn a_follower_keeps_the_files_whose_uploads_are_still_in_the_leaders_directory()
     }
     assert_eq!(simulation.world().members[FOLLOWER].log_start, Some(PhysicalOffset(0)));
 }
+
+#[test]
+fn a_purge_that_a_failover_loses_still_hides_the_uploads_that_it_deleted() {
+    let simulation = pair_with_history(true);
+    ["a", "b"].into_iter().for_each(|topic| simulation.world().purge(topic));
+    for _ in 0..3 {
+        simulation.world().now += CLEANING_INTERVAL_MILLIS;
+        simulation.finish_work(LEADER);
+    }
+    simulation.world().promote(FOLLOWER);
+    simulation.heal_and_check(&ForeignObjects::new());
+}
