@@ -38,6 +38,7 @@ mod interop {
     }
     pub mod acting_master;
     pub mod admin;
+    pub mod archive;
     pub mod built_in_mqadmin;
     pub mod client_5_5_1;
     pub mod commands;

@@ -13,6 +13,7 @@ import org.apache.rocketmq.client.apis.*;
 import org.apache.rocketmq.client.apis.consumer.*;
 import org.apache.rocketmq.client.apis.message.*;
 import org.apache.rocketmq.client.apis.producer.*;
+import org.apache.rocketmq.client.java.message.MessageViewImpl;
 
 /** Java's stock gRPC client, driven by lines: ../client.rs says which. */
 public record Client(String number, String verb, Map<String, String> ask) {
@@ -63,6 +64,7 @@ public record Client(String number, String verb, Map<String, String> ask) {
             "color=" + message.getProperties().getOrDefault("color", ""),
             "order=" + message.getMessageGroup().orElse(""),
             "lite=" + message.getLiteTopic().orElse(""),
+            "offset=" + ((MessageViewImpl) message).getOffset(),
             "attempt=" + message.getDeliveryAttempt());
         return body;
     }
