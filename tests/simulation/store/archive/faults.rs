@@ -142,6 +142,8 @@ impl World {
         let mut network = self.network.state();
         let index = self.rng.index(network.objects.len());
         let Some((name, object)) = network.objects.iter_mut().nth(index) else { return };
+        // An object that reappears may have been missed by the deletion of its upload.
+        object.has_arrived_late |= object.damage == Some(Damage::Missing);
         object.damage = Some(match name.starts_with("data/") && self.rng.percent(50) {
             true => Damage::Missing,
             false => Damage::FlippedBit { at: self.rng.index(object.content.len()) },
