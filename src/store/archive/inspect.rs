@@ -378,6 +378,7 @@ impl StoredArchive {
             has_corrupt_manifests: !self.has_all_manifests(),
             // A floor can lie beyond the remaining uploads, where the new log will have other messages.
             floors: self.state.floors.iter().map(|(topic, floor)| (topic.clone(), self.end().0.min(*floor))).collect(),
+            older_master_end: 0,
             excluded: self.state.excluded.clone(),
         };
         directory.put(REPLICA_FILE, state::encode(&state)?.into())?;

@@ -44,6 +44,8 @@ pub(crate) struct ReplicaState {
     pub(crate) has_corrupt_manifests: bool,
     /// The floors up to the start of the log, whose records the log may no longer have.
     pub(crate) floors: SavedFloors,
+    /// The end of the files that a Java or 0.1.0 master may have deleted without archiving them.
+    pub(crate) older_master_end: i64,
     /// See [`PublishedState::excluded`].
     pub(crate) excluded: BTreeSet<UploadName>,
 }

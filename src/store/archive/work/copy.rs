@@ -44,7 +44,10 @@ impl Work<'_> {
     fn sync_with(&mut self, peer: &dyn ArchivePeer) -> io::Result<bool> {
         let has_bucket = self.archive.backend.has_bucket();
         let summary = match fetch_summary(peer, if has_bucket { 0 } else { self.log_start.0 }) {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => Summary::default(),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                self.note_older_master();
+                Summary::default()
+            }
             result => result?,
         };
         if !summary.is_used {
@@ -77,6 +80,15 @@ impl Work<'_> {
             self.stop_awaiting_history();
         }
         Ok(is_complete)
+    }
+
+    /// Such a master uploads nothing, so this follower's files can become the last copy. Each step notes them anew.
+    fn note_older_master(&mut self) {
+        if self.step.role == ArchiveRole::Following && self.archive.backend.has_bucket() && self.archive.is_used() {
+            let state = &mut self.archive.knowledge().state;
+            state.older_master_end = state.older_master_end.max(self.step.closed_end.0);
+            self.result.peer_sync_unfinished_since = Some(self.step.now);
+        }
     }
 
     /// Returns whether it has got to all of the uploads.

@@ -175,7 +175,8 @@ impl Work<'_> {
         self.save_state()?;
         let mut backlog = self.find_backlog()?;
         let reached = self.reconcile_if_needed(backlog.is_some());
-        if reached.is_ok() && backlog.is_some() {
+        let older_master_end = self.archive.knowledge().state.older_master_end;
+        if reached.is_ok() && backlog.as_ref().is_some_and(|backlog| backlog.base >= older_master_end) {
             self.worker.covered.end = self.worker.covered.end.max(self.master_log_start.min(self.due_end()));
         }
         if backlog.is_some() || self.worker.covered.end < self.due_end() {

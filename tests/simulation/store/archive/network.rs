@@ -28,6 +28,8 @@ pub struct State {
     pub scripted_outcomes: BTreeMap<&'static str, Outcome>,
     /// The next request to another replica that contains this text fails.
     pub failing_peer_request: Option<&'static str>,
+    /// Whether replicas respond like a release without an archive.
+    pub has_older_peers: bool,
     pub failure_percent: u64,
     pub is_bucket_down: bool,
     /// The number of puts and deletes that were requested.
@@ -76,6 +78,7 @@ impl Network {
             late_changes: Vec::new(),
             scripted_outcomes: BTreeMap::new(),
             failing_peer_request: None,
+            has_older_peers: false,
             failure_percent: 0,
             is_bucket_down: false,
             change_count: 0,
@@ -269,6 +272,9 @@ impl ArchivePeer for Peer {
     fn call(&self, request: &PeerRequest) -> io::Result<Bytes> {
         self.connection.request(|| {
             let mut state = self.connection.network.state();
+            if state.has_older_peers {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
             let is_scripted =
                 state.failing_peer_request.take_if(|text| format!("{request:?}").contains(*text)).is_some();
             let view = state.views.get(&self.member).cloned().filter(|_| !is_scripted && !state.fails());

@@ -7,7 +7,7 @@ use super::coverage::Coverage;
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects};
 use super::network::{Damage, Outcome};
 use super::reads::Walk;
-use super::world::{FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation};
+use super::world::{EXPIRING_DISK_USAGE, FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation};
 use crate::disk::Crash;
 
 const LEADER: usize = 0;
@@ -225,4 +225,34 @@ fn a_purge_that_a_failover_loses_still_hides_the_uploads_that_it_deleted() {
     }
     simulation.world().promote(FOLLOWER);
     simulation.heal_and_check(&ForeignObjects::new());
+}
+
+#[test]
+fn a_follower_keeps_the_files_that_an_older_leader_has_deleted_without_an_upload() {
+    let simulation = pair(true);
+    simulation.world().members[FOLLOWER].disk.set_used_ratio(Some(0.5));
+    fill_files(&simulation);
+    simulation.world().replicate(FOLLOWER);
+    for _ in 0..3 {
+        simulation.pass(FILE_RESERVED_MILLIS);
+    }
+    assert!(simulation.world().members[LEADER].log_start > Some(PhysicalOffset(0)));
+
+    simulation.world().set_retention("a", Some(LONG_RETENTION));
+    simulation.world().members[FOLLOWER].disk.set_used_ratio(Some(EXPIRING_DISK_USAGE));
+    for is_older in [true, false] {
+        simulation.world().network.state().has_older_peers = is_older;
+        for _ in 0..6 {
+            simulation.pass(FILE_RESERVED_MILLIS);
+        }
+        simulation.world().restart_gracefully(FOLLOWER);
+    }
+    assert_eq!(simulation.world().members[FOLLOWER].log_start, Some(PhysicalOffset(0)));
+
+    simulation.world().promote(FOLLOWER);
+    simulation.expire_files();
+    simulation.audit();
+    for member in [LEADER, FOLLOWER] {
+        assert_eq!(simulation.world().reader(member, "a").walk(QueueId(0), Walk::Pull).unwrap().len(), 8);
+    }
 }
