@@ -127,8 +127,10 @@ fn lowered_limits(
     };
     // `fileReservedTime` removes nothing from the archive: a topic that loses its limit keeps what is archived for the
     // retention that it had. Any later limit can therefore remove such messages.
-    let old_limits = limits(rules.retention(old), !has_archived_messages);
-    let new_limits = limits(rules.retention(new), false);
+    let old_retention = rules.retention(old);
+    let old_limits = limits(old_retention, !has_archived_messages);
+    // Its messages that are not archived yet do fall back to `fileReservedTime`.
+    let new_limits = limits(rules.retention(new), old_retention.is_archived);
     new_limits.is_lower_than(old_limits).then_some(new_limits)
 }
 
@@ -231,7 +233,8 @@ mod tests {
         for (rules, old, new, expected) in [
             (PLAIN, "", "hours=71", Some(71)),
             (PLAIN, "", "hours=200", None),
-            (PLAIN, "hours=200", "", None),
+            (PLAIN, "hours=200", "", Some(72)),
+            (PLAIN, "hours=5", "", None),
             (PLAIN, "reserve.time=200", "reserve.time=200 hours=80", None),
             (ARCHIVING, "", "hours=80", Some(80)),
             (ARCHIVING, "", "retention.bytes=2048", Some(100)),

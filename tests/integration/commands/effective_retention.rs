@@ -80,7 +80,7 @@ async fn a_disabled_reserve_time_is_reported_until_a_retention_overrides_it() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn removing_a_long_retention_asks_only_if_a_shorter_default_then_applies() -> TestResult<()> {
+async fn removing_a_long_retention_asks_with_and_without_a_default() -> TestResult<()> {
     let file = br#"topic = [{ name = "t", queues = 1 }]"#;
     let (_with_default, shell, _) = one_master("[archive]\nretention = \"7d\"\n").await?;
     shell.ok("topic create t --queues 1");
@@ -92,6 +92,6 @@ async fn removing_a_long_retention_asks_only_if_a_shorter_default_then_applies()
     shell.ok("topic create t --queues 1");
     let raised = br#"topic = [{ name = "t", queues = 1, attributes = { "retention.ms" = "2592000000" } }]"#;
     shell.run_with_input("definitions apply -", raised).ok();
-    shell.ok("topic update t --retention none");
+    shell.run("topic update t --retention none").expect(FAILED, "lower the retention and remove 0 messages");
     Ok(())
 }

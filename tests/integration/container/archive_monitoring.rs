@@ -120,7 +120,7 @@ async fn an_archive_appears_in_the_metrics_and_with_its_topic() -> TestResult<()
     assert_eq!(page["brokers"][0]["oldest_stored_at"], first_stored_at);
 
     // The archived messages outlive the removed limit, so a new limit can remove them.
-    shell.ok("topic update t --retention none");
+    shell.ok("topic update t --retention none --yes");
     assert!(shell.run("topic update t --retention 7d").stderr.contains("lower the retention and remove 0 messages"));
     running.stop().await;
     Ok(())
