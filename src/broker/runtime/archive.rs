@@ -1,5 +1,6 @@
 //! What the brokers of a container share for their archives, and the requests that one replica's archive sends to another.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,12 +9,16 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::ha::member_group::Members;
+use super::startup::NameServers;
 use crate::broker::ha::upstream::MasterAddresses;
 use crate::config::{ArchiveOptions, Broker};
 use crate::env::{Bucket, WaitingThreads};
-use crate::protocol::codes::{own, response};
+use crate::protocol::body::route::BrokerMemberGroupBody;
+use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
+use crate::protocol::headers::namesrv::BrokerMemberGroupRequest;
+use crate::protocol::ids::BrokerIdentity;
+use crate::protocol::json;
 use crate::remoting::Client;
 use crate::store::stored_archive::bucket_dir;
 use crate::store::{ArchiveAccess, ArchiveCache, ArchivePeer, ArchivePeers, PeerRequest};
@@ -62,9 +67,11 @@ impl ArchiveResources {
 
 /// Reaches the other brokers of this name through their request ports.
 pub(super) struct RemotePeers {
-    pub(super) caller: Caller,
+    pub(super) brokers: Caller,
+    pub(super) name_server_caller: Caller,
+    pub(super) name_servers: NameServers,
     pub(super) upstream: watch::Receiver<MasterAddresses>,
-    pub(super) members: watch::Receiver<Option<Members>>,
+    pub(super) identity: BrokerIdentity,
     pub(super) own_address: String,
 }
 
@@ -76,6 +83,22 @@ pub(super) struct Caller {
     pub(super) stop: CancellationToken,
 }
 
+impl Caller {
+    /// Blocks until the response arrives, and returns its body.
+    fn call(&self, address: &str, command: Command) -> io::Result<Bytes> {
+        let call = self.stop.run_until_cancelled(self.client.call(address, command, PEER_TIMEOUT));
+        let reply = self.runtime.block_on(call).ok_or(io::ErrorKind::Interrupted)?.map_err(io::Error::other)?;
+        match reply.code {
+            response::SUCCESS => Ok(reply.body.to_bytes()),
+            response::REQUEST_CODE_NOT_SUPPORTED => Err(io::ErrorKind::Unsupported.into()),
+            code => {
+                let remark = reply.remark.unwrap_or_default();
+                Err(io::Error::other(format!("{address} responded with code {code}: {remark}")))
+            }
+        }
+    }
+}
+
 struct RemotePeer {
     caller: Caller,
     address: String,
@@ -83,7 +106,16 @@ struct RemotePeer {
 
 impl RemotePeers {
     fn peer(&self, address: &str) -> Arc<dyn ArchivePeer> {
-        Arc::new(RemotePeer { caller: self.caller.clone(), address: address.to_owned() })
+        Arc::new(RemotePeer { caller: self.brokers.clone(), address: address.to_owned() })
+    }
+
+    fn members_at(&self, name_server: &str) -> Option<BTreeMap<i64, String>> {
+        let mut command = Command { code: request::GET_BROKER_MEMBER_GROUP, ..Command::default() };
+        let header =
+            BrokerMemberGroupRequest { cluster_name: &self.identity.cluster, broker_name: &self.identity.name };
+        header.encode(&mut command.ext);
+        let body = self.name_server_caller.call(name_server, command).ok()?;
+        Some(json::from_java::<BrokerMemberGroupBody>(&body).ok()?.broker_member_group.broker_addrs)
     }
 }
 
@@ -92,31 +124,22 @@ impl ArchivePeers for RemotePeers {
         self.upstream.borrow().address.as_deref().map(|address| self.peer(address))
     }
 
+    /// Asks the NameServers, because only a broker with `enableSlaveActingMaster` keeps a list of its group.
     fn others(&self) -> Vec<Arc<dyn ArchivePeer>> {
-        let members = self.members.borrow();
-        let addresses = members.iter().flat_map(|members| members.0.values());
-        addresses.filter(|address| **address != self.own_address).map(|address| self.peer(address)).collect()
+        let name_servers = (self.name_servers)();
+        let groups = name_servers.iter().filter_map(|name_server| self.members_at(name_server));
+        let addresses: BTreeSet<_> = groups.flat_map(BTreeMap::into_values).collect();
+        addresses.iter().filter(|address| **address != self.own_address).map(|address| self.peer(address)).collect()
     }
 
     fn cancel(&self) {
-        self.caller.stop.cancel();
+        self.brokers.stop.cancel();
     }
 }
 
 impl ArchivePeer for RemotePeer {
     fn call(&self, request: &PeerRequest) -> io::Result<Bytes> {
-        let Caller { client, runtime, stop } = &self.caller;
         let body = Bytes::from(serde_json::to_vec(request)?).into();
-        let command = Command { code: own::READ_ARCHIVE, body, ..Command::default() };
-        let call = stop.run_until_cancelled(client.call(&self.address, command, PEER_TIMEOUT));
-        let reply = runtime.block_on(call).ok_or(io::ErrorKind::Interrupted)?.map_err(io::Error::other)?;
-        match reply.code {
-            response::SUCCESS => Ok(reply.body.to_bytes()),
-            response::REQUEST_CODE_NOT_SUPPORTED => Err(io::ErrorKind::Unsupported.into()),
-            code => {
-                let remark = reply.remark.unwrap_or_default();
-                Err(io::Error::other(format!("{} responded with code {code}: {remark}", self.address)))
-            }
-        }
+        self.caller.call(&self.address, Command { code: own::READ_ARCHIVE, body, ..Command::default() })
     }
 }

@@ -121,7 +121,7 @@ pub enum StartError {
 }
 
 /// A function that returns the NameServer addresses, with responsive ones first.
-pub type NameServers = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+pub type NameServers = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// The channels through which a broker communicates with other brokers.
 pub struct PeerChannels {
@@ -236,11 +236,18 @@ pub async fn start(
 /// Lets the store's archive reach the other replicas. The returned token is cancelled when the archive's work is.
 fn connect_archive_to_peers(store: &mut Store, core: &Core, peers: &PeerChannels) -> CancellationToken {
     let stop = CancellationToken::new();
+    let caller = |client: &Client| Caller {
+        client: client.clone(),
+        runtime: tokio::runtime::Handle::current(),
+        stop: stop.clone(),
+    };
     store.set_archive_peers(Arc::new(RemotePeers {
-        caller: Caller { client: peers.client.clone(), runtime: tokio::runtime::Handle::current(), stop: stop.clone() },
+        brokers: caller(&peers.client),
+        name_server_caller: caller(&peers.namesrv_and_controller_client),
+        name_servers: Arc::clone(&peers.name_servers),
         upstream: peers.upstream.subscribe(),
-        members: peers.members.clone(),
-        own_address: core.context.store_host().to_string(),
+        identity: core.context.config.identity.clone(),
+        own_address: core.context.config.client_endpoint(),
     }));
     stop
 }

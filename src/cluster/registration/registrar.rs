@@ -212,7 +212,7 @@ impl Registrar {
     #[must_use]
     pub fn name_servers(&self) -> crate::broker::NameServers {
         let status = self.status.clone();
-        Box::new(move || {
+        Arc::new(move || {
             let mut servers = status.borrow().clone();
             servers.sort_by_key(|server| server.reachable != Some(true));
             servers.into_iter().map(|server| server.address).collect()

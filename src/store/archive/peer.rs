@@ -34,7 +34,7 @@ pub trait ArchivePeers: Send + Sync {
     /// Returns the replica from which this one replicates the log.
     fn upstream(&self) -> Option<Arc<dyn ArchivePeer>>;
 
-    /// Returns all other live replicas.
+    /// Returns all other live replicas. May block.
     fn others(&self) -> Vec<Arc<dyn ArchivePeer>>;
 
     /// Makes the running and all later calls fail soon.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::open::INCOMPLETE_FILE;
-use super::work::{Release, Step, StepResult};
+use super::work::{PeersToAsk, Release, Step, StepResult};
 use super::{ArchivePeers, ArchivePolicy};
 use crate::env::ObjectStore;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -135,11 +135,11 @@ impl Store {
         }
         self.archive.is_due = false;
         let peers = self.peers_to_ask(now);
-        if peers.is_empty() && !self.shared.archive.is_used() {
+        if peers.is_none() && !self.shared.archive.is_used() {
             return None;
         }
         self.archive.is_running = true;
-        if !peers.is_empty() {
+        if peers.is_some() {
             self.archive.peer_sync_at = None;
         }
         let log = &self.shared.log;
@@ -159,15 +159,17 @@ impl Store {
 
     /// A follower asks its master, whose log is known to match. A master asks the others only for the history that it
     /// was still waiting for when it was promoted.
-    fn peers_to_ask(&self, now: Moment) -> Vec<Arc<dyn super::ArchivePeer>> {
+    fn peers_to_ask(&self, now: Moment) -> Option<PeersToAsk> {
         let is_due = self.archive.peer_sync_at.is_some_and(|at| at <= now);
-        let Some(peers) = self.archive.peers.as_ref().filter(|_| is_due) else { return Vec::new() };
+        let peers = self.archive.peers.as_ref().filter(|_| is_due)?;
         match self.archive.role {
             ArchiveRole::Following if self.shared.archive.is_used() || self.shared.log.start().0 > 0 => {
-                peers.upstream().into_iter().collect()
+                peers.upstream().map(PeersToAsk::Upstream)
             }
-            ArchiveRole::Master if self.shared.archive.knowledge().awaited_end.is_some() => peers.others(),
-            _ => Vec::new(),
+            ArchiveRole::Master if self.shared.archive.knowledge().awaited_end.is_some() => {
+                Some(PeersToAsk::Others(Arc::clone(peers)))
+            }
+            _ => None,
         }
     }
 

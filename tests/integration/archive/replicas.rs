@@ -22,7 +22,7 @@ async fn a_new_slave_gets_the_history_and_returns_it_to_a_resynced_master(minio:
     broker.shell.ok("topic purge purged --yes");
     broker.expire_log().await;
 
-    let broker = start_pair(broker.running.stop().await, broker.port, minio).await?;
+    let mut broker = start_pair(broker.running.stop().await, broker.port, minio).await?;
     broker.send("t", 10..20).await;
     broker.expire_log().await;
     let slave_store = broker.running.file("a-1");
@@ -30,13 +30,20 @@ async fn a_new_slave_gets_the_history_and_returns_it_to_a_resynced_master(minio:
     let has_data = slave_store.join("archive/data").exists();
     assert_eq!(has_data, minio.is_none(), "only a replica without a bucket has objects of its own");
 
-    let dir = broker.running.stop().await;
-    std::fs::write(dir.path().join("a/give-way"), "")?;
-    let broker = start_pair(dir, broker.port, minio).await?;
-    broker.until_metric("incomplete", |count| count == 0.0).await;
-    assert_eq!(broker.numbers("t").await, range(0..20));
-    assert_eq!((broker.min_offset("purged").await, broker.numbers("purged").await), (10, vec![]));
-    assert_eq!(broker.metric("unknown_objects").await, Some(0.0));
+    for is_disk_lost in [false, true] {
+        let store = broker.store();
+        let dir = broker.running.stop().await;
+        if is_disk_lost {
+            std::fs::remove_dir_all(&store)?;
+            std::fs::create_dir(&store)?;
+        }
+        std::fs::write(store.join("give-way"), "")?;
+        broker = start_pair(dir, broker.port, minio).await?;
+        broker.until_metric("incomplete", |count| count == 0.0).await;
+        assert_eq!(broker.numbers("t").await, range(0..20));
+        assert_eq!((broker.min_offset("purged").await, broker.numbers("purged").await), (10, vec![]));
+        assert_eq!(broker.metric("unknown_objects").await, Some(0.0));
+    }
     broker.running.stop().await;
     Ok(())
 }

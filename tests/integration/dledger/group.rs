@@ -290,7 +290,7 @@ pub async fn start(
         members: watch::channel(None).1,
         escapes: mailbox::bounded(1).0,
         archive: mqcontainer::broker::ArchiveResources::new(&mqcontainer::config::ArchiveOptions::default()),
-        name_servers: Box::new(Vec::new),
+        name_servers: Arc::new(Vec::new),
         outgoing_raft_messages: envelopes,
         local_links,
         access: broker::AccessContext::default(),

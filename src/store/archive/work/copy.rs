@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use super::Work;
+use super::{PeersToAsk, Work};
 use crate::env::ObjectStore;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::archive::ArchivePeer;
@@ -28,9 +28,18 @@ const BYTES_PER_STEP: u64 = 256 << 20;
 impl Work<'_> {
     /// Fails only if this replica is waiting for its history. Otherwise a master that is down is not the archive's fault.
     pub(super) fn sync_with_peers(&mut self) -> io::Result<()> {
+        let peers = match &self.step.peers {
+            None => return Ok(()),
+            Some(PeersToAsk::Upstream(peer)) => vec![Arc::clone(peer)],
+            Some(PeersToAsk::Others(peers)) => peers.others(),
+        };
         let mut failure = None;
-        for peer in &self.step.peers {
-            match self.sync_with(&**peer) {
+        if peers.is_empty() {
+            failure = Some(io::Error::other("no other replica is registered, so the history cannot be fetched"));
+            self.result.peer_sync_unfinished_since = Some(self.step.now);
+        }
+        for peer in peers {
+            match self.sync_with(&*peer) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
                 Err(error) => failure = Some(io::Error::other(format!("cannot ask another replica: {error}"))),

@@ -24,7 +24,7 @@ use super::format::names::{Part, StateName, UploadName};
 use super::format::state::{PublishedState, ReplicaState, SavedFloors};
 use super::open::has_anchor;
 use super::schedule::{ArchiveRole, Pressure, TopicDefinitions};
-use super::{Archive, ArchivePeer};
+use super::{Archive, ArchivePeer, ArchivePeers};
 use crate::env::{Disk, ObjectStore};
 use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 use crate::store::View;
@@ -41,7 +41,7 @@ pub(in crate::store) struct Step {
     pub(super) now: Moment,
     pub(super) role: ArchiveRole,
     /// The replicas to compare the archive with, until one comparison succeeds.
-    pub(super) peers: Vec<Arc<dyn ArchivePeer>>,
+    pub(super) peers: Option<PeersToAsk>,
     pub(super) definitions: Option<TopicDefinitions>,
     /// The end of the files that are full, flushed and dispatched.
     pub(super) closed_end: PhysicalOffset,
@@ -50,6 +50,12 @@ pub(in crate::store) struct Step {
     pub(super) pressure: Pressure,
     pub(super) policy_version: u64,
     pub(super) truncations: u64,
+}
+
+pub(super) enum PeersToAsk {
+    Upstream(Arc<dyn ArchivePeer>),
+    /// The step looks them up, because that blocks.
+    Others(Arc<dyn ArchivePeers>),
 }
 
 /// Permits the deletion of the files before `end`, unless the policy changes or the log is truncated.
