@@ -233,7 +233,11 @@ impl Work<'_> {
 
     fn reconcile_if_needed(&mut self, has_backlog: bool) -> io::Result<()> {
         let is_writer = self.is_writer();
-        self.worker.is_audit_requested |= std::mem::replace(&mut self.worker.was_writer, is_writer) != is_writer;
+        if std::mem::replace(&mut self.worker.was_writer, is_writer) != is_writer {
+            self.worker.is_audit_requested = true;
+            // A writer also refuses corrupt manifests, but a follower must keep their files.
+            self.worker.mismatched.clear();
+        }
         let knowledge = self.archive.knowledge();
         let is_troubled = knowledge.status.unknown_objects > 0
             || !knowledge.damaged_objects.is_empty()
