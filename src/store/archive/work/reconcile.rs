@@ -296,7 +296,7 @@ impl Work<'_> {
                     false => self.move_to_bucket(manifest, objects)?,
                     true => self.worker.has_data_left_to_move = true,
                 }
-            } else if !is_listed && !is_local && may_publish {
+            } else if !is_listed && !is_local && may_publish && has_objects(manifest, &objects.in_backend) {
                 self.archive.backend.put(&name.manifest_path(), manifest.encode().into())?;
             }
         }
@@ -407,6 +407,11 @@ impl Work<'_> {
             );
         }
     }
+}
+
+/// An upload that has expired has none left. Its manifest must not return, because the floors that hid it may be gone.
+fn has_objects(manifest: &Manifest, sizes: &BTreeMap<String, u64>) -> bool {
+    manifest.parts().iter().any(|part| sizes.contains_key(&manifest.name.path_of(*part)))
 }
 
 /// What a listing of the manifests has shown.
