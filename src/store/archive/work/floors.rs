@@ -35,11 +35,13 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Drops the saved floors that hide nothing. The catalog must have all uploads of the backend.
+    /// Drops the saved floors that hide nothing and are not published. The catalog must have all uploads of the backend.
     pub(super) fn forget_needless_floors(&self) {
         let catalog = self.archive.catalog();
         self.archive.knowledge().state.floors.retain(|topic, floor| {
-            *floor > self.log_start.0 || catalog.spans.get(topic.as_str()).is_some_and(|span| span.start.0 < *floor)
+            *floor > self.log_start.0
+                || self.worker.spent_floors.contains_key(topic)
+                || catalog.spans.get(topic.as_str()).is_some_and(|span| span.start.0 < *floor)
         });
     }
 
