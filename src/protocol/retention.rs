@@ -15,9 +15,9 @@ pub const RESERVE_TIME: &str = "reserve.time";
 /// The limits of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicRetention {
-    /// The value of [`RETENTION_MILLIS`].
+    /// The value of the attribute `retention.ms`.
     pub millis: Option<i64>,
-    /// The value of [`RETENTION_BYTES`].
+    /// The value of the attribute `retention.bytes`.
     pub bytes: Option<i64>,
 }
 
