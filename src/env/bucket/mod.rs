@@ -231,7 +231,7 @@ impl ObjectStore for Objects {
                 let options = options.clone();
                 async move { s3.list_paginated(Some(&prefix), options).await }
             })?;
-            // A folder that was created in a web console is an object whose key is the prefix itself.
+            // A web console creates a directory as an object whose key is the prefix itself.
             let below_dir = page.result.objects.iter().filter(|object| object.location.as_ref().starts_with(&prefix));
             objects.extend(below_dir.map(|object| ObjectEntry {
                 name: object.location.as_ref()[self.root.len()..].to_owned(),

@@ -24,6 +24,7 @@ pub(super) struct BlockId {
 pub struct ArchiveCache(Arc<Mutex<Blocks>>);
 
 struct Blocks {
+    /// Has no limit of its own, because `bytes_max` limits the size of the blocks instead of their number.
     by_last_use: LruCache<BlockId, Bytes>,
     bytes: usize,
     bytes_max: usize,
