@@ -58,7 +58,7 @@ pub use home_dir::{is_same_file, passwd_home};
 pub use host_name::host_name;
 pub use local_address::local_address;
 pub use memory_guard::{MemoryGuard, MemoryShortage};
-pub use objects::{ObjectDirectory, ObjectEntry, ObjectStore};
+pub use objects::{ObjectDirectory, ObjectEntry, ObjectPage, ObjectStore};
 pub use output::Output;
 pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
 pub(crate) use private_files::other_owner_if_root;

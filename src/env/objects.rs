@@ -18,6 +18,15 @@ pub struct ObjectEntry {
     pub len: u64,
 }
 
+/// A part of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObjectPage {
+    /// The objects, sorted by name.
+    pub entries: Vec<ObjectEntry>,
+    /// The `after` of the next page, or `None` if this is the last one. All names up to it have been listed.
+    pub next: Option<String>,
+}
+
 /// A set of named objects. Every call blocks, for a bucket up to its time limit, so none may run on the runtime or on
 /// the I/O pool. A call that fails may still have its effect, even later.
 pub trait ObjectStore: Send + Sync {
@@ -30,6 +39,14 @@ pub trait ObjectStore: Send + Sync {
 
     /// Lists all objects below `dir`, at any depth, sorted by name. `dir` has no trailing `/`, and may be empty.
     fn list(&self, dir: &str) -> io::Result<Vec<ObjectEntry>>;
+
+    /// Lists the next objects below `dir` whose names sort after `after`, which is empty for the first page. The default
+    /// returns all of them in one page.
+    fn list_page(&self, dir: &str, after: &str) -> io::Result<ObjectPage> {
+        let mut entries = self.list(dir)?;
+        entries.retain(|entry| *entry.name > *after);
+        Ok(ObjectPage { entries, next: None })
+    }
 
     /// Deletes an object. A missing object is not an error.
     fn delete(&self, name: &str) -> io::Result<()>;
