@@ -9,6 +9,7 @@ mod integration {
     pub mod access;
     pub mod archive;
     pub mod bucket;
+    pub mod bucket_services;
     pub mod commands;
     pub mod container;
     pub mod dledger;

@@ -46,6 +46,7 @@ mod write_access;
 pub use acceptor::{
     AcceptError, AcceptedConnection, Acceptor, ConnectionLimit, ListeningSocket, Permit, WhenFull, listen,
 };
+pub(crate) use bucket::is_plain_name;
 pub use bucket::{AccessKey, Bucket, BucketCredentials, BucketOptions, InstanceCredentials, probe_bucket};
 pub use calendar::{local_day, local_hour, local_timestamp};
 pub use child_process::{ChildPriority, ChildProcess, TemporaryDir, claim_port, raise_file_limit};

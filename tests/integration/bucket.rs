@@ -127,7 +127,12 @@ fn only_a_trusted_certificate_is_accepted() -> TestResult<()> {
 fn a_missing_bucket_is_not_a_missing_object() -> TestResult<()> {
     let Some(minio) = Minio::start()? else { return Ok(()) };
     let options = BucketOptions { name: "absent".to_owned(), ..minio.options()? };
-    assert_all_fail(&*connect(&options), "the bucket absent does not exist");
+    let objects = connect(&options);
+    assert_eq!(kind_of(objects.get("a", 0..1)), ErrorKind::Other);
+    assert_eq!(kind_of(objects.list("")), ErrorKind::Other);
+    if !minio::creates_missing_buckets() {
+        assert_all_fail(&*objects, "the bucket absent does not exist");
+    }
     Ok(())
 }
 
@@ -209,7 +214,7 @@ fn response(status: u16, body: &str) -> Response {
 
 fn page(key: &str, next_token: &str) -> Response {
     let body = format!(
-        "<ListBucketResult><Contents><Key>{key}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>\
+        "<ListBucketResult><Contents><Key>{key}</Key><Size>0</Size><LastModified>2026-01-01T00:00:00Z</LastModified>\
          </Contents><NextContinuationToken>{next_token}</NextContinuationToken></ListBucketResult>"
     );
     Response { status: 200, body }
@@ -285,7 +290,7 @@ fn a_server_that_is_not_s3_reports_no_missing_objects() {
 #[test]
 fn a_listing_that_cannot_be_continued_fails() {
     let mock = Mock::start(|_| response(200, "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"));
-    assert!(connect(&mock.options()).list("").unwrap_err().to_string().contains("lacks ListObjectsV2"));
+    assert!(connect(&mock.options()).list("").unwrap_err().to_string().contains("does not say where it continues"));
 }
 
 #[test]
@@ -298,9 +303,9 @@ fn a_denial_is_not_retried_and_its_body_is_not_quoted() {
 }
 
 #[test]
-fn an_overloaded_server_gets_three_attempts() {
-    let mock = Mock::start(|_| response(503, "<Error><Code>SlowDown</Code></Error>"));
-    assert!(connect(&mock.options()).list("").unwrap_err().to_string().contains("status 503, SlowDown"));
+fn an_unavailable_server_gets_three_attempts() {
+    let mock = Mock::start(|_| response(503, "<Error><Code>ServiceUnavailable</Code></Error>"));
+    assert!(connect(&mock.options()).list("").unwrap_err().to_string().contains("status 503, ServiceUnavailable"));
     assert_eq!(mock.requests().len(), 3);
 }
 
@@ -354,7 +359,9 @@ fn check_tests_the_bucket_unless_told_not_to() -> TestResult<()> {
     assert!(check(&table, "check").ok().contains(&format!("s3://archive/test at {}", minio.endpoint())));
     assert_eq!(minio.objects("")?.list("")?, []);
 
-    check(&table.replace("s3://archive", "s3://absent"), "check").expect(1, "the bucket absent does not exist");
+    if !minio::creates_missing_buckets() {
+        check(&table.replace("s3://archive", "s3://absent"), "check").expect(1, "the bucket absent does not exist");
+    }
     let other_ca = dir.path().join("ca.crt");
     minio::write_certificates(dir.path(), &other_ca)?;
     check(&table.replace(minio.ca_file().to_str().unwrap(), "ca.crt"), "check").expect(1, "is not trusted");

@@ -1,4 +1,6 @@
 //! A MinIO server on loopback with one bucket, which a test can pause, kill and restart.
+//!
+//! With `TEST_S3_SERVER=seaweedfs`, the server is SeaweedFS instead.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -24,6 +26,7 @@ pub const SECRET_KEY: &str = "test-secret-key";
 pub struct Minio {
     program: PathBuf,
     dir: TempDir,
+    /// SeaweedFS also uses the next few ports.
     port: u16,
     uses_tls: bool,
     child: Option<Child>,
@@ -41,12 +44,14 @@ impl Minio {
     }
 
     fn start_with(uses_tls: bool) -> TestResult<Option<Minio>> {
-        let Some(program) = find_program() else {
-            skip("minio is not installed");
+        let name = if is_seaweedfs() { "weed" } else { "minio" };
+        let Some(program) = find_installed(name) else {
+            skip(&format!("{name} is not installed"));
             return Ok(None);
         };
-        let mut minio = Minio { program, dir: tempfile::tempdir()?, port: ports::claim(&[0]), uses_tls, child: None };
-        // MinIO serves each top-level directory as a bucket.
+        let port = ports::claim(if is_seaweedfs() { &[0, 1, 2, 3, 4, 5, 6, 7] } else { &[0] });
+        let mut minio = Minio { program, dir: tempfile::tempdir()?, port, uses_tls, child: None };
+        // MinIO serves each top-level directory as a bucket. SeaweedFS creates a bucket with its first object.
         fs::create_dir_all(minio.dir.path().join("data").join(BUCKET))?;
         fs::write(minio.credentials_file(), credentials(ACCESS_KEY, SECRET_KEY))?;
         if uses_tls {
@@ -118,19 +123,46 @@ impl Minio {
         let dir = self.dir.path();
         let log = fs::File::create(dir.join("log"))?;
         let mut command = Command::new(&self.program);
-        command.arg("server").arg(dir.join("data")).arg("--certs-dir").arg(dir.join("certs"));
-        command.args(["--quiet", "--address", &format!("127.0.0.1:{}", self.port)]);
-        command.env_clear().env("HOME", dir).env("MINIO_ROOT_USER", ACCESS_KEY).env("MINIO_ROOT_PASSWORD", SECRET_KEY);
-        // The server must neither open a console port nor look for updates.
-        command.env("MINIO_BROWSER", "off").env("MINIO_UPDATE", "off");
+        command.env_clear().env("HOME", dir);
+        if is_seaweedfs() {
+            self.configure_seaweedfs(&mut command);
+        } else {
+            self.configure_minio(&mut command);
+        }
         self.child = Some(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
         self.wait_until_ready()
     }
 
+    fn configure_minio(&self, command: &mut Command) {
+        let dir = self.dir.path();
+        command.arg("server").arg(dir.join("data")).arg("--certs-dir").arg(dir.join("certs"));
+        command.args(["--quiet", "--address", &format!("127.0.0.1:{}", self.port)]);
+        command.env("MINIO_ROOT_USER", ACCESS_KEY).env("MINIO_ROOT_PASSWORD", SECRET_KEY);
+        // The server must neither open a console port nor look for updates.
+        command.env("MINIO_BROWSER", "off").env("MINIO_UPDATE", "off");
+    }
+
+    fn configure_seaweedfs(&self, command: &mut Command) {
+        let dir = self.dir.path();
+        command.current_dir(dir).env("TMPDIR", dir);
+        command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
+        command.args(["-logtostderr", "server", "-dir=data", "-ip=127.0.0.1", "-master.telemetry=false"]);
+        command.args(["-master.volumeSizeLimitMB=64", "-volume.max=100", "-filer.localSocket=filer.sock"]);
+        command.args(["-s3", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]);
+        for (service, port) in ["s3", "master", "volume", "filer"].into_iter().zip((self.port..).step_by(2)) {
+            command.args([format!("-{service}.port={port}"), format!("-{service}.port.grpc={}", port + 1)]);
+        }
+        if self.uses_tls {
+            command.args(["-s3.cert.file=certs/public.crt", "-s3.key.file=certs/private.key"]);
+        }
+    }
+
     fn wait_until_ready(&mut self) -> TestResult<()> {
-        let objects = self.objects("")?;
+        let objects = Bucket::connect(&BucketOptions { prefix: String::new(), ..self.options()? })?.objects("");
+        // SeaweedFS lists objects before it can store or read any.
+        let write_and_delete = || objects.put("ready", "x".into()).and_then(|()| objects.delete("ready"));
         let start = Instant::now();
-        while let Err(error) = objects.list("readiness") {
+        while let Err(error) = write_and_delete() {
             let has_exited = self.child.as_mut().ok_or("MinIO is not running")?.try_wait()?.is_some();
             if has_exited || start.elapsed() > DEADLINE {
                 let log = fs::read_to_string(self.dir.path().join("log"))?;
@@ -157,13 +189,27 @@ pub fn credentials(access_key: &str, secret_key: &str) -> String {
     format!("AWS_ACCESS_KEY_ID={access_key}\nAWS_SECRET_ACCESS_KEY={secret_key}\n")
 }
 
-/// Looks on the PATH and in the directory into which `.ci/run` installs MinIO.
+/// Returns whether a write to a missing bucket creates it.
+pub fn creates_missing_buckets() -> bool {
+    is_seaweedfs()
+}
+
+fn is_seaweedfs() -> bool {
+    env::var_os("TEST_S3_SERVER").is_some_and(|name| name == "seaweedfs")
+}
+
+/// Returns the path of MinIO.
 pub fn find_program() -> Option<PathBuf> {
+    find_installed("minio")
+}
+
+/// Looks on the PATH and in the directory into which the scripts in `.ci` install a program.
+fn find_installed(name: &str) -> Option<PathBuf> {
     let home_cache = || Some(Path::new(&env::var_os("HOME")?).join(".cache"));
     let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(home_cache);
     let path = env::var_os("PATH").unwrap_or_default();
-    let dirs = env::split_paths(&path).chain(cache.map(|cache| cache.join("mqcontainer/minio/bin")));
-    dirs.map(|dir| dir.join("minio")).find(|program| program.is_file())
+    let dirs = env::split_paths(&path).chain(cache.map(|cache| cache.join(format!("mqcontainer/{name}/bin"))));
+    dirs.map(|dir| dir.join(name)).find(|program| program.is_file())
 }
 
 /// Writes a certificate for 127.0.0.1 and its key under the names that MinIO expects, and a new CA that issued it.

@@ -14,6 +14,7 @@ pub mod ports;
 pub mod process;
 pub mod raw_connection;
 pub mod rng;
+pub mod s3_mock;
 pub mod shell;
 pub mod store;
 pub mod tls;

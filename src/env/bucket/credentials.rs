@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
-use super::http::Failure;
+use super::failure::Failure;
 use super::options::{AccessKey, BucketCredentials, InstanceCredentials};
 use super::setup_error;
 use crate::env::{Disk, SystemDisk};

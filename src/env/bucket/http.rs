@@ -1,134 +1,109 @@
-//! Inspection of HTTP responses, and the errors that result.
+//! Single attempts at signed requests.
 //!
-//! object_store reports every 404 as a missing object, and reads any XML or HTML document as an empty listing. The
-//! archive would then take a missing bucket or a wrong endpoint for lost data, so responses are checked here first.
+//! object_store supplies the connections, the signatures and the credentials, but not the requests. Its S3 client
+//! reports every 404 as a missing object, reads any XML or HTML document as an empty listing, knows only the second
+//! version of the listing, and fails a whole listing for one key that it dislikes.
 
-use std::error::Error;
-use std::io::{self, ErrorKind};
+use std::ops::Range;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::StreamExt;
-use http::StatusCode;
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, RANGE};
+use http::{HeaderMap, Method, Request, StatusCode};
 use object_store::ClientOptions;
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
     ReqwestConnector,
 };
 
-use super::BucketOptions;
+use super::failure::Failure;
+use super::percent_encode;
 
 /// Maximum size of an error response or of one page of a listing.
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
-/// Maximum length of foreign text in an error message.
-const QUOTED_CHARS_MAX: usize = 200;
 
-/// The reason why a request failed.
-#[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum Failure {
-    /// An error response. Only its code is kept, because the rest may repeat the access key and the session token.
-    #[error("status {}{}", status.as_u16(), code.as_ref().map(|code| format!(", {code}")).unwrap_or_default())]
-    Rejected { status: StatusCode, code: Option<String> },
-    #[error("{0}")]
-    Certificate(String),
-    #[error("{0}")]
-    Connection(String),
-    /// A response that an S3 service would not send.
-    #[error("{0}")]
-    Malformed(String),
-    #[error("{0}")]
-    NoTemporaryKey(String),
+/// The requests to one bucket.
+pub(super) struct Service {
+    /// Comes from [`Connector`].
+    pub(super) client: HttpClient,
+    pub(super) credentials: AwsCredentialProvider,
+    pub(super) bucket_url: String,
+    pub(super) region: String,
 }
 
-impl Failure {
-    pub(super) fn of(error: &object_store::Error) -> Failure {
-        if let Some(failure) = causes(error).find_map(|cause| cause.downcast_ref::<Failure>()) {
-            return failure.clone();
+impl Service {
+    /// `md5` is the digest of `content` in Base64.
+    pub(super) async fn put(&self, key: &str, content: Bytes, md5: Option<&str>) -> Result<(), Failure> {
+        let mut request = self.object_request(Method::PUT, key).header(CONTENT_LENGTH, content.len());
+        if let Some(md5) = md5 {
+            request = request.header("content-md5", md5);
         }
-        let text = root_cause(error);
-        if causes(error).any(|cause| matches!(cause.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))) {
-            Failure::Certificate(text)
-        } else if causes(error).any(|cause| cause.is::<HttpError>()) {
-            Failure::Connection(text)
-        } else {
-            Failure::Malformed(text)
-        }
+        self.send(request, content).await.map(drop)
     }
 
-    /// Returns whether an immediate retry may succeed.
-    pub(super) fn is_transient(&self) -> bool {
-        match self {
-            Failure::Rejected { status, code } => {
-                matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) || code.as_deref() == Some("RequestTimeout")
-            }
-            Failure::Connection(_) | Failure::NoTemporaryKey(_) => true,
-            Failure::Certificate(_) | Failure::Malformed(_) => false,
+    /// `range` must not be empty.
+    pub(super) async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+        let request = self.object_request(Method::GET, key);
+        let request = request.header(RANGE, format!("bytes={}-{}", range.start, range.end - 1));
+        let response = self.send(request, Bytes::new()).await?;
+        check_range(response.status(), response.headers(), &range)?;
+        let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+        let bytes = read_body(response.into_body(), Vec::with_capacity(len), len).await?;
+        if bytes.len() < len {
+            return Err(Failure::Malformed("it is shorter than it claims".to_owned()));
         }
+        Ok(bytes.into())
     }
 
-    pub(super) fn into_io_error(self, options: &BucketOptions) -> io::Error {
-        let endpoint = &options.endpoint;
-        io::Error::other(match &self {
-            Failure::Rejected { status, code } => return self.rejection_error(*status, code.as_deref(), options),
-            Failure::Certificate(_) => {
-                format!("the certificate of {endpoint} is not trusted ({self}); check endpoint and ca_file")
-            }
-            Failure::Connection(_) => format!("cannot reach {endpoint} ({self}); check endpoint and the network"),
-            Failure::Malformed(_) => {
-                format!("{endpoint} sent an unusable response ({self}); check endpoint and addressing")
-            }
-            Failure::NoTemporaryKey(_) => {
-                format!("cannot get instance credentials ({self}); give this host a role, or set credentials_file")
-            }
-        })
+    pub(super) async fn delete(&self, key: &str) -> Result<(), Failure> {
+        self.send(self.object_request(Method::DELETE, key), Bytes::new()).await.map(drop)
     }
 
-    fn rejection_error(&self, status: StatusCode, code: Option<&str>, options: &BucketOptions) -> io::Error {
-        let BucketOptions { endpoint, name, region, .. } = options;
-        let denied = |message: String| io::Error::new(ErrorKind::PermissionDenied, message);
-        match (status.as_u16(), code.unwrap_or_default()) {
-            (404, "NoSuchKey") => io::Error::new(ErrorKind::NotFound, "the object does not exist"),
-            (416, "InvalidRange") => too_short(),
-            (_, "NoSuchBucket") => {
-                io::Error::other(format!("the bucket {name} does not exist at {endpoint}; create it, or correct url"))
-            }
-            (
-                _,
-                "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken" | "InvalidTokenId",
-            ) => denied(format!("{endpoint} rejected the credentials ({self}); check the access key and its secret")),
-            (_, "RequestTimeTooSkewed") => {
-                denied(format!("{endpoint} rejected the time of the request ({self}); correct this host's clock"))
-            }
-            (301, _) | (_, "AuthorizationHeaderMalformed" | "InvalidRegion") => {
-                io::Error::other(format!("the bucket {name} may not be in {region} ({self}); check region"))
-            }
-            (401 | 403, _) => {
-                denied(format!("{endpoint} denied access to the bucket {name} ({self}); check the key's permissions"))
-            }
-            _ => io::Error::other(format!("{endpoint} refused a request ({self})")),
-        }
+    /// Returns the document that answers the query of a listing.
+    pub(super) async fn list(&self, query: &str) -> Result<String, Failure> {
+        let response = self.send(Request::get(format!("{}?{query}", self.bucket_url)), Bytes::new()).await?;
+        read_document(response.into_body()).await
+    }
+
+    fn object_request(&self, method: Method, key: &str) -> http::request::Builder {
+        let parts: Vec<_> = key.split('/').map(percent_encode).collect();
+        Request::builder().method(method).uri(format!("{}/{}", self.bucket_url, parts.join("/")))
+    }
+
+    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<HttpResponse, Failure> {
+        let mut request: HttpRequest = request.body(body.into()).map_err(|error| Failure::of(&error))?;
+        let credential = self.credentials.get_credential().await.map_err(|error| Failure::of(&error))?;
+        let signed = AwsAuthorizer::new(&credential, "s3", &self.region).try_authorize(&mut request, None);
+        signed.map_err(|error| Failure::of(&error))?;
+        self.client.execute(request).await.map_err(|error| Failure::of(&error))
     }
 }
 
-pub(super) fn too_short() -> io::Error {
-    io::Error::new(ErrorKind::UnexpectedEof, "the object ends before the requested range does")
+/// Checks that the body of a successful response is exactly `range`.
+fn check_range(status: StatusCode, headers: &HeaderMap, range: &Range<u64>) -> Result<(), Failure> {
+    let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let malformed = || Failure::Malformed("it is not the requested range of an object".to_owned());
+    if status == StatusCode::PARTIAL_CONTENT {
+        let (sent, object_len) = header(CONTENT_RANGE).and_then(|text| text.split_once('/')).ok_or_else(malformed)?;
+        if object_len.parse().is_ok_and(|len: u64| len < range.end) {
+            return Err(Failure::TooShort);
+        }
+        let is_requested = sent.trim() == format!("bytes {}-{}", range.start, range.end - 1);
+        return if is_requested { Ok(()) } else { Err(malformed()) };
+    }
+    // Alibaba Cloud OSS answers a range beyond the end with the whole object. The page of a proxy must not pass for one.
+    let is_whole_object = headers.contains_key(ETAG) && !headers.contains_key(CONTENT_RANGE);
+    match header(CONTENT_LENGTH).and_then(|text| text.parse::<u64>().ok()).filter(|_| is_whole_object) {
+        None => Err(malformed()),
+        Some(len) if len < range.end => Err(Failure::TooShort),
+        Some(len) if *range == (0..len) => Ok(()),
+        Some(_) => Err(Failure::RangeIgnored),
+    }
 }
 
-/// Returns `error` and its causes, outermost first.
-fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
-        // `source` would skip the error that an `io::Error` wraps.
-        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
-        None => error.source(),
-    })
-}
-
-/// Returns the text of the innermost cause. The outer ones only add the names of libraries and the URL.
-pub(super) fn root_cause(error: &object_store::Error) -> String {
-    let text = causes(error).last().map(ToString::to_string).unwrap_or_default();
-    text.chars().filter(|c| !c.is_control()).take(QUOTED_CHARS_MAX).collect()
-}
-
-/// Creates HTTP clients that turn an unwanted response into a [`Failure`].
+/// Creates HTTP clients that turn an error response into a [`Failure`], so that no error quotes its body.
 #[derive(Debug)]
 pub(super) struct Connector;
 
@@ -144,48 +119,30 @@ struct CheckedClient(HttpClient);
 #[async_trait]
 impl HttpService for CheckedClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let is_listing = request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "list-type=2"));
         let response = self.0.execute(request).await?;
-        let status = response.status();
-        if status.is_success() && !is_listing {
+        if response.status().is_success() {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
-        let document = read_document(body).await?;
-        let text = String::from_utf8_lossy(&document);
-        if !status.is_success() {
-            return Err(http_error(Failure::Rejected { status, code: error_code(&text) }));
-        }
-        if !text.contains("<ListBucketResult") {
-            return Err(http_error(Failure::Malformed("it is not a listing of objects".to_owned())));
-        }
-        // A service that knows only the first version of the listing request would seem to have just one page.
-        if text.contains("<IsTruncated>true") && !text.contains("<NextContinuationToken>") {
-            return Err(http_error(Failure::Malformed("the service lacks ListObjectsV2".to_owned())));
-        }
-        Ok(HttpResponse::from_parts(head, document.into()))
+        let failure = match read_document(body).await {
+            Ok(document) => Failure::of_response(head.status, &head.headers, &document),
+            Err(failure) => failure,
+        };
+        Err(HttpError::new(HttpErrorKind::Unknown, failure))
     }
 }
 
-fn http_error(failure: Failure) -> HttpError {
-    HttpError::new(HttpErrorKind::Unknown, failure)
+async fn read_document(body: HttpResponseBody) -> Result<String, Failure> {
+    Ok(String::from_utf8_lossy(&read_body(body, Vec::new(), DOCUMENT_BYTES_MAX).await?).into_owned())
 }
 
-async fn read_document(body: HttpResponseBody) -> Result<Vec<u8>, HttpError> {
+async fn read_body(body: HttpResponseBody, mut buffer: Vec<u8>, bytes_max: usize) -> Result<Vec<u8>, Failure> {
     let mut chunks = body.bytes_stream();
-    let mut document = Vec::new();
     while let Some(chunk) = chunks.next().await {
-        document.extend_from_slice(&chunk?);
-        if document.len() > DOCUMENT_BYTES_MAX {
-            return Err(http_error(Failure::Malformed(format!("it exceeds {DOCUMENT_BYTES_MAX} bytes"))));
+        buffer.extend_from_slice(&chunk.map_err(|error| Failure::of(&error))?);
+        if buffer.len() > bytes_max {
+            return Err(Failure::Malformed(format!("it exceeds {bytes_max} bytes")));
         }
     }
-    Ok(document)
-}
-
-/// Returns the `Code` of an S3 error document, such as `NoSuchKey`.
-fn error_code(document: &str) -> Option<String> {
-    let code = document.split_once("<Code>")?.1.split_once("</Code>")?.0.trim();
-    let is_plausible = code.len() <= QUOTED_CHARS_MAX && code.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
-    is_plausible.then(|| code.to_owned())
+    Ok(buffer)
 }

@@ -4,32 +4,38 @@
 //! calling thread waits for the result and enforces the time limit itself, so it returns even if that thread is stuck.
 
 mod credentials;
+mod failure;
 mod http;
+mod listing;
 mod options;
 mod probe;
+mod retry;
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::path::Path as Key;
-use object_store::{Certificate, ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt, RetryConfig};
+use object_store::aws::AmazonS3Builder;
+use object_store::client::HttpConnector;
+use object_store::{Certificate, ClientOptions, RetryConfig};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use self::http::{Connector, Failure};
-use super::{Disk, ObjectEntry, ObjectStore, SystemDisk};
+use self::failure::{Failure, root_cause};
+use self::http::{Connector, Service};
+use self::listing::{Cursor, Page};
+use self::retry::Retries;
+use super::{Disk, Entropy, ObjectEntry, ObjectPage, ObjectStore, SystemDisk, SystemEntropy};
 
 pub use options::{AccessKey, BucketCredentials, BucketOptions, InstanceCredentials};
 pub use probe::probe_bucket;
 
-/// The pauses before the retries of a request. They cover a stale connection or a brief overload, not an outage.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
-/// Maximum number of pages in one listing. A page has up to 1,000 objects.
+/// Maximum number of pages that one call lists. A page has up to 1,000 objects.
 const LIST_PAGES_MAX: usize = 10_000;
 const IDLE_CONNECTIONS_MAX: usize = 16;
 /// Maximum number of threads that resolve host names. They exist only while needed.
@@ -40,8 +46,13 @@ const RESOLVER_THREADS_MAX: usize = 2;
 pub struct Bucket(Arc<Client>);
 
 struct Client {
-    s3: AmazonS3,
+    service: Arc<Service>,
     options: BucketOptions,
+    /// Set once the service has shown that it needs the first version of the listing.
+    lists_with_markers: AtomicBool,
+    /// Set once the bucket has demanded a checksum. Other buckets get none, because the signature already covers the
+    /// content, and MD5 is slow.
+    needs_checksums: AtomicBool,
     handle: Handle,
     /// `None` only while the client is dropped.
     runtime: Option<Runtime>,
@@ -63,24 +74,30 @@ impl Bucket {
         let builder = AmazonS3Builder::new()
             .with_bucket_name(&options.name)
             .with_region(&options.region)
-            .with_endpoint(bucket_endpoint(options))
-            .with_virtual_hosted_style_request(options.is_virtual_hosted)
-            .with_disable_bulk_delete(true)
             .with_http_connector(Connector)
             // `Objects::request` retries instead, because object_store logs every retry.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_client_options(client_options);
-        // Without a provider, object_store would turn to the instance metadata service.
-        let provider = credentials::provider(&options.credentials, &builder)?;
-        let s3 = builder.with_credentials(provider).build().map_err(|error| setup_error(&error))?;
+            .with_client_options(client_options.clone());
+        let service = Service {
+            client: Connector.connect(&client_options).map_err(|error| setup_error(&error))?,
+            credentials: credentials::provider(&options.credentials, &builder)?,
+            bucket_url: bucket_url(options),
+            region: options.region.clone(),
+        };
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .max_blocking_threads(RESOLVER_THREADS_MAX)
             .thread_name("bucket")
             .enable_all()
             .build()?;
-        let handle = runtime.handle().clone();
-        Ok(Bucket(Arc::new(Client { s3, options: options.clone(), handle, runtime: Some(runtime) })))
+        Ok(Bucket(Arc::new(Client {
+            service: Arc::new(service),
+            options: options.clone(),
+            lists_with_markers: AtomicBool::new(false),
+            needs_checksums: AtomicBool::new(false),
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })))
     }
 
     /// Returns the objects below `<prefix>/<subdir>`. `subdir` may be empty. Cancelling the result affects no other.
@@ -108,25 +125,38 @@ fn client_options(options: &BucketOptions) -> io::Result<ClientOptions> {
     let Some(path) = &options.ca_file else { return Ok(client_options) };
     let unusable = |reason: String| io::Error::other(format!("cannot use ca_file {}: {reason}", path.display()));
     let pem = SystemDisk.read(path).map_err(|error| unusable(error.to_string()))?;
-    let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(http::root_cause(&error)))?;
+    let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(root_cause(&error)))?;
     Ok(certificates.into_iter().fold(client_options, ClientOptions::with_root_certificate))
 }
 
-/// Returns the endpoint as object_store expects it: for virtual-hosted requests, with the bucket in the host name.
-fn bucket_endpoint(options: &BucketOptions) -> String {
-    match options.is_virtual_hosted {
-        true => options.endpoint.replacen("://", &format!("://{}.", options.name), 1),
-        false => options.endpoint.clone(),
+fn bucket_url(options: &BucketOptions) -> String {
+    if options.is_virtual_hosted {
+        options.endpoint.replacen("://", &format!("://{}.", options.name), 1)
+    } else {
+        format!("{}/{}", options.endpoint, options.name)
     }
 }
 
 fn setup_error(error: &object_store::Error) -> io::Error {
-    io::Error::other(format!("cannot create the S3 client: {}", http::root_cause(error)))
+    io::Error::other(format!("cannot create the S3 client: {}", root_cause(error)))
 }
 
 /// Returns what the keys below `dir` begin with.
 fn as_prefix(dir: &str) -> String {
     if dir.is_empty() { String::new() } else { format!("{dir}/") }
+}
+
+/// Returns whether a name reaches every service unchanged. URLs lose the parts `.` and `..`, some services merge
+/// slashes, and a listing shows bytes that are not UTF-8 as the replacement character.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    !name.split('/').any(|part| matches!(part, "" | "." | ".."))
+        && !name.contains(|c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER)
+}
+
+/// Encodes text for a URL exactly as signatures do.
+fn percent_encode(text: &str) -> String {
+    let encoded: String = form_urlencoded::byte_serialize(text.as_bytes()).collect();
+    encoded.replace('+', "%20").replace('*', "%2A").replace("%7E", "~")
 }
 
 struct Objects {
@@ -139,120 +169,170 @@ struct Objects {
 }
 
 impl Objects {
-    fn key(&self, name: &str) -> io::Result<Key> {
-        // Unlike `Key::from`, `Key::parse` escapes nothing, so a listing returns the name as it was written.
-        Key::parse(format!("{}{name}", self.root))
-            .map_err(|_| io::Error::new(ErrorKind::InvalidInput, format!("{name:?} is not a valid object name")))
+    fn key(&self, name: &str) -> io::Result<Arc<str>> {
+        let key = format!("{}{name}", self.root);
+        // The root comes from the configuration, whose names may contain the replacement character.
+        if is_plain_name(&key.replace(char::REPLACEMENT_CHARACTER, "?")) {
+            Ok(key.into())
+        } else {
+            Err(io::Error::new(ErrorKind::InvalidInput, format!("{key:?} is not a valid object name")))
+        }
+    }
+
+    fn to_io_error(&self, failure: Failure) -> io::Error {
+        failure.into_io_error(&self.client.options)
     }
 
     /// Makes a request on the client's thread, with retries, and waits for it. `attempt` must be idempotent.
-    fn request<T, F>(&self, limit: Duration, attempt: impl Fn(AmazonS3) -> F + Send + 'static) -> io::Result<T>
+    fn request<T, F>(&self, limit: Duration, attempt: impl Fn(Arc<Service>) -> F) -> Result<T, Failure>
     where
         T: Send + 'static,
-        F: Future<Output = object_store::Result<T>> + Send,
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        // Not `Interrupted`, which the standard library's loops retry.
-        let cancelled = || io::Error::other("the request to the bucket was cancelled");
         if self.keep_running.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
-            return Err(cancelled());
+            return Err(Failure::Cancelled);
         }
-        let (sender, receiver) = bounded(1);
-        let s3 = self.client.s3.clone();
-        let task = self.client.handle.spawn(async move {
-            let mut delays = RETRY_DELAYS.into_iter();
-            let result = loop {
-                let result = attempt(s3.clone()).await.map_err(|error| Failure::of(&error));
-                match delays.next().filter(|_| result.as_ref().is_err_and(Failure::is_transient)) {
-                    Some(delay) => tokio::time::sleep(delay).await,
-                    None => break result,
+        let deadline = crossbeam_channel::after(limit);
+        let mut retries = Retries::default();
+        let mut pause = Duration::ZERO;
+        let mut at_deadline = Failure::TimedOut(limit);
+        loop {
+            let (sender, receiver) = bounded(1);
+            let response = attempt(Arc::clone(&self.client.service));
+            let task = self.client.handle.spawn(async move {
+                if !pause.is_zero() {
+                    tokio::time::sleep(pause).await;
                 }
+                let _caller_has_left = sender.send(response.await);
+            });
+            let outcome = select! {
+                recv(receiver) -> result => Ok(result.unwrap_or(Err(Failure::Panicked))),
+                recv(self.cancelled) -> _ => Err(Failure::Cancelled),
+                recv(deadline) -> _ => Err(at_deadline.clone()),
             };
-            let _caller_has_left = sender.send(result);
-        });
-        let options = &self.client.options;
-        let result = select! {
-            recv(receiver) -> result => match result {
-                Ok(result) => result.map_err(|failure| failure.into_io_error(options)),
-                Err(_) => Err(io::Error::other("the S3 client panicked; see the log")),
-            },
-            recv(self.cancelled) -> _ => Err(cancelled()),
-            default(limit) => {
-                let message = format!("{} did not complete a request within {limit:?}", options.endpoint);
-                Err(io::Error::new(ErrorKind::TimedOut, message))
+            task.abort();
+            let failure = match outcome? {
+                Ok(value) => return Ok(value),
+                Err(failure) => failure,
+            };
+            let Some(next_pause) = retries.pause_after(&failure, SystemEntropy.next_u64()) else { return Err(failure) };
+            pause = next_pause;
+            if failure.is_throttling() {
+                at_deadline = failure;
             }
+        }
+    }
+
+    fn write(&self, key: &Arc<str>, content: &Bytes, with_checksum: bool) -> Result<(), Failure> {
+        let md5 = with_checksum.then(|| STANDARD.encode(md5::compute(content).0));
+        self.request(self.client.options.write_timeout, |service| {
+            let key = Arc::clone(key);
+            let content = content.clone();
+            let md5 = md5.clone();
+            async move { service.put(&key, content, md5.as_deref()).await }
+        })
+    }
+
+    fn read_page(&self, prefix: &str, cursor: &Cursor) -> Result<Page, Failure> {
+        let response = self.request(self.client.options.read_timeout, |service| {
+            let query = cursor.query(prefix);
+            async move { service.list(&query).await }
+        });
+        let page = match (response, cursor) {
+            (Err(failure), Cursor::StartAfter(key)) if failure.may_be_unsupported() => {
+                return self.read_page(prefix, &Cursor::Marker(key.clone()));
+            }
+            (response, _) => Page::parse(&response?, prefix, cursor)?,
         };
-        task.abort();
-        result
+        if matches!(cursor, Cursor::Marker(_)) || matches!(page.next, Some(Cursor::Marker(_))) {
+            self.client.lists_with_markers.store(true, Ordering::Relaxed);
+        }
+        Ok(page)
+    }
+
+    /// Lists `dir` from `after` to its end, or to the first page in which `find_end` finds the name to end with. The
+    /// result may also have names up to `after`, because a service can ignore where a listing should start.
+    fn list_until(
+        &self,
+        dir: &str,
+        after: &str,
+        find_end: impl Fn(&[ObjectEntry]) -> Option<usize>,
+    ) -> io::Result<ObjectPage> {
+        let prefix = format!("{}{}", self.root, as_prefix(dir));
+        let start = if after.is_empty() { String::new() } else { format!("{}{after}", self.root) };
+        let uses_markers = self.client.lists_with_markers.load(Ordering::Relaxed);
+        let mut cursor = if uses_markers { Cursor::Marker(start) } else { Cursor::StartAfter(start) };
+        let mut entries = Vec::new();
+        for _ in 0..LIST_PAGES_MAX {
+            let Page { mut objects, next } = self.read_page(&prefix, &cursor).map_err(|it| self.to_io_error(it))?;
+            // A web console creates a directory as an empty object whose key ends with a slash.
+            objects.retain(|object| object.len > 0 || !object.name.ends_with('/'));
+            objects.iter_mut().for_each(|object| object.name.replace_range(..self.root.len(), ""));
+            let end = next.as_ref().and_then(|_| find_end(&objects));
+            let last_name = end.map(|index| objects[index].name.clone());
+            objects.truncate(end.map_or(objects.len(), |index| index + 1));
+            entries.append(&mut objects);
+            match next.filter(|_| end.is_none()) {
+                Some(next) => cursor = next,
+                None => {
+                    entries.sort();
+                    entries.dedup_by(|a, b| a.name == b.name);
+                    return Ok(ObjectPage { entries, next: last_name });
+                }
+            }
+        }
+        Err(io::Error::other(format!("the listing of {prefix:?} has more than {LIST_PAGES_MAX} pages")))
     }
 }
 
 impl ObjectStore for Objects {
     fn put(&self, name: &str, content: Bytes) -> io::Result<()> {
         let key = self.key(name)?;
-        self.request(self.client.options.write_timeout, move |s3| {
-            let key = key.clone();
-            let content = content.clone();
-            async move { s3.put(&key, content.into()).await.map(drop) }
-        })
+        let needs_checksums = &self.client.needs_checksums;
+        let has_checksum = needs_checksums.load(Ordering::Relaxed);
+        let mut result = self.write(&key, &content, has_checksum);
+        if !has_checksum && result.as_ref().is_err_and(Failure::may_need_checksum) {
+            result = self.write(&key, &content, true);
+            needs_checksums.fetch_or(result.is_ok(), Ordering::Relaxed);
+        }
+        result.map_err(|failure| self.to_io_error(failure))
     }
 
     fn get(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
         let key = self.key(name)?;
         // HTTP has no empty range, and the response to HEAD cannot tell a missing object from a missing bucket.
         let requested = if range.is_empty() { 0..1 } else { range.clone() };
-        let result = self.request(self.client.options.read_timeout, move |s3| {
-            let key = key.clone();
-            let options = GetOptions { range: Some(requested.clone().into()), ..GetOptions::default() };
-            async move {
-                let response = s3.get_opts(&key, options).await?;
-                Ok(Part { object_len: response.meta.size, bytes: response.bytes().await? })
-            }
+        let result = self.request(self.client.options.read_timeout, |service| {
+            let key = Arc::clone(&key);
+            let requested = requested.clone();
+            async move { service.get(&key, requested).await }
         });
-        match result {
+        match result.map_err(|failure| self.to_io_error(failure)) {
             Ok(_) if range.is_empty() => Ok(Bytes::new()),
             Err(error) if range.is_empty() && error.kind() == ErrorKind::UnexpectedEof => Ok(Bytes::new()),
-            Ok(part) if part.object_len < range.end => Err(http::too_short()),
-            Ok(part) if part.bytes.len() as u64 != range.end - range.start => {
-                Err(io::Error::other(format!("{} sent a response of the wrong length", self.client.options.endpoint)))
-            }
-            other => other.map(|part| part.bytes),
+            other => other,
         }
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<ObjectEntry>> {
-        let prefix = format!("{}{}", self.root, as_prefix(dir));
-        let mut objects = Vec::new();
-        let mut page_token = None;
-        for _ in 0..LIST_PAGES_MAX {
-            let page_prefix = prefix.clone();
-            let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
-            let page = self.request(self.client.options.read_timeout, move |s3| {
-                let prefix = page_prefix.clone();
-                let options = options.clone();
-                async move { s3.list_paginated(Some(&prefix), options).await }
-            })?;
-            // A web console creates a directory as an object whose key is the prefix itself.
-            let below_dir = page.result.objects.iter().filter(|object| object.location.as_ref().starts_with(&prefix));
-            objects.extend(below_dir.map(|object| ObjectEntry {
-                name: object.location.as_ref()[self.root.len()..].to_owned(),
-                len: object.size,
-            }));
-            page_token = page.page_token.filter(|token| !token.is_empty());
-            if page_token.is_none() {
-                objects.sort();
-                return Ok(objects);
-            }
-        }
-        Err(io::Error::other(format!("the listing of {prefix:?} has more than {LIST_PAGES_MAX} pages")))
+        Ok(self.list_until(dir, "", |_| None)?.entries)
+    }
+
+    /// Makes one request, unless its page has no name from which a listing can safely resume.
+    fn list_page(&self, dir: &str, after: &str) -> io::Result<ObjectPage> {
+        let can_resume_from = |entry: &ObjectEntry| *entry.name > *after && is_plain_name(&entry.name);
+        let mut page = self.list_until(dir, after, |entries| entries.iter().rposition(can_resume_from))?;
+        page.entries.retain(|entry| after.is_empty() || *entry.name > *after);
+        Ok(page)
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
         let key = self.key(name)?;
-        let result = self.request(self.client.options.write_timeout, move |s3| {
-            let key = key.clone();
-            async move { s3.delete(&key).await }
+        let result = self.request(self.client.options.write_timeout, |service| {
+            let key = Arc::clone(&key);
+            async move { service.delete(&key).await }
         });
-        match result {
+        match result.map_err(|failure| self.to_io_error(failure)) {
             // Amazon S3 reports success for a missing object, but some other services do not.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             other => other,
@@ -262,12 +342,6 @@ impl ObjectStore for Objects {
     fn cancel(&self) {
         self.keep_running.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
-}
-
-/// The response to a read. It is shorter than requested if the object is.
-struct Part {
-    object_len: u64,
-    bytes: Bytes,
 }
 
 #[cfg(test)]
@@ -287,8 +361,8 @@ mod tests {
             read_timeout: Duration::ZERO,
             write_timeout: Duration::ZERO,
         };
-        assert_eq!(bucket_endpoint(&path_style), "https://s3.example:9000");
+        assert_eq!(bucket_url(&path_style), "https://s3.example:9000/b");
         let virtual_hosted = BucketOptions { is_virtual_hosted: true, ..path_style };
-        assert_eq!(bucket_endpoint(&virtual_hosted), "https://b.s3.example:9000");
+        assert_eq!(bucket_url(&virtual_hosted), "https://b.s3.example:9000");
     }
 }
