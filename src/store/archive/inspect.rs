@@ -12,7 +12,7 @@ use super::format::names::{ArchiveId, MANIFESTS_DIR, Part, StateName, UploadName
 use super::format::state::{self, PublishedState, ReplicaState, STATE_BYTES_MAX};
 use super::format::{corrupt, is_damage};
 use super::open::{INCOMPLETE_FILE, REPLICA_FILE, SET_ASIDE_DIR, read_manifests};
-use crate::env::{Disk, ObjectEntry, ObjectStore};
+use crate::env::{Disk, ObjectEntry, ObjectStore, is_plain_name};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 /// What is stored for one broker name.
@@ -79,7 +79,8 @@ pub fn list_bucket_dirs(objects: &dyn ObjectStore) -> io::Result<BTreeSet<String
     let dir_of = |entry: ObjectEntry| {
         let (cluster, rest) = entry.name.split_once('/')?;
         let (broker, path) = rest.split_once('/')?;
-        matches!(FileKind::of(path), FileKind::Manifest { .. } | FileKind::State).then(|| bucket_dir(cluster, broker))
+        let is_of_archive = matches!(FileKind::of(path), FileKind::Manifest { .. } | FileKind::State);
+        Some(bucket_dir(cluster, broker)).filter(|dir| is_of_archive && is_plain_name(dir))
     };
     Ok(objects.list("")?.into_iter().filter_map(dir_of).collect())
 }

@@ -91,7 +91,9 @@ impl UploadName {
     /// Returns the upload of a data object or a locator, or of the temporary file from which one is renamed.
     pub(crate) fn from_data_path(path: &str) -> Option<UploadName> {
         let (base, rest) = path.strip_prefix(DATA_DIR)?.strip_prefix('/')?.split_once('/')?;
-        UploadName::parse(&format!("{base}-{}", rest.rsplit_once('-')?.0))
+        let (upload, part) = rest.strip_suffix(".new").unwrap_or(rest).rsplit_once('-')?;
+        let is_part = part == "locator" || part.parse::<u32>().is_ok_and(|number| number.to_string() == part);
+        UploadName::parse(&format!("{base}-{upload}")).filter(|_| is_part)
     }
 
     fn parse(text: &str) -> Option<UploadName> {
@@ -102,7 +104,8 @@ impl UploadName {
             writer: parse_hex(fields.next()?)?,
             random: parse_hex(fields.next()?)?,
         };
-        (name.to_string() == text).then_some(name)
+        // No log reaches such an offset, and the name of a foreign object must not overflow a sum of offsets.
+        (name.to_string() == text && name.base <= i64::MAX / 2).then_some(name)
     }
 }
 

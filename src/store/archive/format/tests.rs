@@ -47,6 +47,12 @@ fn names_are_stable_and_only_their_exact_form_is_recognized() {
     assert_eq!(NAME.path_of(Part::Data(12)), format!("data/00000000000000004096/{upload}-12"));
     assert_eq!(UploadName::from_manifest_path(&NAME.manifest_path()), Some(NAME));
     assert_eq!(UploadName::from_data_path(&NAME.path_of(Part::Locator)), Some(NAME));
+    let data = NAME.path_of(Part::Data(7));
+    assert_eq!(UploadName::from_data_path(&format!("{data}.new")), Some(NAME));
+    for suffix in [".bak", "/", "/../x", "\n"] {
+        assert_eq!(UploadName::from_data_path(&format!("{data}{suffix}")), None, "{suffix:?}");
+    }
+    assert_eq!(UploadName::from_manifest_path(&UploadName::first_of(i64::MAX).manifest_path()), None);
     for path in [format!("manifests/4096-{upload}"), NAME.manifest_path() + "-1", NAME.manifest_path() + ".new"] {
         assert_eq!(UploadName::from_manifest_path(&path), None, "{path}");
     }
