@@ -12,6 +12,7 @@ use super::checked::{ArchiveOptions, Broker};
 use super::error::{Error, SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::keys::Section;
+use super::memory_limit::scale_default_cache;
 use super::raw::RawTable;
 use super::resolve::{Diagnostics, resolve};
 use super::values::Values;
@@ -31,7 +32,10 @@ pub(super) fn build(
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<ArchiveOptions> {
-    let Some(table) = table else { return Some(ArchiveOptions::default()) };
+    let default_cache_bytes = scale_default_cache(ArchiveOptions::default().cache_bytes, host_env);
+    let Some(table) = table else {
+        return Some(ArchiveOptions { cache_bytes: default_cache_bytes, ..ArchiveOptions::default() });
+    };
     let mut values = resolve(Section::Archive, &table.location, &table.entries, |_, _| None, diagnostics)?;
     values.expand_home("ca_file", host_env);
     values.expand_home("credentials_file", host_env);
@@ -49,7 +53,7 @@ pub(super) fn build(
         default_retention: values.is_set("retention").then(|| values.duration("retention")),
         uses_reserve_time: values.bool("use_reserve_time"),
         drops_on_full_disk: values.text("on_full_disk") == "drop",
-        cache_bytes: values.number("cache_size"),
+        cache_bytes: if values.is_set("cache_size") { values.number("cache_size") } else { default_cache_bytes },
     })
 }
 

@@ -12,6 +12,9 @@ const MEMORY_FOR_FULL_BUDGETS: i64 = 4 << 30;
 /// The smallest scaled budget. It holds two remoting frames of the maximum size.
 const BUDGET_MIN: i64 = 32 << 20;
 
+/// The smallest scaled cache of the archive. It lets a few queues be replayed at a time.
+const CACHE_MIN: i64 = 8 << 20;
+
 /// The keys of `[container]` and `[proxy]` that budget memory for the whole process.
 const BUDGET_KEYS: [&str; 5] = [
     "limits.inbound_bytes",
@@ -24,13 +27,26 @@ const BUDGET_KEYS: [&str; 5] = [
 /// Scales the budgets that are not set explicitly in proportion to the cgroup's memory limit, if that limit is below
 /// `MEMORY_FOR_FULL_BUDGETS`.
 pub(super) fn scale_default_budgets(values: &mut Values, host_env: &HostEnv) {
-    let Some(limit) = memory_limit(host_env).filter(|limit| *limit < MEMORY_FOR_FULL_BUDGETS) else { return };
+    let Some(limit) = memory_limit(host_env) else { return };
     for key in BUDGET_KEYS {
         // An entry without a location in a configuration file holds the default value.
         let default = values.entries.get_mut(key).filter(|entry| entry.location.is_none());
         if let Some(Value::Int(bytes)) = default.map(|entry| &mut entry.value) {
-            *bytes = (bytes.saturating_mul(limit) / MEMORY_FOR_FULL_BUDGETS).max(BUDGET_MIN);
+            *bytes = scale(*bytes, limit, BUDGET_MIN);
         }
+    }
+}
+
+/// Scales the default size of the archive's cache like the budgets.
+pub(super) fn scale_default_cache(bytes: u64, host_env: &HostEnv) -> u64 {
+    memory_limit(host_env).map_or(bytes, |limit| scale(bytes.cast_signed(), limit, CACHE_MIN).unsigned_abs())
+}
+
+fn scale(bytes: i64, limit: i64, bytes_min: i64) -> i64 {
+    if limit < MEMORY_FOR_FULL_BUDGETS {
+        (bytes.saturating_mul(limit) / MEMORY_FOR_FULL_BUDGETS).max(bytes_min)
+    } else {
+        bytes
     }
 }
 

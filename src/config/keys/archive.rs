@@ -85,6 +85,7 @@ pub(super) const KEYS: &[Key] = &[
         "cache_size",
         bytes(1 << 20, 1 << 40),
         "128MiB",
-        "Memory for data read from the archive, shared by all brokers in this process.",
+        "Memory for data read from the archive, shared by all brokers in this process. The default shrinks with a \
+         cgroup memory limit below 4 GiB.",
     ),
 ];

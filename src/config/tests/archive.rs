@@ -29,6 +29,17 @@ fn an_empty_table_equals_no_table() {
 }
 
 #[test]
+fn the_default_cache_shrinks_with_the_memory_limit() {
+    for (limit_mib, expected_mib) in [(8_192, 128), (1_024, 32), (256, 8), (64, 8)] {
+        let limit = (limit_mib * (1u64 << 20)).to_string();
+        let host_env = fake_host(&[("/proc/self/cgroup", "0::/"), ("/sys/fs/cgroup/memory.max", &limit)], &[]);
+        assert_eq!(load(BROKER, &host_env).unwrap().0.archive.cache_bytes >> 20, expected_mib);
+        assert_eq!(config("retention = '30d'", &host_env).archive.cache_bytes >> 20, expected_mib);
+        assert_eq!(config("cache_size = '128MiB'", &host_env).archive.cache_bytes >> 20, 128);
+    }
+}
+
+#[test]
 fn every_broker_gets_the_settings_and_keeps_them_through_an_update() {
     let host_env = fake_host(&[("b.conf", "brokerName=b\nlistenPort=20911\nstorePathRootDir=/b")], &KEY_VARIABLES);
     let keys =
