@@ -1,15 +1,30 @@
 //! The blocks that were last read from archives.
+//!
+//! All blocks are in one ring buffer, in which a new block overwrites the oldest. Blocks with allocations of their own
+//! would be scattered over the allocator's heaps, which keep freed memory instead of returning it to the system.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use bytes::Bytes;
 use lru::LruCache;
 
 use super::format::names::{Part, UploadName};
+use crate::protocol::ids::{Moment, millis};
 
 /// The memory that a block needs besides its bytes.
 const BLOCK_OVERHEAD_BYTES: usize = 192;
+
+/// The overhead of the blocks may take one of this many parts of the cache's size.
+const OVERHEAD_SHARE: usize = 16;
+
+/// The least that the ring reserves. glibc gives an allocation above 32 MiB a mapping of its own, which needs memory
+/// only where it is written, and is unmapped when it is freed.
+const RESERVED_BYTES_MIN: usize = 33 << 20;
+
+/// The number of cleaning intervals over which the use of the cache is judged: a minute by default.
+const IDLE_INTERVALS: i64 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BlockId {
@@ -24,10 +39,22 @@ pub(super) struct BlockId {
 pub struct ArchiveCache(Arc<Mutex<Blocks>>);
 
 struct Blocks {
-    /// Has no limit of its own, because `bytes_max` limits the size of the blocks instead of their number.
-    by_last_use: LruCache<BlockId, Bytes>,
-    bytes: usize,
-    bytes_max: usize,
+    /// Grows up to `ring_bytes_max`.
+    ring: Vec<u8>,
+    ring_bytes_max: usize,
+    /// The position after the newest block. Positions only increase, and wrap around the ring.
+    end: u64,
+    /// Is only peeked into, so that it keeps the order of the ring.
+    by_age: LruCache<BlockId, Block>,
+    blocks_max: usize,
+    judged_at: Option<Moment>,
+}
+
+struct Block {
+    position: u64,
+    len: usize,
+    /// Whether the block was added or read since `Blocks::judged_at`.
+    is_used: bool,
 }
 
 impl ArchiveCache {
@@ -35,27 +62,74 @@ impl ArchiveCache {
     #[must_use]
     pub fn new(bytes_max: u64) -> ArchiveCache {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        ArchiveCache(Arc::new(Mutex::new(Blocks { by_last_use: LruCache::unbounded(), bytes: 0, bytes_max })))
+        let blocks_max = bytes_max / OVERHEAD_SHARE / BLOCK_OVERHEAD_BYTES;
+        ArchiveCache(Arc::new(Mutex::new(Blocks {
+            ring: Vec::new(),
+            ring_bytes_max: bytes_max - blocks_max * BLOCK_OVERHEAD_BYTES,
+            end: 0,
+            by_age: LruCache::unbounded(),
+            blocks_max,
+            judged_at: None,
+        })))
     }
 
-    pub(super) fn get(&self, id: &BlockId) -> Option<Bytes> {
-        self.lock().by_last_use.get(id).cloned()
+    /// Appends a part of a block to `out`. Returns whether the cache has it.
+    pub(super) fn copy_to(&self, id: &BlockId, part: Range<usize>, out: &mut Vec<u8>) -> bool {
+        let Blocks { ring, ring_bytes_max, by_age, .. } = &mut *self.lock();
+        let Some(block) = by_age.peek_mut(id).filter(|block| part.end <= block.len) else { return false };
+        block.is_used = true;
+        out.extend_from_slice(&ring[(block.position % *ring_bytes_max as u64) as usize..][part]);
+        true
     }
 
-    pub(super) fn insert(&self, id: BlockId, block: Bytes) {
-        let mut blocks = self.lock();
-        blocks.bytes += cost(&block);
-        blocks.bytes -= blocks.by_last_use.put(id, block).as_ref().map_or(0, cost);
-        while blocks.bytes > blocks.bytes_max
-            && let Some((_, evicted)) = blocks.by_last_use.pop_lru()
-        {
-            blocks.bytes -= cost(&evicted);
+    pub(super) fn insert(&self, id: BlockId, bytes: &[u8]) {
+        let Blocks { ring, ring_bytes_max, end, by_age, blocks_max, .. } = &mut *self.lock();
+        if !(1..=*ring_bytes_max).contains(&bytes.len()) {
+            return;
+        }
+        let lap = *ring_bytes_max as u64;
+        let len = bytes.len() as u64;
+        // A block is never split at the end of the ring.
+        let position = if *end % lap + len <= lap { *end } else { end.next_multiple_of(lap) };
+        *end = position + len;
+        let offset = (position % lap) as usize;
+        if ring.len() < offset + bytes.len() {
+            ring.reserve(RESERVED_BYTES_MIN.saturating_sub(ring.len()));
+            ring.truncate(offset);
+            ring.extend_from_slice(bytes);
+        } else {
+            ring[offset..][..bytes.len()].copy_from_slice(bytes);
+        }
+        by_age.put(id, Block { position, len: bytes.len(), is_used: true });
+        while by_age.len() > *blocks_max || by_age.peek_lru().is_some_and(|(_, oldest)| *end - oldest.position > lap) {
+            by_age.pop_lru();
         }
     }
 
     pub(super) fn remove(&self, id: &BlockId) {
+        self.lock().by_age.pop(id);
+    }
+
+    /// Frees all memory if most of it has not been used for a while. It does not wait for all reads to end, because
+    /// retention keeps reading a few blocks.
+    pub(super) fn free_if_idle(&self, now: Moment, clean_interval: Duration) {
         let mut blocks = self.lock();
-        blocks.bytes -= blocks.by_last_use.pop(id).as_ref().map_or(0, cost);
+        if now.since(*blocks.judged_at.get_or_insert(now)) < millis(clean_interval).saturating_mul(IDLE_INTERVALS) {
+            return;
+        }
+        blocks.judged_at = Some(now);
+        let mut used_bytes = 0;
+        for (_, block) in blocks.by_age.iter_mut().filter(|(_, block)| block.is_used) {
+            block.is_used = false;
+            used_bytes += block.len;
+        }
+        if used_bytes < blocks.ring.len() / 4 {
+            blocks.end = 0;
+            // They are freed after the lock, which readers need.
+            let _ring = std::mem::take(&mut blocks.ring);
+            let _index = std::mem::replace(&mut blocks.by_age, LruCache::unbounded());
+            drop(blocks);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Blocks> {
@@ -63,12 +137,62 @@ impl ArchiveCache {
     }
 }
 
-fn cost(block: &Bytes) -> usize {
-    block.len() + BLOCK_OVERHEAD_BYTES
-}
-
 impl fmt::Debug for ArchiveCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ArchiveCache").field("bytes", &self.lock().bytes).finish_non_exhaustive()
+        f.debug_struct("ArchiveCache").field("bytes", &self.lock().ring.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn id(number: u8) -> BlockId {
+        BlockId { upload: UploadName::first_of(0), part: Part::Locator, start: number.into() }
+    }
+
+    fn get(cache: &ArchiveCache, number: u8, len: usize) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        cache.copy_to(&id(number), 0..len, &mut bytes).then_some(bytes)
+    }
+
+    proptest! {
+        #[test]
+        fn a_block_is_intact_or_gone_and_the_size_is_limited(
+            lens in prop::collection::vec(1..9_000usize, 12),
+            numbers in prop::collection::vec(0..12u8, 0..60),
+        ) {
+            let cache = ArchiveCache::new(20_000);
+            let content = |number: u8| vec![number; lens[usize::from(number)]];
+            for number in numbers {
+                cache.insert(id(number), &content(number));
+                for other in 0..12 {
+                    let found = get(&cache, other, content(other).len());
+                    prop_assert!(found.map_or(other != number, |bytes| bytes == content(other)));
+                }
+                let blocks = cache.lock();
+                prop_assert!(blocks.ring.len() + blocks.by_age.len() * BLOCK_OVERHEAD_BYTES <= 20_000);
+            }
+        }
+    }
+
+    #[test]
+    fn the_memory_is_freed_once_most_of_it_is_unused() {
+        let cache = ArchiveCache::new(1 << 20);
+        let capacity_at = |second: i64| {
+            cache.free_if_idle(Moment(second * 1_000), Duration::from_secs(10));
+            cache.lock().ring.capacity()
+        };
+        assert_eq!(capacity_at(0), 0);
+        (0..10).for_each(|number| cache.insert(id(number), &[number; 1_000]));
+        assert!(capacity_at(60) > 0);
+        assert!((0..5).all(|number| get(&cache, number, 1).is_some()));
+        assert!(capacity_at(120) > 0);
+        assert!(get(&cache, 0, 1).is_some());
+        assert!(capacity_at(179) > 0);
+        assert_eq!(capacity_at(180), 0);
+        assert_eq!(get(&cache, 0, 1), None);
     }
 }

@@ -77,7 +77,7 @@ pub(super) struct Archive {
     /// Whether the store has an archive or a topic that needs one. Reads of other stores take no lock.
     is_used: AtomicBool,
     knowledge: Mutex<Knowledge>,
-    outage: read::blocks::Outage,
+    outage: read::failures::Outage,
     hidden_counts: read::floors::HiddenCounts,
     /// Locked by the running step.
     worker: Mutex<work::Worker>,

@@ -20,7 +20,7 @@ pub struct ArchiveStatus {
     pub unknown_objects: u64,
     /// Whether this replica still has to copy the archive from another, or to load it from the bucket.
     pub is_incomplete: bool,
-    /// Why the last attempt to archive, or to reach the archive, has failed. `None` after a success.
+    /// Why the last attempt to archive has failed, or else why some archived messages still cannot be read.
     pub failure: Option<String>,
     /// The requests to the directory or the bucket.
     pub requests: ArchiveRequests,
@@ -61,9 +61,11 @@ impl View {
     pub fn archive_status(&self) -> Option<ArchiveStatus> {
         let archive = Some(&self.shared.archive).filter(|archive| archive.is_used())?;
         let ArchiveStatus { requests, errors, read_bytes, written_bytes, .. } = *archive.backend.counters();
+        let corrupt = archive.outage.corrupt_objects();
         let knowledge = archive.knowledge();
+        let damaged = knowledge.damaged_objects.len() + corrupt.difference(&knowledge.damaged_objects).count();
         Some(ArchiveStatus {
-            damaged_objects: (knowledge.damaged_objects.len() + knowledge.corrupt_manifests) as u64,
+            damaged_objects: (damaged + knowledge.corrupt_manifests) as u64,
             is_incomplete: knowledge.is_incomplete(),
             failure: knowledge.status.failure.clone().or_else(|| archive.outage.reason()),
             requests,

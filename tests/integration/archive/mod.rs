@@ -1,7 +1,9 @@
 //! The archive of a real broker, in the store's directory and in MinIO.
 
+mod failed_reads;
 mod limits;
 mod outages;
+mod process;
 mod reads;
 mod replicas;
 

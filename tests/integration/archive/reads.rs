@@ -110,7 +110,7 @@ async fn a_damaged_object_is_reported_and_neither_served_nor_skipped(minio: Opti
         }
         // The restart empties the cache.
         broker = Broker::start_in(broker.running.stop().await, broker.port, &table(minio)).await?;
-        // The audit after a start compares only sizes, and forgets what an earlier read has found. A consumer retries.
+        // The audit after a start compares only sizes, so only a read finds a flipped bit.
         until("the damage is reported", || async {
             let refused = broker.pull("t", 0, &[]).await;
             assert_eq!((refused.code, refused.body.len()), (response::SYSTEM_BUSY, 0), "{refused:?}");

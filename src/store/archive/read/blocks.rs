@@ -2,10 +2,10 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+use super::failures::Extent;
 use crate::env::ObjectStore;
 use crate::store::archive::cache::BlockId;
 use crate::store::archive::catalog::RunRef;
@@ -19,38 +19,6 @@ const RECORD_BLOCK_BYTES: u64 = 512 << 10;
 
 /// The size of one request for entries, which searches read sparsely.
 const ENTRY_BLOCK_BYTES: u64 = 2_048 * ENTRY_BYTES as u64;
-
-/// After a read has failed, one read at a time tries the backend and the others fail at once. A bucket that hangs
-/// therefore holds one thread, and not the response memory of the connections that also read from the log.
-#[derive(Default)]
-pub(in crate::store::archive) struct Outage {
-    reason: Mutex<Option<String>>,
-    probe: Mutex<()>,
-}
-
-impl Outage {
-    pub(in crate::store::archive) fn reason(&self) -> Option<String> {
-        self.lock().clone()
-    }
-
-    pub(in crate::store::archive) fn clear(&self) {
-        *self.lock() = None;
-    }
-
-    fn attempt(&self, read: impl FnOnce() -> io::Result<Bytes>) -> io::Result<Bytes> {
-        let _probe = match self.reason() {
-            Some(reason) => Some(self.probe.try_lock().map_err(|_| io::Error::other(reason))?),
-            None => None,
-        };
-        let result = read();
-        *self.lock() = result.as_ref().err().filter(|error| !is_damage(error)).map(io::Error::to_string);
-        result
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<String>> {
-        self.reason.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// A part of an object that is read in blocks of one size.
 struct Region {
@@ -145,33 +113,36 @@ impl<'a> Reader<'a> {
         range: Range<u64>,
         decode: impl FnOnce(&[u8]) -> Option<T>,
     ) -> Result<T, ReadError> {
-        let mut pieces = Vec::with_capacity(1);
+        let archive = &self.view.shared.archive;
+        let wanted = region.bytes.start + range.start..region.bytes.start + range.end;
+        let mut bytes = Vec::with_capacity((range.end - range.start) as usize);
         for id in region.blocks(&range) {
-            let block = self.block(id, region.bytes.end.min(id.start + region.block_bytes))?;
-            let within_block = |at: u64| ((region.bytes.start + at).saturating_sub(id.start) as usize).min(block.len());
-            pieces.push(block.slice(within_block(range.start)..within_block(range.end)));
+            let block_end = region.bytes.end.min(id.start + region.block_bytes);
+            let within_block = |at: u64| at.min(block_end).saturating_sub(id.start) as usize;
+            let part = within_block(wanted.start)..within_block(wanted.end);
+            if !archive.cache.copy_to(&id, part.clone(), &mut bytes) {
+                bytes.extend_from_slice(&self.fetch(id, block_end)?[part]);
+            }
         }
-        let decoded = if let [piece] = &pieces[..] { decode(piece) } else { decode(&pieces.concat()) };
-        decoded.ok_or_else(|| {
+        decode(&bytes).ok_or_else(|| {
             // The next read must see an object that was restored meanwhile.
-            region.blocks(&range).for_each(|id| self.view.shared.archive.cache.remove(&id));
+            region.blocks(&range).for_each(|id| archive.cache.remove(&id));
+            archive.outage.note_corruption(Extent { upload: region.upload, part: region.part, bytes: wanted }, &bytes);
             let name = region.upload.path_of(region.part);
             self.fail(name.clone(), &corrupt(name))
         })
     }
 
-    fn block(self, id: BlockId, end: u64) -> Result<Bytes, ReadError> {
-        let archive = &self.view.shared.archive;
-        if let Some(block) = archive.cache.get(&id) {
-            return Ok(block);
-        }
+    fn fetch(self, id: BlockId, end: u64) -> Result<Bytes, ReadError> {
         if !self.may_fetch {
             return Err(ReadError::WouldBlock);
         }
-        let name = id.upload.path_of(id.part);
-        let block = archive.outage.attempt(|| archive.backend.get(&name, id.start..end));
+        let archive = &self.view.shared.archive;
+        let extent = Extent { upload: id.upload, part: id.part, bytes: id.start..end };
+        let name = extent.object();
+        let block = archive.outage.attempt(&extent, || archive.backend.get(&name, id.start..end));
         let block = block.map_err(|error| self.fail(name, &error))?;
-        archive.cache.insert(id, block.clone());
+        archive.cache.insert(id, &block);
         Ok(block)
     }
 

@@ -4,6 +4,7 @@
 //! offset or key, and `floors` measures what a topic's limits remove.
 
 pub(super) mod blocks;
+pub(super) mod failures;
 pub(super) mod floors;
 mod lookup;
 pub(super) mod queue;

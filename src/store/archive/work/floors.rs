@@ -101,7 +101,7 @@ impl Work<'_> {
         let catalog = self.archive.catalog();
         for (topic, _) in catalog.spans.iter().filter(|(topic, span)| span.start < self.shared.archive_floor(topic)) {
             if let Err(ReadError::Failed(_)) = self.view.archived_topic(topic).apply_floor()
-                && self.archive.outage.reason().is_some()
+                && self.archive.outage.is_unreachable()
             {
                 return;
             }

@@ -160,6 +160,10 @@ impl Step {
         let copied = work.sync_with_peers();
         if archive.is_used() {
             let outcome = work.maintain();
+            if outcome.is_ok() {
+                shared.repeat_failed_archive_reads(self.now);
+            }
+            archive.cache.free_if_idle(self.now, shared.settings().retention.clean_interval);
             work.result.has_more &= outcome.is_ok();
             work.report(outcome.and(copied));
         }

@@ -105,7 +105,6 @@ impl Work<'_> {
         let entries = backend.list(STATE_DIR)?.into_iter();
         let states: BTreeMap<_, _> =
             entries.filter_map(|entry| Some((StateName::from_path(&entry.name)?, entry))).collect();
-        self.archive.outage.clear();
 
         let matching = self.find_matching(&manifests)?;
         let is_empty = manifests.is_empty() && states.is_empty();
