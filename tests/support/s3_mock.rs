@@ -118,7 +118,7 @@ impl S3Mock {
         let key = self.dir.path().join("key");
         let endpoint = &self.endpoint;
         format!(
-            "[archive]\nurl = \"s3://b/p\"\nendpoint = {endpoint:?}\ncredentials_file = {key:?}\nread_timeout = 60\n"
+            "[archive]\nurl = \"s3://b/p\"\nendpoint = {endpoint:?}\ncredentials_file = {key:?}\nread_timeout = \"60s\"\n"
         )
     }
 
