@@ -13,7 +13,7 @@ use bytes::BytesMut;
 
 use super::Context;
 use super::PopEffect;
-use super::long_poll::{PollKind, ReadState};
+use super::long_poll::{Poll, PollKind, ReadState};
 use super::reader::{PollBatch, PoppedMessage, QueueBatch, ReadResult};
 use super::requests::{empty_response, notification_response, pop_header};
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
@@ -35,7 +35,8 @@ const SCAN_PAST_DEADLINE_MILLIS: i64 = 200;
 
 impl PopService {
     /// Delivers the result of a store read to the polls of one group and topic.
-    pub fn deliver(&mut self, ReadResult { topic_group, initial_offsets, batches }: ReadResult, cx: &mut Context<'_>) {
+    pub fn deliver(&mut self, result: ReadResult, cx: &mut Context<'_>) {
+        let ReadResult { topic_group, initial_offsets, batches, obstacles } = result;
         self.polls.reads_in_progress -= 1;
         self.polls.wake(&topic_group);
         let read_state = self
@@ -47,7 +48,11 @@ impl PopService {
             _ if read_state != Some(ReadState::InProgress) => {}
             Ok(batches) => {
                 initial_offsets.iter().for_each(|(queue, start)| self.start_new_group_at(queue, *start, cx));
-                batches.into_iter().for_each(|batch| self.deliver_batch(&topic_group, batch, cx));
+                let is_complete = obstacles.is_empty();
+                for obstacle in obstacles {
+                    self.polls.add_obstacle(cx.broker.time.steady, &topic_group, obstacle);
+                }
+                batches.into_iter().for_each(|batch| self.deliver_batch(&topic_group, batch, is_complete, cx));
             }
             Err(reason) => {
                 let (error, polls) = (Error::Read { reason }, self.polls.take(&topic_group, &|_| true));
@@ -58,7 +63,14 @@ impl PopService {
         }
     }
 
-    fn deliver_batch(&mut self, topic_group: &TopicGroup, mut batch: PollBatch, cx: &mut Context<'_>) {
+    /// `is_complete` is false if the read has met an obstacle. A poll without messages is then planned again.
+    fn deliver_batch(
+        &mut self,
+        topic_group: &TopicGroup,
+        mut batch: PollBatch,
+        is_complete: bool,
+        cx: &mut Context<'_>,
+    ) {
         let (request_id, kind) = (batch.poll.request_id, batch.poll.kind);
         let is_current = kind != PollKind::Pop
             || batch.queue_batches.iter().all(|queue_batch| self.is_unchanged_since_read(queue_batch, &batch));
@@ -92,12 +104,30 @@ impl PopService {
                 PollKind::Pop | PollKind::Peek => messages_response(topic_group, &batch, pop_time, cx.broker),
             };
             self.write_buffer.responses.push((request_id, response));
-        } else if is_stuck || cx.broker.time.steady.since(batch.poll.deadline) >= SCAN_PAST_DEADLINE_MILLIS {
-            cx.effects.push(empty_response(&batch.poll, cx.broker));
+        } else if is_complete
+            && (is_stuck || cx.broker.time.steady.since(batch.poll.deadline) >= SCAN_PAST_DEADLINE_MILLIS)
+        {
+            cx.effects.push(self.response_without_messages(topic_group, &batch.poll, cx.broker));
         } else {
             return;
         }
         self.polls.remove_served(topic_group, request_id);
+    }
+
+    /// Builds the response to a poll that gets no messages: an error if its queues have some that cannot be read.
+    pub fn response_without_messages(
+        &self,
+        topic_group: &TopicGroup,
+        poll: &Poll,
+        context: &BrokerContext,
+    ) -> PopEffect {
+        match self.polls.get(topic_group).and_then(|poll_queue| poll_queue.obstacles.error_for(poll)) {
+            Some(reason) => {
+                let response = Error::Read { reason: reason.to_owned() }.to_response();
+                PopEffect::Reply { to: poll.request_id, response }
+            }
+            None => empty_response(poll, context),
+        }
     }
 
     /// Returns whether the group's cursor and leases in the queue are unchanged since the read began.

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::obstacles::{Obstacle, Obstacles};
+use super::reader::FetchResult;
 use crate::auth::RecordScope;
 use crate::broker::engine::request::RequestId;
 use crate::broker::offsets::TopicGroup;
@@ -96,6 +98,7 @@ pub(super) struct PollQueue {
     /// The waiting polls, in the order in which they are served.
     pub waiting: VecDeque<WaitingPoll>,
     pub read_state: ReadState,
+    pub obstacles: Obstacles,
     /// The group's retry topics for this topic, in the v1 and v2 naming.
     pub retry_topics: [Arc<str>; 2],
     /// A counter of served pops, which rotates the queue that each pop reads first.
@@ -128,6 +131,8 @@ pub(super) struct Polls {
     keys_by_physical_topic: BTreeMap<Arc<str>, Vec<TopicGroup>>,
     /// The key of the poll queue of each poll, by the poll's deadline. `wake_overdue` removes overdue polls from here.
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
+    /// The poll queues in which a read has failed, each with the time at which to try again.
+    retries: BTreeSet<(Moment, TopicGroup)>,
     /// The key of the poll queue of each poll, by the poll's connection.
     by_connection: BTreeMap<(ConnectionId, RequestId), TopicGroup>,
     /// The poll queues to check for messages, in the order in which they were woken.
@@ -169,6 +174,7 @@ impl Polls {
             PollQueue {
                 waiting: VecDeque::new(),
                 read_state: ReadState::Idle,
+                obstacles: Obstacles::default(),
                 retry_topics,
                 first_queue_rotation: poll.request_id.0 as usize,
                 overdue_count: 0,
@@ -238,10 +244,34 @@ impl Polls {
         }
     }
 
+    /// Records a place at which a read of this group could not continue.
+    pub fn add_obstacle(&mut self, now: Moment, topic_group: &TopicGroup, obstacle: Obstacle) {
+        let Some(poll_queue) = self.poll_queues.get_mut(topic_group) else { return };
+        // A repeated pop is served before all others, so it must not insist on messages that cannot be read.
+        for waiting in poll_queue.waiting.iter_mut().filter(|waiting| Arc::ptr_eq(&waiting.poll, &obstacle.poll)) {
+            waiting.may_be_repeated_attempt = false;
+        }
+        let retry_at = poll_queue.obstacles.insert(now, obstacle);
+        self.retries.extend(retry_at.map(|retry_at| (retry_at, topic_group.clone())));
+    }
+
+    pub fn on_fetched(&mut self, now: Moment, FetchResult { topic_group, fetched, failure }: FetchResult) {
+        if let Some(poll_queue) = self.poll_queues.get_mut(&topic_group) {
+            poll_queue.obstacles.end_fetch(&fetched, failure.is_none());
+        }
+        if let Some(obstacle) = failure {
+            self.add_obstacle(now, &topic_group, obstacle);
+        }
+        self.wake(&topic_group);
+    }
+
     /// Removes the poll queues that have neither polls nor a read in progress.
     pub fn remove_idle(&mut self) {
-        self.poll_queues
-            .retain(|_, poll_queue| !poll_queue.waiting.is_empty() || poll_queue.read_state != ReadState::Idle);
+        self.poll_queues.retain(|_, poll_queue| {
+            !poll_queue.waiting.is_empty()
+                || poll_queue.read_state != ReadState::Idle
+                || poll_queue.obstacles.is_fetching
+        });
         self.keys_by_physical_topic.retain(|_, topic_groups| {
             topic_groups.retain(|topic_group| self.poll_queues.contains_key(topic_group));
             !topic_groups.is_empty()
@@ -292,9 +322,15 @@ impl Polls {
         self.wake_for_physical_topic(physical_topic_group);
     }
 
-    /// Wakes each poll queue with a poll whose deadline has passed, and counts those polls in `overdue_count`.
+    /// Wakes each poll queue with a poll whose deadline has passed, and counts those polls in `overdue_count`. Also wakes
+    /// those in which a failed read is due to be tried again.
     pub fn wake_overdue(&mut self, now: Moment) {
-        while self.next_deadline().is_some_and(|deadline| deadline <= now)
+        while self.retries.first().is_some_and(|(retry_at, _)| *retry_at <= now)
+            && let Some((_, topic_group)) = self.retries.pop_first()
+        {
+            self.wake(&topic_group);
+        }
+        while self.deadlines.keys().next().is_some_and(|(deadline, _)| *deadline <= now)
             && let Some((_, topic_group)) = self.deadlines.pop_first()
         {
             if let Some(poll_queue) = self.poll_queues.get_mut(&topic_group) {
@@ -315,7 +351,8 @@ impl Polls {
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.deadlines.keys().next().map(|(deadline, _)| *deadline)
+        let poll_deadline = self.deadlines.keys().next().map(|(deadline, _)| *deadline);
+        poll_deadline.into_iter().chain(self.retries.first().map(|(retry_at, _)| *retry_at)).min()
     }
 }
 

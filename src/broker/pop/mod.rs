@@ -1,7 +1,8 @@
 //! POP consumption: the broker tracks each message that it delivers to a group, and redelivers it unless it is
 //! acknowledged in time (Java: `PopMessageProcessor`, `AckMessageProcessor`, `PopReviveService`).
 //!
-//! 1. A pop waits in `long_poll.rs`. `read_plan.rs` chooses its queues, and `reader.rs` reads them.
+//! 1. A pop waits in `long_poll.rs`. `read_plan.rs` chooses its queues, and `reader.rs` reads them. `obstacles.rs`
+//!    keeps what cannot be read from delaying the rest.
 //! 2. `delivery.rs` records each delivered message as a *lease* in `inflight/`. `ack.rs` ends or extends leases.
 //! 3. `revive_log_writer.rs` writes these changes to the revive topic. The responses are sent after that write.
 //! 4. `revive.rs` copies a message whose invisible time has ended to the retry topic.
@@ -31,6 +32,7 @@ mod handover;
 pub mod inflight;
 mod long_poll;
 mod metrics;
+mod obstacles;
 mod ordered_ack;
 mod read_plan;
 mod reader;
@@ -207,6 +209,8 @@ enum ScanOutput {
     ReviveRecords(revive_log_reader::ReviveBatch),
     /// Messages read for waiting polls.
     Messages(reader::ReadResult),
+    /// The result of repeating a read at an obstacle.
+    Fetched(Box<reader::FetchResult>),
     /// Nothing was read for this topic and group, because these connections have no buffer space for responses.
     Congested(TopicGroup, Vec<ConnectionId>),
     /// In-flight messages that were read in order to append copies of them, or the reason why the read failed.

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use super::Context;
 use super::PopEffect;
 use super::long_poll::{Poll, PollKind, ReadState, WaitingPoll, subscribed_topic_group};
-use super::reader::{PollPlan, PopRead, QueueBacklog, QueueWithoutCursor};
-use super::requests::{check_readable, empty_response};
+use super::reader::{Fetch, PollPlan, PopRead, QueueBacklog, QueueWithoutCursor};
+use super::requests::check_readable;
 use super::service::PopService;
 use crate::broker::filter::retry;
 use crate::broker::offsets::TopicGroup;
@@ -89,6 +89,7 @@ impl PopService {
         let mut read = PopRead::new(self.id, topic_group.clone());
         if !self.plan_repeated_attempt(&mut read) {
             read.backlogs = self.prepare_backlogs(topic_group, &topic, &mut read.queues_without_cursor, cx);
+            self.avoid_obstacles(&mut read, cx);
             // The polls wait until the group's initial offset is known in every queue. Otherwise a poll could get an
             // empty response although one of the `queues_without_cursor` has messages.
             if read.queues_without_cursor.is_empty() {
@@ -97,8 +98,19 @@ impl PopService {
         }
         if let Some(poll_queue) = self.polls.get_mut(topic_group).filter(|_| !read.is_empty()) {
             poll_queue.read_state = ReadState::InProgress;
+            read.may_wait_for_archive |= std::mem::take(&mut poll_queue.obstacles.may_wait_for_archive);
             self.polls.reads_in_progress += 1;
             cx.effects.push(PopEffect::Scan(Arc::new(read)));
+        }
+    }
+
+    /// Keeps a read away from the group's obstacles, and starts a fetch at one of them if that is due.
+    fn avoid_obstacles(&mut self, read: &mut PopRead, cx: &mut Context<'_>) {
+        let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
+        poll_queue.obstacles.exclude_from(&mut read.backlogs);
+        if let Some(obstacle) = poll_queue.obstacles.begin_fetch(cx.broker.time.steady) {
+            let fetch = Fetch { run_id: self.id, topic_group: read.topic_group.clone(), obstacle };
+            cx.effects.push(PopEffect::Scan(Arc::new(fetch)));
         }
     }
 
@@ -135,6 +147,8 @@ impl PopService {
             if *may_be_repeated_attempt {
                 let backlog_indexes = (0..read.backlogs.len()).collect();
                 read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: true });
+                // No other messages can stand in for these, which were read a moment ago and are normally cached.
+                read.may_wait_for_archive = true;
                 return true;
             }
         }
@@ -224,7 +238,9 @@ impl PopService {
     /// `end`.
     fn backlog_until(&self, topic_group: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<QueueBacklog> {
         let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.topic_group.topic != topic_group.topic);
-        let visible = cursor.visible_offsets().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
+        let extra = self.polls.get(topic_group).map_or(0, |poll_queue| poll_queue.obstacles.extra_redeliveries(queue));
+        let visible =
+            cursor.visible_offsets().take(BATCH_MAX + extra).filter_map(|offset| self.leases.find(queue, offset));
         // In ordered consumption, a message that was acked out of order (a deferred ack) is redelivered only together
         // with the unacknowledged message before it. Skip it while any ordered message of the queue is still invisible
         // (`is_blocked`). A batch that redelivers it includes no new messages.
@@ -242,8 +258,7 @@ impl PopService {
         })
     }
 
-    /// Assigns queues to as many polls as there are messages for, and sends empty responses to overdue polls that have
-    /// no messages.
+    /// Assigns queues to as many polls as there are messages for, and responds to overdue polls that have no messages.
     fn plan_polls(&mut self, read: &mut PopRead, priority_order_percent: usize, cx: &mut Context<'_>) {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
         // The backlogs up to this count are shared by all pops. Copies for notifications and peeks are appended later.
@@ -285,7 +300,8 @@ impl PopService {
                 read.backlogs.extend(own_backlogs);
             }
             if backlog_indexes.is_empty() {
-                timed_out.extend(is_overdue.then_some(poll.request_id));
+                timed_out
+                    .extend((is_overdue && !poll_queue.obstacles.is_worth_waiting(poll)).then_some(poll.request_id));
             } else if can_add_poll {
                 poll_queue.first_queue_rotation = poll_queue.first_queue_rotation.wrapping_add(1);
                 let order = QueueOrder::new(
@@ -301,7 +317,8 @@ impl PopService {
         }
         if !timed_out.is_empty() {
             let polls = self.polls.take(&read.topic_group, &|poll| timed_out.contains(&poll.request_id));
-            cx.effects.extend(polls.iter().map(|poll| empty_response(poll, cx.broker)));
+            cx.effects
+                .extend(polls.iter().map(|poll| self.response_without_messages(&read.topic_group, poll, cx.broker)));
         }
     }
 }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::cursors::initial_offset_by_age;
 use super::long_poll::Poll;
+use super::obstacles::Obstacle;
 use super::{PopScanResult, ScanOutput};
 use crate::auth::Selection;
 use crate::broker::engine::event::Event;
@@ -47,7 +48,7 @@ pub(super) struct QueueBacklog {
     pub redeliveries: Vec<(CheckpointId, Lease)>,
     /// The offsets of the messages that the group has not read yet.
     pub unread: Range<QueueOffset>,
-    /// Whether ordered pops must skip this queue, because earlier ordered messages of it are still invisible.
+    /// Whether ordered pops must skip this queue, because earlier messages of it are still invisible or cannot be read.
     pub is_blocked: bool,
     /// Set only for a retry topic of the group. It rejects retries that were discarded by an offset reset or by the
     /// deletion of a topic or group. It also rejects the retries of other groups whose retry topic has the same name.
@@ -76,6 +77,20 @@ impl QueueBacklog {
 
     pub fn can_serve(&self, poll: &Poll) -> bool {
         self.len() > 0 && poll.reads_queue(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
+    }
+
+    /// Leaves out the redelivery at `offset`, and returns whether there was one. Ordered pops must not overtake it.
+    pub fn exclude_redelivery(&mut self, offset: QueueOffset) -> bool {
+        let Some(index) = self.redeliveries.iter().position(|(_, lease)| lease.offset == offset) else { return false };
+        self.redeliveries.remove(index);
+        self.is_blocked = true;
+        true
+    }
+
+    /// Returns a backlog of the same queue with other content.
+    fn with(&self, redeliveries: Vec<(CheckpointId, Lease)>, unread: Range<QueueOffset>) -> QueueBacklog {
+        let retry_filter = self.retry_filter.clone();
+        QueueBacklog { redeliveries, retry_filter, ..QueueBacklog::new(self.queue.clone(), self.is_retry, unread) }
     }
 
     /// Returns the part of the backlog that a poll has not scanned yet, or `None` if that is empty. `scanned_to` has
@@ -132,6 +147,8 @@ pub(super) struct ReadResult {
     /// The group's initial offsets in the queues that it pops for the first time.
     pub initial_offsets: Vec<(GroupQueue, QueueOffset)>,
     pub batches: Result<Vec<PollBatch>, String>,
+    /// The places at which the read could not continue.
+    pub obstacles: Vec<Obstacle>,
 }
 
 impl ReadResult {
@@ -160,11 +177,20 @@ pub(super) struct PopRead {
     pub queues_without_cursor: Vec<QueueWithoutCursor>,
     pub backlogs: Vec<QueueBacklog>,
     pub plans: Vec<PollPlan>,
+    /// Whether the read waits for the archive, instead of reporting an obstacle.
+    pub may_wait_for_archive: bool,
 }
 
 impl PopRead {
     pub fn new(run_id: u64, topic_group: TopicGroup) -> PopRead {
-        PopRead { run_id, topic_group, queues_without_cursor: Vec::new(), backlogs: Vec::new(), plans: Vec::new() }
+        PopRead {
+            run_id,
+            topic_group,
+            queues_without_cursor: Vec::new(),
+            backlogs: Vec::new(),
+            plans: Vec::new(),
+            may_wait_for_archive: false,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -175,6 +201,7 @@ impl PopRead {
         &self,
         initial_offsets: Vec<(GroupQueue, QueueOffset)>,
         batches: Result<Vec<PollBatch>, String>,
+        obstacles: Vec<Obstacle>,
     ) -> Event {
         Event::PopScanned(PopScanResult {
             run_id: self.run_id,
@@ -182,6 +209,7 @@ impl PopRead {
                 topic_group: self.topic_group.clone(),
                 initial_offsets,
                 batches,
+                obstacles,
             }),
         })
     }
@@ -193,16 +221,7 @@ impl Scan for PopRead {
         for QueueWithoutCursor { queue, range } in &self.queues_without_cursor {
             initial_offsets.push((queue.clone(), initial_offset_by_age(view, queue, *range, read_mode)?));
         }
-        let filter_budget = FilterBudget::new(read_mode);
-        let mut reader = Reader {
-            view,
-            read_mode,
-            filter_budget,
-            bytes_read: 0,
-            scanned_messages: 0,
-            messages_left: 0,
-            response_bytes: 0,
-        };
+        let mut reader = Reader::new(view, read_mode, self.may_wait_for_archive);
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
         for PollPlan { poll, backlog_indexes, is_repeated_attempt } in &self.plans {
@@ -225,7 +244,7 @@ impl Scan for PopRead {
             }
             batches.push(batch);
         }
-        Ok(self.result_event(initial_offsets, Ok(batches)))
+        Ok(self.result_event(initial_offsets, Ok(batches), reader.obstacles))
     }
 
     fn is_filtering(&self) -> bool {
@@ -233,7 +252,7 @@ impl Scan for PopRead {
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        self.result_event(Vec::new(), Err(reason))
+        self.result_event(Vec::new(), Err(reason), Vec::new())
     }
 
     fn recipients(&self) -> Vec<ConnectionId> {
@@ -253,6 +272,48 @@ impl Scan for PopRead {
     }
 }
 
+/// Repeats a read at an obstacle, waiting for the archive if necessary. The messages are discarded.
+#[derive(Debug)]
+pub(super) struct Fetch {
+    pub run_id: u64,
+    pub topic_group: TopicGroup,
+    pub obstacle: Obstacle,
+}
+
+#[derive(Debug)]
+pub(super) struct FetchResult {
+    pub topic_group: TopicGroup,
+    pub fetched: Obstacle,
+    /// Where and why the read has failed, if it has. This can be beyond `fetched`.
+    pub failure: Option<Obstacle>,
+}
+
+impl Fetch {
+    fn result_event(&self, failure: Option<Obstacle>) -> Event {
+        let result = FetchResult { topic_group: self.topic_group.clone(), fetched: self.obstacle.clone(), failure };
+        Event::PopScanned(PopScanResult { run_id: self.run_id, output: ScanOutput::Fetched(Box::new(result)) })
+    }
+}
+
+impl Scan for Fetch {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        let Obstacle { poll, backlog, .. } = &self.obstacle;
+        let may_wait_for_archive = true;
+        let mut reader = Reader::new(view, read_mode, may_wait_for_archive);
+        reader.messages_left = poll.messages_max;
+        reader.take(&mut backlog.clone(), poll)?;
+        Ok(self.result_event(reader.obstacles.pop()))
+    }
+
+    fn is_filtering(&self) -> bool {
+        self.obstacle.poll.sql_filter.is_some()
+    }
+
+    fn failure_event(&self, reason: String) -> Event {
+        self.result_event(Some(Obstacle { error: Some(reason), ..self.obstacle.clone() }))
+    }
+}
+
 /// A `PopRead` in progress, with its counts against the limits of the read and of the current poll.
 struct Reader<'a> {
     view: &'a View,
@@ -265,11 +326,43 @@ struct Reader<'a> {
     messages_left: usize,
     /// The size of the messages that the current poll has taken.
     response_bytes: usize,
+    may_wait_for_archive: bool,
+    obstacles: Vec<Obstacle>,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(view: &'a View, read_mode: ReadMode, may_wait_for_archive: bool) -> Reader<'a> {
+        Reader {
+            view,
+            read_mode,
+            filter_budget: FilterBudget::new(read_mode),
+            bytes_read: 0,
+            scanned_messages: 0,
+            messages_left: 0,
+            response_bytes: 0,
+            may_wait_for_archive,
+            obstacles: Vec::new(),
+        }
+    }
+
+    /// Records that `backlog` could not be read, or returns the error if the whole read must be repeated on a thread
+    /// that may wait.
+    fn add_obstacle(&mut self, error: ReadError, poll: &Arc<Poll>, backlog: QueueBacklog) -> Result<(), ReadError> {
+        let error = match error {
+            ReadError::WouldBlock if self.read_mode == ReadMode::CacheOnly || self.may_wait_for_archive => {
+                return Err(error);
+            }
+            ReadError::WouldBlock => None,
+            ReadError::Failed(error) => Some(error.to_string()),
+        };
+        self.obstacles.push(Obstacle { poll: Arc::clone(poll), backlog, error });
+        Ok(())
+    }
+
     fn can_continue(&self) -> bool {
-        self.messages_left > 0
+        // A failure ends the read, because each further one could take as long as the bucket's timeout.
+        self.obstacles.last().is_none_or(|obstacle| obstacle.error.is_none())
+            && self.messages_left > 0
             && self.response_bytes < RESPONSE_BYTES_MAX
             && self.bytes_read < READ_BYTES_MAX
             && self.scanned_messages < SCANNED_MESSAGES_MAX
@@ -277,17 +370,26 @@ impl Reader<'_> {
     }
 
     /// Takes messages from a backlog for a poll: first the redeliveries, then unread messages.
-    fn take(&mut self, backlog: &mut QueueBacklog, poll: &Poll) -> Result<QueueBatch, ReadError> {
+    fn take(&mut self, backlog: &mut QueueBacklog, poll: &Arc<Poll>) -> Result<QueueBatch, ReadError> {
         let (start, mut undeliverable_offsets) = (backlog.unread.start, Vec::new());
         let mut messages = Vec::with_capacity(self.messages_left.min(backlog.len()));
-        while self.can_continue() && !backlog.redeliveries.is_empty() {
+        let is_blocked = |backlog: &QueueBacklog| poll.is_ordered && backlog.is_blocked;
+        while self.can_continue() && !backlog.redeliveries.is_empty() && !is_blocked(backlog) {
             let (id, lease) = backlog.redeliveries.remove(0);
+            let record = match read_in_flight_message(self.view, &backlog.queue, &lease, self.read_mode) {
+                Ok(record) => record,
+                Err(error) => {
+                    self.add_obstacle(error, poll, backlog.with(vec![(id, lease)], start..start))?;
+                    backlog.is_blocked = true;
+                    continue;
+                }
+            };
             let is_wanted = |record: &Bytes| {
                 backlog.retry_filter.is_none()
                     || RecordView::parse(record, BodyCrc::Trust)
                         .is_ok_and(|parsed_record| backlog.accepts(&parsed_record))
             };
-            match read_in_flight_message(self.view, &backlog.queue, &lease, self.read_mode)?.filter(is_wanted) {
+            match record.filter(is_wanted) {
                 // Another user may have popped the message, or a forged handle may have created its lease. It stays in
                 // flight for a consumer that may read it.
                 Some(record) if !backlog.is_in_scope(poll, &record) => self.bytes_read += record.len(),
@@ -298,8 +400,15 @@ impl Reader<'_> {
                 None => undeliverable_offsets.push(lease.offset),
             }
         }
-        while self.can_continue() && !backlog.unread.is_empty() {
-            let next = self.take_unread(backlog, poll, &mut messages)?;
+        while self.can_continue() && !backlog.unread.is_empty() && !is_blocked(backlog) {
+            let next = match self.take_unread(backlog, poll, &mut messages) {
+                Ok(next) => next,
+                Err(error) => {
+                    self.add_obstacle(error, poll, backlog.with(Vec::new(), backlog.unread.clone()))?;
+                    backlog.unread.end = backlog.unread.start;
+                    break;
+                }
+            };
             if next <= backlog.unread.start {
                 break;
             }

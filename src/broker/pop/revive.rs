@@ -1,7 +1,8 @@
 //! Copying of in-flight messages. A message is copied to its group's retry topic when its invisible time ends (Java:
 //! `PopReviveService`). If retention is about to delete the message's commit log file before then, the message is
 //! copied to the internal topic `POP_KEPT`. A message is redelivered from its own queue instead of a retry topic if it
-//! was popped in order, if the broker is an acting master, or if the copy to the retry topic fails.
+//! was popped in order, if the broker is an acting master, or if the copy to the retry topic fails. That includes a
+//! message that would have to be fetched from the archive, because one read serves all groups and must not wait.
 //!
 //! A *lease* is the record of one in-flight message, and a *checkpoint* is a set of leases in one queue that share an
 //! invisible time. A *scan* is a store read that runs outside the actor's turn.
@@ -34,7 +35,7 @@ use crate::protocol::pop::Source;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
-use crate::store::{self, Appended, NewMessage, ReadError, ReadMode, View};
+use crate::store::{Appended, NewMessage, ReadError, ReadMode, View};
 
 /// Maximum number of checkpoints that expire in one turn.
 const EXPIRIES_MAX: usize = 1_024;
@@ -54,14 +55,20 @@ pub(super) struct MessageToCopy {
     lease: Lease,
     /// The stored message. It is `None` before the read, and afterwards if the message has expired or is corrupt.
     record: Option<Bytes>,
-    /// Whether the message is in the archive and could not be read.
-    is_unreachable: bool,
+    /// Why the message could not be read.
+    error: Option<String>,
+    /// Whether the message is copied because its invisible time has ended.
+    is_expired: bool,
 }
 
-/// Returns whether all messages of a checkpoint are read from the archive, so that they need nothing from the log.
-pub(super) fn is_archived(checkpoint: &Checkpoint, view: &View) -> bool {
-    checkpoint.min_physical_offset() < view.log_range().0
-        && checkpoint.leases.iter().all(|lease| is_lease_archived(&checkpoint.key.queue, lease, view))
+/// Returns the offset from which a checkpoint needs the commit log, or `None` if all its messages are archived.
+pub(super) fn needed_log_start(checkpoint: &Checkpoint, view: &View) -> Option<PhysicalOffset> {
+    let in_log = checkpoint.leases.iter().filter(|lease| needs_log(&checkpoint.key.queue, lease, view));
+    in_log.map(|lease| lease.physical_offset).min()
+}
+
+fn needs_log(queue: &GroupQueue, lease: &Lease, view: &View) -> bool {
+    lease.physical_offset >= view.log_range().0 || !is_lease_archived(queue, lease, view)
 }
 
 fn is_lease_archived(queue: &GroupQueue, lease: &Lease, view: &View) -> bool {
@@ -93,11 +100,15 @@ impl ReviveState {
         self.is_reading = false;
         match to_copy {
             Ok(to_copy) => self.to_copy = to_copy,
-            Err(reason) => {
-                tracing::warn!(broker = %context.label, reason, "cannot read in-flight POP messages to copy them; will retry");
-                self.next_read_at = context.time.steady.plus(RETRY_MILLIS);
-            }
+            Err(reason) => self.on_read_failed(&reason, context),
         }
+    }
+
+    fn on_read_failed(&mut self, reason: &str, context: &BrokerContext) {
+        if self.next_read_at <= context.time.steady {
+            tracing::warn!(broker = %context.label, reason, "cannot read in-flight POP messages to copy them; will retry");
+        }
+        self.next_read_at = context.time.steady.plus(RETRY_MILLIS);
     }
 
     pub fn next_deadline(&self, leases: &LeaseTable) -> Option<Moment> {
@@ -175,13 +186,16 @@ impl PopService {
             let checkpoint =
                 self.leases.get(id).filter(|checkpoint| (checkpoint.phase == Phase::Expired) == is_expired);
             let Some(Checkpoint { key, leases, .. }) = checkpoint else { continue };
-            let leases = leases.iter().filter(|lease| is_expired || lease.physical_offset < deletion_end);
+            let leases = leases.iter().filter(|lease| {
+                is_expired || lease.physical_offset < deletion_end && needs_log(&key.queue, lease, &cx.broker.view)
+            });
             to_read.extend(leases.map(|lease| MessageToCopy {
                 id,
                 queue: key.queue.clone(),
                 lease: *lease,
                 record: None,
-                is_unreachable: false,
+                error: None,
+                is_expired,
             }));
             if to_read.len() >= COPIES_MAX {
                 break;
@@ -197,9 +211,8 @@ impl PopService {
     fn find_checkpoints_blocking_deletion(&mut self, context: &BrokerContext) -> PhysicalOffset {
         let deletion_end = context.view.pending_deletion_end().unwrap_or_default();
         let blocks_deletion = |id: &CheckpointId| {
-            self.leases.get(*id).is_some_and(|checkpoint| {
-                checkpoint.min_physical_offset() < deletion_end && !is_archived(checkpoint, &context.view)
-            })
+            let needed_from = self.leases.get(*id).and_then(|checkpoint| needed_log_start(checkpoint, &context.view));
+            needed_from.is_some_and(|needed_from| needed_from < deletion_end)
         };
         let ReviveState { blocking_deletion, next_search_at, .. } = &mut self.revive_state;
         while blocking_deletion.pop_front_if(|id| !blocks_deletion(id)).is_some() {}
@@ -212,16 +225,20 @@ impl PopService {
 
     /// Appends a copy of the message: to the retry topic if its invisible time has ended, and otherwise to `POP_KEPT`.
     fn append_copy(&mut self, message: MessageToCopy, cx: &mut Context<'_>) {
-        let MessageToCopy { id, queue, lease, record, is_unreachable } = message;
+        let MessageToCopy { id, queue, lease, record, error, is_expired } = message;
         // The message may have been acknowledged, or its invisible time changed, during the read.
         let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else {
             return;
         };
-        if is_unreachable {
+        if is_expired && checkpoint.phase != Phase::Expired {
+            // An earlier message of the checkpoint could not be copied, so the rest is redelivered from its own queue.
+            return;
+        }
+        if let Some(reason) = error {
             // The message is delivered again from its own queue, so that the retries of other groups need not wait.
             return match checkpoint.phase {
                 Phase::Expired => self.make_visible(id),
-                _ => self.revive_state.next_read_at = cx.broker.time.steady.plus(RETRY_MILLIS),
+                _ => self.revive_state.on_read_failed(&reason, cx.broker),
             };
         }
         // After a consumer offset reset, a filter on the retry topic hides the older retries of the queues that were
@@ -383,11 +400,12 @@ impl Scan for ReadMessagesToCopy {
         let (mut to_copy, mut bytes) = (Vec::new(), 0);
         for message in &self.to_read {
             let record = match read_in_flight_message(view, &message.queue, &message.lease, read_mode) {
-                Err(ReadError::Failed(store::Error::Archive { .. })) => {
-                    to_copy.push(MessageToCopy { is_unreachable: true, ..message.clone() });
+                Ok(record) => record,
+                Err(ReadError::WouldBlock) if read_mode == ReadMode::CacheOnly => return Err(ReadError::WouldBlock),
+                Err(error) => {
+                    to_copy.push(MessageToCopy { error: Some(error.to_string()), ..message.clone() });
                     continue;
                 }
-                record => record?,
             };
             bytes += record.as_ref().map_or(0, Bytes::len);
             to_copy.push(MessageToCopy { record, ..message.clone() });

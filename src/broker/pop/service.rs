@@ -118,8 +118,10 @@ impl PopService {
                     topic_group,
                     initial_offsets: Vec::new(),
                     batches: Ok(Vec::new()),
+                    obstacles: Vec::new(),
                 });
             }
+            ScanOutput::Fetched(result) => self.polls.on_fetched(cx.broker.time.steady, *result),
             ScanOutput::MessagesToCopy(to_copy) => self.revive_state.on_read(to_copy, cx.broker),
         }
     }

@@ -222,10 +222,11 @@ impl<'a> ReceivePoll<'a> {
                 return Ok(found);
             }
         }
+        // A broker that cannot read one queue responds with SYSTEM_ERROR, but still holds a poll for its other queues.
+        let may_get_messages = failure.code() == Code::MessageNotFound
+            || matches!(failure, Error::Broker { code: response::SYSTEM_ERROR, .. });
         match until.saturating_sub(shared.monotonic_now()) {
-            time_left if failure.code() == Code::MessageNotFound && !time_left.is_zero() => {
-                self.pop_at(&self.master, time_left).await
-            }
+            time_left if may_get_messages && !time_left.is_zero() => self.pop_at(&self.master, time_left).await,
             _ => Err(failure),
         }
     }

@@ -3,6 +3,7 @@
 mod failed_reads;
 mod limits;
 mod outages;
+mod pop;
 mod process;
 mod reads;
 mod replicas;

@@ -9,7 +9,7 @@ pub(crate) mod admin;
 pub mod assignment;
 
 use super::PopEffect;
-use super::revive::is_archived;
+use super::revive::needed_log_start;
 use super::revive_log_reader::ReviveLogReader;
 use super::service::RETRY_MILLIS;
 use super::service::not_loaded_error;
@@ -177,9 +177,8 @@ pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
         };
         return (may_serve && has_unfinished_revive_records()).then_some(PhysicalOffset(0));
     };
-    let in_log =
-        service.leases.checkpoints().values().filter(|checkpoint| !is_archived(checkpoint, &core.context.view));
-    let in_flight = in_log.map(|checkpoint| checkpoint.min_physical_offset());
+    let checkpoints = service.leases.checkpoints().values();
+    let in_flight = checkpoints.filter_map(|checkpoint| needed_log_start(checkpoint, &core.context.view));
     in_flight.chain(service.offset_commits.retention_pin()).min()
 }
 
