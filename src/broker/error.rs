@@ -175,6 +175,12 @@ pub enum Error {
         /// What the broker is waiting for.
         waits_for: String,
     },
+    /// This master was restored from a copy, and a slave has messages that it lacks.
+    #[error("service not available now: this master refuses the request, because {reason}")]
+    BehindSlave {
+        /// The cause, and how to resolve it.
+        reason: String,
+    },
     /// This broker tried to forward a consumer's send-back to another master (RocketMQ calls this an escape), but no
     /// master stored it.
     #[error("no master available along with {broker}: {reason}")]
@@ -448,6 +454,7 @@ impl Error {
             Error::SlaveNotWritable { .. }
             | Error::NotLeader { .. }
             | Error::NotMaster { .. }
+            | Error::BehindSlave { .. }
             | Error::PreOnline { .. } => response::SERVICE_NOT_AVAILABLE,
             Error::TopicIllegal { .. } | Error::GroupIllegal { .. } => response::INVALID_PARAMETER,
             Error::QueueIllegal { .. } | Error::InvalidParameter { .. } => response::INVALID_PARAMETER,

@@ -13,7 +13,7 @@ use crate::config::{Broker, Change, Role};
 use crate::env::Computation;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{BrokerIdentity, PhysicalOffset, QueueOffset};
+use crate::protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset, QueueOffset};
 use crate::protocol::raft::{MemberId, Message, Term};
 use crate::raft::HardState;
 use crate::remoting::{ConnectionId, LazyResponse};
@@ -416,6 +416,11 @@ pub enum AfterCall {
     LockVote {
         /// The request to respond to.
         respond_to: RequestId,
+    },
+    /// A restored master's query for the epochs of a slave's log.
+    SlaveLog {
+        /// The slave that was asked.
+        slave: BrokerId,
     },
     /// A query for the max offsets of all queues.
     QueueEnds,

@@ -47,6 +47,7 @@ use crate::broker::ha::replication::catch_up::CatchUp;
 use crate::broker::ha::replication::handler::new_divergence_detector;
 use crate::broker::ha::replication::links::ReplicationLinks;
 use crate::broker::ha::replication::queue_ends::QueueEndsFetcher;
+use crate::broker::ha::replication::slaves_ahead::SlavesAhead;
 use crate::broker::lite::Lite;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::broker_config_file::BrokerConfWrites;
@@ -185,6 +186,7 @@ impl Core {
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
         let ha = HaState {
             divergence: new_divergence_detector(&config, &group_state, log_end_at_startup),
+            slaves_ahead: SlavesAhead::default(),
             group: group_state,
             log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), loaded.slaves.epoch_seed(now, seed))),
             controller_replica: None,
@@ -503,6 +505,7 @@ impl Core {
             AfterCall::LockVote { respond_to } => {
                 lock::on_vote_response(&mut self.clients, &self.ha, &self.context, respond_to, response, actions)
             }
+            AfterCall::SlaveLog { slave } => self.ha.on_slave_log_response(&self.context, slave, response),
             AfterCall::QueueEnds => self.ha.queue_ends_fetcher.on_response(&self.context, response, actions),
             AfterCall::ControllerMode(request) => self.on_controller_mode_response((request, response), actions),
             AfterCall::TimerProgress => {

@@ -32,6 +32,7 @@ use acting_master::GroupState;
 use controller_mode::Replica;
 use replication::catch_up::CatchUp;
 use replication::queue_ends::QueueEndsFetcher;
+use replication::slaves_ahead::SlavesAhead;
 
 /// The high availability state of a broker: its role among the brokers of the same name, and its replication. Every
 /// broker has one, whether it is a master or a slave.
@@ -49,6 +50,8 @@ pub struct HaState {
     pub(super) catch_up: CatchUp,
     /// Detects whether this master may lack messages that another broker of the group has.
     pub(super) divergence: DivergenceDetector,
+    /// The slaves that have messages which this master lacks after a restore.
+    pub(super) slaves_ahead: SlavesAhead,
     /// Fetches the max offsets ("ends") of queues whose messages expired before this replica could receive them.
     pub(super) queue_ends_fetcher: QueueEndsFetcher,
     /// When the leader of a DLedger group may append the next consumer offset record.

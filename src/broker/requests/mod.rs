@@ -225,6 +225,7 @@ pub(super) fn check_requirements(
     requirements: Requirement,
 ) -> Result<(), Error> {
     ha.check_pre_online(context, requirements)?;
+    ha.check_no_slave_is_ahead(requirements)?;
     check_leadership(metadata, ha, responses, context, requirements)?;
     check_allowed_on_slave(context, code, requirements)
 }

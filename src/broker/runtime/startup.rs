@@ -511,8 +511,10 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
         // Save this before the store is opened, after which it is no longer recognized as a copy.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
-    let may_be_behind =
-        always_starts_pre_online(config) || disk.exists(&store.abort()) || slaves.restore == Some(Restore::Pending);
+    let may_be_behind = always_starts_pre_online(config)
+        || disk.exists(&store.abort())
+        || slaves.restore == Some(Restore::Pending)
+        || slaves.has_slave_ahead;
     let must_wait = slaves.needs_resync || !slaves.ids.is_empty() && may_be_behind;
     let awaited = must_wait.then(|| slaves.clone());
     Ok((slaves, awaited))

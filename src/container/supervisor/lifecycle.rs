@@ -568,6 +568,8 @@ impl LifecycleTask {
         let is_online = waiting_for.is_none();
         if is_online {
             tracing::info!(broker = %self.label, "joined its group");
+            // A broker that goes online with a diverged log must not appear ready in between.
+            self.publish_divergence(started);
             self.shared.registrar.update(registration(&self.shared, &self.config, started, is_online)).await;
             self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_online);
         }

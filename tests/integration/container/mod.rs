@@ -35,6 +35,7 @@ mod queued_requests;
 mod readiness;
 mod replica_divergence;
 mod requests;
+mod restored_master;
 mod saved_settings;
 mod shutdown;
 pub mod slaves;

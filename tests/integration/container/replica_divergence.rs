@@ -322,7 +322,8 @@ async fn check_late_slave_keeps_its_log(
     meanwhile(&pair).await?;
     assert_eq!(pair.peer.add_broker(&pair.running.admin, &pair.write_slave_conf()?).await?.code, 0);
     pair.until_readyz(503, "The master was restored from a copy").await;
-    pair.until_readyz(503, "broker 1 does not replicate from this master").await;
+    pair.until_readyz(503, "lacks confirmed messages of broker 1").await;
+    assert!(pair.peer.send(&pair.master, "T", "refused").await.is_err());
     pair.until_has_messages(&pair.slave, 20).await;
     assert!(!pair.running.file("a-1").join("set-aside").exists());
 

@@ -8,6 +8,8 @@
 //!
 //! The line `restored` means that the store is a copy, and that the master has not led since. When it begins to lead,
 //! it appends the end of its log, as in `restored 4231`. Release 0.1.0 ignores this line.
+//!
+//! The line `slave-ahead` means that a slave has messages which the restore has lost. Earlier releases ignore it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -21,6 +23,9 @@ const RESYNC_MARKER: &str = "*";
 
 /// The start of the line of the `slaves` file that records a [`Restore`].
 const RESTORE_MARKER: &str = "restored";
+
+/// The line of the `slaves` file for [`SlavesFile::has_slave_ahead`].
+const SLAVE_AHEAD_MARKER: &str = "slave-ahead";
 
 /// The last time that a master started from a copy of a store, such as a backup. A copy can lack any number of
 /// acknowledged messages, so slaves must not truncate their logs to match it.
@@ -43,6 +48,9 @@ pub struct SlavesFile {
     pub resync_source: Option<BrokerId>,
     /// Set if the master's log comes from a copy of a store.
     pub restore: Option<Restore>,
+    /// Whether the master refuses clients because a slave has messages that it lacks. It then waits for its slaves at
+    /// its next start too, so that it serves nobody before they have reported again.
+    pub has_slave_ahead: bool,
 }
 
 impl SlavesFile {
@@ -56,7 +64,8 @@ impl SlavesFile {
         let restore = text.lines().find_map(|line| line.strip_prefix(RESTORE_MARKER));
         let restore =
             restore.map(|end| end.trim().parse().map_or(Restore::Pending, |end| Restore::At(PhysicalOffset(end))));
-        SlavesFile { ids, needs_resync, resync_source: source.filter(|_| needs_resync), restore }
+        let has_slave_ahead = text.lines().any(|line| line == SLAVE_AHEAD_MARKER);
+        SlavesFile { ids, needs_resync, resync_source: source.filter(|_| needs_resync), restore, has_slave_ahead }
     }
 
     /// Returns the seed of the epoch numbers for a master that starts with this file.
@@ -77,6 +86,9 @@ impl SlavesFile {
             Some(Restore::Pending) => text += &format!("{RESTORE_MARKER}\n"),
             Some(Restore::At(end)) => text += &format!("{RESTORE_MARKER} {}\n", end.0),
             None => {}
+        }
+        if self.has_slave_ahead {
+            text += &format!("{SLAVE_AHEAD_MARKER}\n");
         }
         for id in &self.ids {
             // Writing to a string does not fail.
@@ -130,6 +142,10 @@ impl KnownSlaves {
         }
     }
 
+    pub(in crate::broker) fn set_has_slave_ahead(&mut self, has_slave_ahead: bool) {
+        self.current.has_slave_ahead = has_slave_ahead;
+    }
+
     /// Records that a resyncing master has received part of this slave's log. The master then needs the rest from the
     /// same slave, even if it is restarted first.
     pub(crate) fn set_resync_source(&mut self, source: BrokerId) {
@@ -164,14 +180,14 @@ mod tests {
             assert_eq!(slaves.to_file(), file);
             assert_eq!(SlavesFile::from_file(file.as_bytes()), slaves);
         };
-        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: None, restore: None }, "*\n1\n12\n");
-        check(
-            SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: Some(BrokerId(12)), restore: None },
-            "*\n*12\n1\n12\n",
-        );
+        let resyncing = SlavesFile { ids: ids(&[1, 12]), needs_resync: true, ..SlavesFile::default() };
+        check(resyncing.clone(), "*\n1\n12\n");
+        check(SlavesFile { resync_source: Some(BrokerId(12)), ..resyncing }, "*\n*12\n1\n12\n");
         let restored = |restore| SlavesFile { ids: ids(&[1]), restore: Some(restore), ..SlavesFile::default() };
         check(restored(Restore::Pending), "restored\n1\n");
         check(restored(Restore::At(PhysicalOffset(70))), "restored 70\n1\n");
+        let refusing = SlavesFile { has_slave_ahead: true, ..restored(Restore::At(PhysicalOffset(70))) };
+        check(refusing, "restored 70\nslave-ahead\n1\n");
         assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
     }
 

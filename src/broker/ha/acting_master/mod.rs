@@ -97,6 +97,14 @@ impl GroupState {
         (self.reported_status.as_ref() != Some(&status)).then(|| self.reported_status.insert(status).clone())
     }
 
+    /// Records that a slave has messages which this restored master lacks and cannot fetch.
+    pub(crate) fn on_slave_ahead(&mut self, slave: BrokerId) {
+        self.slaves.add(slave);
+        if let Some(pre_online) = &mut self.pre_online {
+            pre_online.skip_merge(slave);
+        }
+    }
+
     /// Returns whether this slave is the acting master.
     pub(crate) fn is_acting_master(&self) -> bool {
         self.acting

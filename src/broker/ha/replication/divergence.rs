@@ -52,6 +52,12 @@ pub(crate) fn replica_matches_member(replica: FollowerIdentity, member: BrokerId
     }
 }
 
+/// Returns whether a master whose log starts at `log_start` has deleted what a slave needs next. An empty slave can
+/// start anywhere.
+pub(crate) fn is_behind_retention(slave_end: PhysicalOffset, log_start: PhysicalOffset) -> bool {
+    slave_end.0 > 0 && slave_end < log_start
+}
+
 impl DivergenceDetector {
     pub(crate) fn new(started_empty: bool) -> DivergenceDetector {
         DivergenceDetector { handshakes: BTreeMap::new(), awaited_members: started_empty.then(BTreeMap::new) }
@@ -72,6 +78,13 @@ impl DivergenceDetector {
             self.handshakes.remove(&slave);
         }
         self.stop_awaiting(|slave, address| replica_matches_member(replica, slave, address));
+    }
+
+    /// Records the handshake of a slave that cannot replicate because it is behind retention. That is the slave's
+    /// problem, so the master stays ready.
+    pub(super) fn on_slave_behind_retention(&mut self, slave: BrokerId) {
+        self.handshakes.remove(&slave);
+        self.stop_awaiting(|other, _| other == slave);
     }
 
     /// Removes the awaited members for whose id and address `is_match` returns true. Does nothing before the

@@ -9,7 +9,7 @@
 //! - Before a slave truncates messages, it copies them to a quarantine directory (`handler/slave.rs`).
 //! - Queue offsets never decrease, even on a replica that started after all messages of a queue had expired.
 //! - A master reports in `/readyz` that it is not ready while another broker with the same broker name has log data
-//!   that the master lacks.
+//!   that the master lacks. If a restore is the cause, it also serves no clients (`slaves_ahead.rs`).
 
 pub(crate) mod catch_up;
 pub(crate) mod divergence;
@@ -17,6 +17,7 @@ pub mod handler;
 pub mod links;
 pub(crate) mod master_offset_poller;
 pub(crate) mod queue_ends;
+pub(crate) mod slaves_ahead;
 #[cfg(test)]
 mod tests;
 

@@ -20,11 +20,10 @@ use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
-use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
+use crate::protocol::body::epochs::EpochEntryCache;
 use crate::protocol::body::oversized;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
-use crate::protocol::ha::Epoch;
 use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo};
 use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
 use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset, QueueId};
@@ -34,7 +33,8 @@ use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::replication::epochs::Epochs;
 
 use super::pre_online::{PreOnline, PreOnlineQuery, Step};
-use crate::broker::ha::replication::divergence::replica_matches_member;
+use crate::broker::ha::replication::divergence::{is_behind_retention, replica_matches_member};
+use crate::broker::ha::replication::slaves_ahead::LogSummary;
 use crate::broker::pull::handler::on_master_online;
 
 /// The error of a resyncing master whose slave has no commit log to replicate. `give-way` is the file that requests a
@@ -160,6 +160,7 @@ impl HaState {
         }
         self.group.slaves.complete_restore(end);
         self.log.epoch_log.begin_next_epoch(end);
+        self.judge_early_reports(context, end);
     }
 
     /// Returns whether this broker may adopt another broker's epochs. The handshake with a slow member can finish after
@@ -259,7 +260,7 @@ impl HaState {
     /// Handles a member's response with its epochs. If the member's log is a longer continuation of the local log,
     /// starts replicating from the member and returns the offset to catch up to.
     fn fetch_if_longer_log(
-        &self,
+        &mut self,
         context: &BrokerContext,
         response: &Command,
         actions: &mut Vec<Action>,
@@ -272,10 +273,16 @@ impl HaState {
             return if requires_nonempty_peer_log { Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned()) } else { Ok(None) };
         };
         let cache: EpochEntryCache = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
-        let to_epoch = |entry: &EpochEntry| Epoch { number: entry.epoch, start: PhysicalOffset(entry.start_offset) };
-        let member_epochs = Epochs::new(cache.epoch_list.iter().map(to_epoch));
-        let (local_epochs, end, member_end) =
-            (self.log.epoch_log.epochs(), context.view.log_range().1, PhysicalOffset(cache.max_offset));
+        let member_log = LogSummary::from(&cache);
+        self.slaves_ahead.early_reports.insert(BrokerId(cache.broker_id), member_log.clone());
+        let LogSummary { epochs: member_epochs, end: member_end } = member_log;
+        let local_epochs = self.log.epoch_log.epochs();
+        let (log_start, end) = context.view.log_range();
+        if is_behind_retention(member_end, log_start)
+            && let Some(pre_online) = &mut self.group.pre_online
+        {
+            pre_online.on_member_behind_retention(BrokerId(cache.broker_id));
+        }
         if requires_nonempty_peer_log && member_end.0 == 0 {
             return Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned());
         }
@@ -384,7 +391,7 @@ pub(in crate::broker) fn advance_pre_online(
                 resume_delays(schedule, ha, context);
             }
             update_acting_master(schedule, ha, context);
-            OnlineStatus::Online
+            ha.online_status()
         }
     };
     ha.record_resync_source();
@@ -438,12 +445,13 @@ impl HaState {
     }
 
     /// Returns whether this broker performs a master's duties, such as delivering due delayed messages and handling
-    /// open transactions. A master or acting master does, unless it is pre-online or fenced (not allowed to write in
-    /// Controller mode).
+    /// open transactions. A master or acting master does, unless it is pre-online, fenced (not allowed to write in
+    /// Controller mode), or restored and behind one of its slaves.
     pub(crate) fn performs_master_duties(&self, context: &BrokerContext) -> bool {
         !self.group.is_pre_online()
             && (!context.is_slave() || self.group.is_acting_master())
             && !self.is_fenced(context)
+            && self.slaves_ahead.refusal().is_none()
     }
 
     /// Returns whether the master is believed to be up, so that a consumer that finds no messages on this slave can

@@ -160,6 +160,8 @@ pub struct PreOnline {
     new_epoch: NewEpoch,
     /// The members whose metadata and offsets have been merged.
     merged_members: BTreeSet<BrokerId>,
+    /// The members that cannot replicate, because the master has deleted the part of its log that they need next.
+    members_behind_retention: BTreeSet<BrokerId>,
     /// The member that is being contacted, and how far the exchange with it has come.
     current_exchange: Option<(BrokerId, Stage)>,
     is_query_in_flight: bool,
@@ -190,6 +192,7 @@ impl PreOnline {
             compared_members: BTreeSet::new(),
             new_epoch: NewEpoch::NotStarted,
             merged_members: BTreeSet::new(),
+            members_behind_retention: BTreeSet::new(),
             current_exchange: None,
             is_query_in_flight: false,
             has_timers: false,
@@ -210,6 +213,16 @@ impl PreOnline {
             Some(address) => drop(self.connected_slaves.insert(slave, address)),
             None => drop(self.awaited.slaves.ids.remove(&slave)),
         }
+    }
+
+    /// Records that a member is behind this master's retention, so that no replication link to it will open.
+    pub fn on_member_behind_retention(&mut self, member: BrokerId) {
+        self.members_behind_retention.insert(member);
+    }
+
+    /// Leaves out the metadata and offsets of a member, because they belong to another log than the master's.
+    pub fn skip_merge(&mut self, member: BrokerId) {
+        self.merged_members.insert(member);
     }
 
     /// Returns the slaves whose logs the master has compared with its own.
@@ -288,10 +301,12 @@ impl PreOnline {
                 self.record_failure(now, format!("replication made no progress for {} s", STALL_MILLIS / 1_000));
                 return self.wait_step(Some(self.retry_at), &member_name);
             }
-            Stage::AwaitLink { .. } if is_linked => match self.own_id {
-                BrokerId::MASTER => Stage::Topics,
-                _ => return Step::Online,
-            },
+            Stage::AwaitLink { .. } if is_linked || self.members_behind_retention.contains(&member) => {
+                match self.own_id {
+                    BrokerId::MASTER => Stage::Topics,
+                    _ => return Step::Online,
+                }
+            }
             Stage::AwaitLink { since } if now.since(since) >= LINK_TIMEOUT_MILLIS => {
                 self.record_failure(now, format!("no replication link after {} s", LINK_TIMEOUT_MILLIS / 1_000));
                 return self.wait_step(Some(self.retry_at), &member_name);
@@ -336,7 +351,7 @@ impl PreOnline {
 
     /// Counts a stalled catch-up, and gives up on the member after `STALLS_MAX` stalls unless a resync is pending. A
     /// catch-up stalls, for example, if the member's log starts after the end of the local log. After giving up, the
-    /// master continues without the messages that only that member has.
+    /// master leads without the messages that only that member has. If it was restored, it then refuses clients.
     fn on_stall(&mut self, member: BrokerId) {
         let stalls = self.stall_counts.entry(member).or_default();
         *stalls += 1;
@@ -352,7 +367,7 @@ impl PreOnline {
         } else {
             tracing::warn!(
                 member = member.0,
-                "cannot fetch the part of the commit log that only a slave has; this master continues without it"
+                "cannot fetch the part of the commit log that only a slave has; this master stops trying"
             );
             self.compared_members.insert(member);
         }

@@ -5,6 +5,7 @@
 //! replicates from it. A "session" is the leader's side of one follower's link.
 
 pub(crate) mod admin;
+mod restored_master;
 pub mod slave;
 
 use std::collections::BTreeMap;
@@ -30,7 +31,7 @@ use crate::broker::ha::acting_master::GroupState;
 use crate::broker::ha::dledger::Member;
 use crate::broker::ha::dledger::handler::dledger_member_id;
 use crate::broker::ha::member_group::{Members, follower_id};
-use crate::broker::ha::replication::divergence::DivergenceDetector;
+use crate::broker::ha::replication::divergence::{DivergenceDetector, is_behind_retention};
 use crate::broker::pull::handler::on_master_online;
 use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::responses::waiters::Durability;
@@ -40,6 +41,9 @@ impl Core {
     pub(crate) fn on_replication(&mut self, now: Millis, link_event: LinkEvent, actions: &mut Vec<Action>) {
         match link_event {
             LinkEvent::SlaveHandshake { slave, address, end } => {
+                if let Some(address) = address.clone() {
+                    self.ha.query_slave_log(&self.context, slave, address, actions);
+                }
                 self.ha.on_slave_handshake(&self.context, slave, address, end);
                 self.ha.check_handshake_for_divergence(&self.context, slave, end);
             }
@@ -132,13 +136,15 @@ impl Core {
     }
 
     /// Returns why this broker rejects sends, or `None` if it accepts them.
-    pub(crate) fn send_refusal(&self) -> Option<&'static str> {
+    pub(crate) fn send_refusal(&self) -> Option<&str> {
         let wait_store_ok = true;
         let leads = self.ha.log.raft_member.as_ref().map_or(!self.context.is_slave(), Member::has_leader_lease);
         if !leads {
             Some("it is not the master, or has lost the majority of its DLedger group")
         } else if self.ha.group.is_pre_online() {
             Some("it is still catching up with its slaves")
+        } else if let Some(reason) = self.ha.slaves_ahead.refusal() {
+            Some(reason)
         } else if self.ha.is_fenced(&self.context) {
             Some("it has no lease from the Controller, or is handing over its role")
         } else if self.store_failure.is_some() {
@@ -356,8 +362,12 @@ impl HaState {
         if context.is_slave() || self.group.is_pre_online() || self.controller_replica().is_some() {
             return;
         }
-        let (_, log_end) = context.view.log_range();
-        self.divergence.on_handshake(slave, end, log_end);
+        let (log_start, log_end) = context.view.log_range();
+        if is_behind_retention(end, log_start) {
+            self.divergence.on_slave_behind_retention(slave);
+        } else {
+            self.divergence.on_handshake(slave, end, log_end);
+        }
         self.update_divergence(context);
     }
 
@@ -366,6 +376,7 @@ impl HaState {
         if !context.is_slave() && !context.config.uses_elections() {
             if let FollowerIdentity::Broker(slave) = replica {
                 self.group.slaves.add(slave);
+                self.slaves_ahead.remove(slave);
             }
             self.divergence.on_slave_replicating(replica);
             self.update_divergence(context);
@@ -391,10 +402,12 @@ impl HaState {
         actions.extend(self.group.reported_status.clone().map(Action::SetOnlineStatus));
     }
 
-    /// Sets `divergence_reason` to the reason why this master is not ready: a slave has diverged or has yet to connect.
-    /// Clears the field if neither is the case.
+    /// Sets `divergence_reason` to the reason why this master is not ready: a slave is ahead, has diverged or has yet
+    /// to connect. Clears the field otherwise.
     fn update_divergence(&mut self, context: &BrokerContext) {
-        match self.divergence.divergence_reason() {
+        let refusal = self.slaves_ahead.refusal().map(|reason| format!("diverged: {reason}"));
+        self.group.slaves.set_has_slave_ahead(refusal.is_some());
+        match refusal.or_else(|| self.divergence.divergence_reason()) {
             Some(reason) => self.mark_diverged(context, reason),
             // No warning is logged, because every new master-slave pair starts in this state.
             None => self.links.divergence_reason = self.divergence.waiting_reason(),
