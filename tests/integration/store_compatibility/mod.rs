@@ -18,14 +18,18 @@
 //!
 //! Version 3 was written by revision bf0b6357. From that version on, the stores also hold users and light queues.
 //!
+//! Version 4 was written by release 0.1.1, revision 39963ca5. From that version on, there are also stores with an
+//! archive (`archives.rs`).
+//!
 //! The tests set the broker's wall clock relative to the time of writing, so their results do not depend on the date.
 //!
-//! To add a version, run the command below. `WRITER` names the binary that writes the stores (default: this build).
+//! To add a version, run this command with MinIO installed. `WRITER` names the binary that writes the stores (default: this build).
 //!
 //! ```text
 //! WRITE_STORES=tests/integration/store_compatibility/N cargo test --test integration this_release_writes
 //! ```
 
+mod archives;
 mod contents;
 mod light_queues;
 mod pending;

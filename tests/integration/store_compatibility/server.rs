@@ -90,7 +90,12 @@ pub fn save_fixtures(dir: &Path, target: &Path) -> TestResult<()> {
     Ok(())
 }
 
-fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
+/// Returns the binary that the environment variable `WRITER` names, or else this build.
+pub fn writer_program() -> String {
+    std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned())
+}
+
+pub fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -188,8 +193,7 @@ impl Server {
     }
 }
 
-/// A container process that writes all stores and runs a NameServer. It runs the binary that the environment variable
-/// `WRITER` names, or else this build.
+/// A process of [`writer_program`] that writes all stores and runs a NameServer.
 pub struct Writer {
     process: Process,
     admin: String,
@@ -203,9 +207,8 @@ impl Writer {
         let (admin, namesrv) = (free_port(), free_port());
         let file = dir.join("container.toml");
         fs::write(&file, configuration(dir, admin, namesrv, &config_tables))?;
-        let program = std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned());
         let (process, _banner) =
-            Process::start_until_banner(Command::new(program).args(["--log", "warn", "-c"]).arg(&file))?;
+            Process::start_until_banner(Command::new(writer_program()).args(["--log", "warn", "-c"]).arg(&file))?;
         let [admin, namesrv] = [admin, namesrv].map(|port| format!("127.0.0.1:{port}"));
         Ok(Writer { process, admin, namesrv, addresses })
     }

@@ -20,8 +20,8 @@ use crate::grpc::deployment::eventually;
 use crate::run::KillOnDrop;
 use crate::support::shell::Exited;
 
-const LAST_RELEASE: &str = "bf0b6357";
-const LAST_RELEASE_VERSION: &str = "0.1.0";
+const LAST_RELEASE: &str = "39963ca5";
+const LAST_RELEASE_VERSION: &str = "0.1.1";
 
 #[test]
 fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
