@@ -41,9 +41,7 @@ impl Core {
     pub(crate) fn on_replication(&mut self, now: Millis, link_event: LinkEvent, actions: &mut Vec<Action>) {
         match link_event {
             LinkEvent::SlaveHandshake { slave, address, end } => {
-                if let Some(address) = address.clone() {
-                    self.ha.query_slave_log(&self.context, slave, address, actions);
-                }
+                self.ha.query_slave_log(&self.context, slave, address.as_deref(), actions);
                 self.ha.on_slave_handshake(&self.context, slave, address, end);
                 self.ha.check_handshake_for_divergence(&self.context, slave, end);
             }

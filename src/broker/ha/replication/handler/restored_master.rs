@@ -22,11 +22,14 @@ impl HaState {
         &mut self,
         context: &BrokerContext,
         slave: BrokerId,
-        address: String,
+        address: Option<&str>,
         actions: &mut Vec<Action>,
     ) {
         let is_leading_after_restore = self.group.slaves.restored_end().is_some() && self.accepts_followers(context);
-        if is_leading_after_restore && self.slaves_ahead.begin_query(slave) {
+        if is_leading_after_restore
+            && let Some(address) = address.map(str::to_owned)
+            && self.slaves_ahead.begin_query(slave)
+        {
             let command = Command { code: request::GET_BROKER_EPOCH_CACHE, ..Command::default() };
             let then = AfterCall::SlaveLog { slave };
             actions.push(Action::CallPeer { address, command, timeout_millis: QUERY_TIMEOUT_MILLIS, then });
