@@ -133,3 +133,56 @@ impl Obstacles {
         self.entries().any(|entry| entry.obstacle.affects(poll)) && self.error_for(poll).is_none()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::RecordScope;
+    use crate::broker::engine::request::RequestId;
+    use crate::broker::offsets::TopicGroup;
+    use crate::broker::pop::long_poll::PollKind;
+    use crate::broker::testing::client;
+    use crate::protocol::filter::TagFilter;
+    use crate::protocol::ids::QueueId;
+
+    fn obstacle(queue: i32, error: Option<&str>) -> Obstacle {
+        let poll = Poll {
+            request_id: RequestId(0),
+            connection: client(1).connection,
+            kind: PollKind::Pop,
+            queue: None,
+            messages_max: 1,
+            invisible_time: 0,
+            is_ordered: false,
+            from_oldest: true,
+            attempt_id: None,
+            tags: TagFilter::All,
+            sql_filter: None,
+            scope: RecordScope::default(),
+            deadline: Moment(0),
+            late_millis: None,
+            is_over_limit: false,
+        };
+        let queue = GroupQueue { topic_group: TopicGroup { topic: "t".into(), group: "g".into() }, id: QueueId(queue) };
+        let is_retry = false;
+        let backlog = QueueBacklog::new(queue, is_retry, QueueOffset(0)..QueueOffset(10));
+        Obstacle { poll: Arc::new(poll), backlog, error: error.map(str::to_owned) }
+    }
+
+    #[test]
+    fn a_failed_read_is_repeated_after_a_second_and_delays_no_other_fetch() {
+        let mut obstacles = Obstacles::default();
+        assert_eq!(obstacles.insert(Moment(0), obstacle(0, Some("lost"))), Some(Moment(1_000)));
+        assert!(obstacles.begin_fetch(Moment(0)).is_none());
+
+        assert_eq!(obstacles.insert(Moment(1), obstacle(1, None)), None);
+        let fetched = obstacles.begin_fetch(Moment(1)).unwrap();
+        assert_eq!(fetched.backlog.queue.id, QueueId(1));
+        assert!(obstacles.begin_fetch(Moment(1)).is_none(), "one fetch runs at a time");
+        let has_succeeded = true;
+        obstacles.end_fetch(&fetched, has_succeeded);
+
+        assert!(obstacles.begin_fetch(Moment(999)).is_none());
+        assert_eq!(obstacles.begin_fetch(Moment(1_000)).unwrap().backlog.queue.id, QueueId(0));
+    }
+}

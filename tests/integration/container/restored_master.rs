@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
@@ -120,7 +121,10 @@ impl Group {
     /// Waits until the group is healthy, and returns its master's address.
     async fn master(&self) -> String {
         self.shell.ok(&format!("status --wait 60s --brokers {}", self.ports.len()));
-        TestClient::new().route(&self.front.namesrv, TOPIC).await.unwrap().remove(0).1
+        let client = TestClient::new();
+        let masters = async || client.route(&self.front.namesrv, TOPIC).await.unwrap_or_default();
+        until("the topic's route has a master", || async { !masters().await.is_empty() }).await;
+        masters().await.remove(0).1
     }
 
     /// Writes until all earlier messages have left the logs of the running replicas.
@@ -243,8 +247,10 @@ async fn check_late_slave_stops_the_master_until_it_is_gone(settings: &str) -> T
     group.assert_master_refuses_clients().await?;
 
     group.stop_replica(1).await;
+    let stopped_at = Instant::now();
     group.restart_after(0, |_| Ok(())).await?;
     group.until_readyz(0, 200, "").await;
+    assert!(stopped_at.elapsed() > Duration::from_secs(4), "the master has not waited for the slave");
     assert_eq!(TestClient::new().send(&master, TOPIC, "next").await?, QueueOffset(1));
     group.stop().await;
     Ok(())
