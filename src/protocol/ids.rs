@@ -4,11 +4,13 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::raft::MemberId;
 
 /// A point in wall-clock time (not a duration), in milliseconds since the Unix epoch, like Java's
 /// `System.currentTimeMillis()`. It is used for times that are stored or displayed, and can jump forward or backward.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Millis(pub i64);
 
 /// A point in monotonic time, in milliseconds since an arbitrary origin before the process started. It is used to
@@ -71,7 +73,7 @@ impl Now {
 }
 
 /// A byte position in a broker's commit log, counted from the first byte ever written (Java: `phyOffset`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PhysicalOffset(pub i64);
 
 /// The index of a message in its queue, without gaps (Java: `queueOffset`, the consume queue index).

@@ -1,8 +1,10 @@
 //! The topic attributes that limit how much of a topic a broker keeps.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use super::headers::operations::RetentionSettings;
+use super::ids::PhysicalOffset;
 use super::topic_name;
 
 /// The attribute with the age, in milliseconds, at which a topic's messages expire.
@@ -11,6 +13,30 @@ pub const RETENTION_MILLIS: &str = "retention.ms";
 pub const RETENTION_BYTES: &str = "retention.bytes";
 /// Java's retention for tiered storage, in hours. It has an effect only with `[archive] use_reserve_time`.
 pub const RESERVE_TIME: &str = "reserve.time";
+
+/// The attribute in which a broker notes a [`FormerRetention`]. No request can change it.
+pub const FORMER_RETENTION: &str = "retention.former";
+
+/// The retention that a topic had before it lost its own, and that still applies to the messages archived by then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FormerRetention {
+    pub(crate) millis: i64,
+    /// The end of the commit log at the time of the loss.
+    pub(crate) log_end: PhysicalOffset,
+}
+
+impl FormerRetention {
+    fn parse(text: &str) -> Option<FormerRetention> {
+        let (millis, log_end) = text.split_once('@')?;
+        Some(FormerRetention { millis: millis.parse().ok()?, log_end: PhysicalOffset(log_end.parse().ok()?) })
+    }
+}
+
+impl fmt::Display for FormerRetention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.millis, self.log_end)
+    }
+}
 
 /// The limits of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,6 +53,7 @@ pub(crate) struct RetentionAttributes {
     pub(crate) limits: TopicRetention,
     /// The value of [`RESERVE_TIME`], in milliseconds.
     pub(crate) reserve_millis: Option<i64>,
+    pub(crate) former: Option<FormerRetention>,
 }
 
 impl RetentionAttributes {
@@ -34,7 +61,8 @@ impl RetentionAttributes {
     pub(crate) fn of(attributes: &BTreeMap<String, String>) -> Option<RetentionAttributes> {
         let hours = attributes.get(RESERVE_TIME).and_then(|hours| hours.parse::<i64>().ok()).filter(|hours| *hours > 0);
         let reserve_millis = hours.map(|hours| hours.saturating_mul(3_600_000));
-        Some(RetentionAttributes { limits: TopicRetention::of(attributes), reserve_millis })
+        let former = attributes.get(FORMER_RETENTION).and_then(|text| FormerRetention::parse(text));
+        Some(RetentionAttributes { limits: TopicRetention::of(attributes), reserve_millis, former })
             .filter(|found| *found != RetentionAttributes::default())
     }
 }
@@ -52,6 +80,12 @@ impl RetentionSettings {
         let reserve_millis = attributes.reserve_millis.filter(|_| self.uses_reserve_time);
         let longer = reserve_millis.max(self.default_millis).filter(|millis| *millis > self.log_millis);
         attributes.limits.millis.or(longer)
+    }
+
+    /// Returns whether a change of attributes removes the one that has determined a topic's age limit.
+    pub(crate) fn loses_retention(&self, old: RetentionAttributes, new: RetentionAttributes) -> bool {
+        let loses_reserve_time = new.reserve_millis.is_none() && self.age_limit(old) > self.age_limit(new);
+        new.limits.millis.is_none() && (old.limits.millis.is_some() || loses_reserve_time)
     }
 }
 

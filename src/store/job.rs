@@ -22,7 +22,7 @@ use super::recovery::checkpoint::Checkpoint;
 use super::replica::quarantine;
 use super::replica::truncate::{self, TruncationResult};
 use super::retention::disk_usage::{DiskCheckInput, DiskReport, check_disk};
-use super::retention::reserve;
+use super::retention::{reserve, saved_clock};
 use super::shared::Shared;
 use super::timers::{TimerStep, TimerStepResult};
 use crate::env::{DeviceId, Disk, JobLength, LockGuard};
@@ -259,6 +259,7 @@ impl Job {
             Work::CheckDisk(input) => {
                 // Retry any failed save of the max offsets of queues whose messages have all expired.
                 shared.queues.ends_file.save_expired(disk, &shared.queues, None);
+                saved_clock::save_if_due(shared, disk);
                 WorkResult::CheckDisk(check_disk(shared, disk, input))
             }
             Work::DeleteSegments { segments, log_start } => {

@@ -87,6 +87,7 @@ mod store;
 pub mod timers;
 
 pub use crate::protocol::retention::TopicRetention;
+pub(crate) use archive::ArchivedRetention;
 pub use archive::schedule::{ArchiveRole, TopicDefinitions};
 pub use archive::{
     ARCHIVE_DIR, ArchiveAccess, ArchiveCache, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy, ArchiveRequests,
@@ -119,7 +120,8 @@ pub(crate) use recovery::corruption::{filler_record, next_candidate};
 pub use recovery::{Phase, Progress, check_log_not_missing};
 pub use replica::quarantine::QuarantineKind;
 pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};
+pub(crate) use retention::clock::{Clock, Cutoff, Expiring};
 pub use retention::disk_limits::Priority;
 pub use retention::disk_usage::OldestPendingMessages;
-pub(crate) use retention::policy::ClockJumps;
+pub(crate) use retention::saved_clock::TRUSTED_TIME_FILE;
 pub use store::{Event, Store};

@@ -18,6 +18,7 @@ use super::index::Index;
 use super::options::Options;
 use super::read::block_cache::BlockCache;
 use super::retention::policy::Disks;
+use super::retention::saved_clock::SavedClock;
 use super::timers::PublishedTimerState;
 use crate::config::StoreOptions;
 use crate::env::{Disk, DiskSpace, Volume};
@@ -44,6 +45,7 @@ pub(super) struct Shared {
     pub(super) tombstones: Tombstones,
     pub(super) floors: Floors,
     pub(super) archive: Archive,
+    pub(super) clock: SavedClock,
     /// Copies of the store's flushed and dispatched offsets, for other tasks. Records below the dispatched offset are
     /// in their consume queues and can be read.
     pub(super) flushed: AtomicI64,
@@ -97,6 +99,7 @@ impl Shared {
             tombstones: Tombstones::default(),
             floors: Floors::default(),
             archive,
+            clock: SavedClock::default(),
             flushed: AtomicI64::new(end),
             dispatched: AtomicI64::new(end),
             recovered_end: AtomicI64::new(end),
@@ -151,6 +154,7 @@ impl Shared {
         self.dispatched.fetch_min(end.0, Ordering::AcqRel);
         self.deleted_topics.truncate(end);
         self.tombstones.truncate(end);
+        self.clock.truncate(end);
     }
 
     /// Publishes the log's end and the dispatched offset after recovery.

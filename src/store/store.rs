@@ -388,9 +388,12 @@ impl Store {
             let to = self.flush.confirmed();
             jobs.push(self.job(Work::ReadBack { from, to, len }));
         }
+        let has_clock_stepped = self.observe_clock(now);
         if self.is_disk_check_due(steady) {
-            let input = self.begin_disk_check(now);
+            let input = self.begin_disk_check(steady);
             jobs.push(self.job(Work::CheckDisk(input)));
+        } else if has_clock_stepped {
+            self.request_disk_check();
         }
         if !self.stopping
             && let Some(step) = self.start_wheel_step_if_due(now)

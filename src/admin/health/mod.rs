@@ -1,6 +1,7 @@
 //! The health of a cluster. This file asks the servers, and `rules` compares their reports with what should exist.
 
 mod archive;
+mod clock;
 mod drift;
 mod rules;
 

@@ -121,6 +121,7 @@ impl Health {
             self.problems.push(format!("{broker} accepts no messages, because {reason}"));
         }
         if let Ok(runtime) = &report.runtime {
+            self.check_held_expiry(broker, runtime);
             self.check_archive(broker, runtime);
         }
     }

@@ -16,8 +16,10 @@ use crate::broker::engine::scan::Scan;
 use crate::broker::metadata::snapshot::TableSnapshot;
 use crate::env::INLINE_ITEMS_MAX;
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::ids::{Millis, Moment, QueueOffset};
-use crate::store::{LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID, LiteDeletion, ReadError, ReadMode, View};
+use crate::protocol::ids::{Moment, QueueOffset};
+use crate::store::{
+    Clock, Cutoff, Expiring, LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID, LiteDeletion, ReadError, ReadMode, View,
+};
 
 /// The maximum number of queues that one sweep deletes.
 const EXPIRED_PER_SWEEP_MAX: usize = 1_000;
@@ -29,11 +31,21 @@ const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 pub(super) struct SweepSchedule {
     next_due: Moment,
     is_running: bool,
+    /// See [`SweepResult::is_held_back`].
+    is_held_back: bool,
+}
+
+/// What a sweep has found.
+#[derive(Debug, Default)]
+pub(super) struct SweepResult {
+    expired: Vec<ExpiredQueue>,
+    /// Whether a lite topic stays only because the store doubts its clock.
+    is_held_back: bool,
 }
 
 /// A queue that a sweep found to be expired.
 #[derive(Debug)]
-pub(super) struct ExpiredQueue {
+struct ExpiredQueue {
     queue: Arc<str>,
     /// The queue's incarnation number at the time of the sweep. It changes if the queue is recreated.
     incarnation: u64,
@@ -48,18 +60,19 @@ struct ExpirySweep {
     /// generation is ignored.
     generation: u64,
     topics: TableSnapshot<TopicConfig>,
-    now: Millis,
+    clock: Clock,
     /// `minLiteTTl`, the minimum time to live of a lite topic.
     min_ttl_millis: i64,
 }
 
 impl ExpirySweep {
-    /// Iterates over the parent topics whose lite topics expire, each with a cutoff: a lite topic expires if its last
-    /// message was stored before that time.
-    fn parents_with_cutoffs(&self) -> impl Iterator<Item = (&Arc<str>, Millis)> {
+    /// Iterates over the parent topics whose lite topics expire, each with the cutoff for the last message of a
+    /// lite topic.
+    fn parents_with_cutoffs(&self) -> impl Iterator<Item = (&Arc<str>, Cutoff)> {
         let parents = self.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
         let ttls = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
-        ttls.filter(|(_, ttl)| *ttl > 0).map(|(name, ttl)| (name, self.now.plus(-ttl.max(self.min_ttl_millis))))
+        ttls.filter(|(_, ttl)| *ttl > 0)
+            .map(|(name, ttl)| (name, self.clock.cutoff(Expiring::LiteTopics, ttl.max(self.min_ttl_millis))))
     }
 }
 
@@ -71,7 +84,9 @@ impl Scan for ExpirySweep {
             return Err(ReadError::WouldBlock);
         }
         let mut expired = Vec::new();
+        let mut is_held_back = false;
         for (parent, cutoff) in self.parents_with_cutoffs() {
+            let without_doubt = cutoff.without_doubt();
             for queue in view.lite_queues(Some(parent)) {
                 let Some(incarnation) =
                     view.lite_queue_incarnation(&queue).filter(|_| expired.len() < EXPIRED_PER_SWEEP_MAX)
@@ -79,18 +94,19 @@ impl Scan for ExpirySweep {
                     continue;
                 };
                 let end = view.queue_range(&queue, LMQ_QUEUE_ID).max;
-                // A queue whose last message no longer exists has no store time (`None`), and expires too.
-                if view.store_time(&queue, LMQ_QUEUE_ID, end + -1, read_mode)? < Some(cutoff) {
+                if view.has_expired(&queue, LMQ_QUEUE_ID, end + -1, &cutoff)? {
                     expired.push(ExpiredQueue { queue, incarnation, max_offset: end });
+                } else if !is_held_back && let Some(cutoff) = &without_doubt {
+                    is_held_back = view.has_expired(&queue, LMQ_QUEUE_ID, end + -1, cutoff)?;
                 }
             }
         }
-        Ok(ReadOutcome::ExpiredQueues(self.generation, expired).into())
+        Ok(ReadOutcome::ExpiredQueues(self.generation, SweepResult { expired, is_held_back }).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
         tracing::warn!(reason, "the age of lite topics cannot be read; the next check tries again");
-        ReadOutcome::ExpiredQueues(self.generation, Vec::new()).into()
+        ReadOutcome::ExpiredQueues(self.generation, SweepResult::default()).into()
     }
 }
 
@@ -116,18 +132,27 @@ impl Lite {
         let sweep_interval_millis = options.sweep_millis;
         self.sweeps.next_due = now.steady.plus(sweep_interval_millis);
         let (topics, min_ttl_millis) = (context.metadata.topics.snapshot(), options.life_millis_min);
-        let sweep = ExpirySweep { generation: self.generation, topics, now: now.wall, min_ttl_millis };
+        let sweep = ExpirySweep { generation: self.generation, topics, clock: view.clock(now), min_ttl_millis };
         // Skip the sweep if no parent topic has an expiry time. With a large topic table, that check would block the
         // actor for too long, so the sweep is always started.
         if sweep.topics.entry_count() > INLINE_ITEMS_MAX || sweep.parents_with_cutoffs().next().is_some() {
             self.sweeps.is_running = true;
             context.effects.push(LiteEffect::Scan(Arc::new(sweep)));
+        } else {
+            self.sweeps.is_held_back = false;
         }
+    }
+
+    /// Returns whether the last sweep has kept a lite topic only because the store doubts its clock.
+    pub(in crate::broker) fn holds_back_expiry(&self) -> bool {
+        self.sweeps.is_held_back
     }
 
     /// Journals the expiry of the queues that have received no message since the sweep. Subscriptions are kept, because
     /// the next message recreates the queue.
-    pub(super) fn append_expiries_to_journal(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
+    pub(super) fn append_expiries_to_journal(&mut self, context: &mut LiteContext<'_>, result: SweepResult) {
+        let SweepResult { mut expired, is_held_back } = result;
+        self.sweeps.is_held_back = is_held_back;
         let broker = context.broker;
         self.sweeps.is_running = false;
         if expired.len() == EXPIRED_PER_SWEEP_MAX {

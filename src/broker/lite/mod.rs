@@ -210,7 +210,7 @@ enum ReadOutcome {
     Reset(ResetLookup, Result<offset_reset::ResolvedOffsets, String>),
     /// The queues that a sweep, the periodic search for expired lite topics, has found. The `u64`, here and in the next
     /// two variants, is the value of `Lite::generation` when the read started.
-    ExpiredQueues(u64, Vec<expiry::ExpiredQueue>),
+    ExpiredQueues(u64, expiry::SweepResult),
     /// A batch of journal records.
     JournalBatch(u64, Result<journal::ReplayBatch, String>),
     /// The existing queues for a wildcard group.

@@ -116,7 +116,7 @@ pub fn apply_topic_attribute_changes(current: Option<&Attributes>, changes: &Att
 }
 
 /// Returns a group's attributes after applying `changes`, by the same rules as `apply_topic_attribute_changes`.
-pub(super) fn apply_group_attribute_changes(
+pub(crate) fn apply_group_attribute_changes(
     current: Option<&Attributes>,
     changes: &Attributes,
 ) -> Result<Attributes, Error> {

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::rules::RetentionRules;
-use super::{FloorSearch, FloorSearched, PendingPurge, Purpose, enforced_limits};
+use super::{FloorSearch, FloorSearched, Limits, PendingPurge, Purpose, enforced_limits};
 use crate::broker::engine::action::{Action, AfterAppend};
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
+use crate::broker::lite::attributes::is_parent_topic;
 use crate::broker::metadata::Metadata;
 use crate::broker::requests::{Outcome, check_requirements};
 use crate::broker::responses::{GatedResponse, ResponseGate};
@@ -20,7 +22,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::topic_admin::{PurgeRequest, PurgeResponse};
 use crate::protocol::ids::Millis;
 use crate::protocol::requests::Requirement;
-use crate::protocol::retention::TopicRetention;
+use crate::protocol::retention::{FORMER_RETENTION, FormerRetention, RetentionAttributes, TopicRetention};
 use crate::protocol::topic_name;
 use crate::store::{Append, Appended, ArchiveRole, FloorLimits, FoundFloor, Store, TopicFloor};
 
@@ -30,6 +32,40 @@ pub(crate) fn check_new_retention(metadata: &Metadata, topic: &TopicConfig) -> R
         true => check_may_have_floor(metadata, &topic.topic_name),
         false => Ok(()),
     }
+}
+
+/// Notes in the attributes of a topic that is being changed which retention it loses, if that matters to its archive. The
+/// note thus reaches the disk, the replicas and the backups together with the change.
+pub(crate) fn note_former_retention(metadata: &Metadata, context: &BrokerContext, topic: &mut TopicConfig) {
+    let name = topic.topic_name.as_str();
+    let old = metadata.topics.with_retention().get(name).copied().unwrap_or_default();
+    let new = RetentionAttributes::of(&topic.attributes).unwrap_or_default();
+    let view = &context.view;
+    if new.limits.millis.is_some() {
+        topic.attributes.remove(FORMER_RETENTION);
+    } else if context.config.retention_settings().for_topic(name).loses_retention(old, new)
+        && (view.archived_retention(name).is_some() || view.archive_status().is_some_and(|status| status.is_impaired()))
+        && let Some(millis) = enforced_limits(metadata, context, name).millis
+    {
+        let former = FormerRetention { millis, log_end: view.log_range().1 };
+        topic.attributes.insert(FORMER_RETENTION.to_owned(), former.to_string());
+    }
+}
+
+/// Warns about a retention that lite consumers cannot use, for the tools that do not.
+pub(crate) fn warn_about_lite_retention(context: &BrokerContext, topic: &TopicConfig) {
+    let settings = context.config.retention_settings().for_topic(&topic.topic_name);
+    let age_limit = settings.age_limit(RetentionAttributes::of(&topic.attributes).unwrap_or_default());
+    if is_parent_topic(topic) && age_limit > Some(settings.log_millis) {
+        tracing::warn!(broker = %context.label, topic = topic.topic_name,
+            "the topic's retention exceeds fileReservedTime, but lite consumers cannot read the archive and skip older \
+             messages; raise fileReservedTime if they need them");
+    }
+}
+
+/// Returns the age at which a topic's archived messages expire, or `None` if it has none.
+pub(crate) fn archived_retention_millis(metadata: &Metadata, context: &BrokerContext, topic: &str) -> Option<i64> {
+    context.view.archived_retention(topic).and_then(|_| enforced_limits(metadata, context, topic).millis)
 }
 
 /// Gives the store's archive the broker's role and, if they have changed, the rules. Runs in every turn.
@@ -82,7 +118,7 @@ pub(crate) fn purge(
     let search = FloorSearch {
         purpose: if is_preview { Purpose::Preview(request_id) } else { Purpose::Purge(request_id) },
         topic: topic.into(),
-        limits: FloorLimits { stored_before: stored_before.map(Millis), bytes_to_keep },
+        limits: Limits::Purge(FloorLimits { stored_before: stored_before.map(Millis), bytes_to_keep }),
         // A send can be acknowledged before its message is dispatched.
         log_end: context.view.log_range().1,
         truncations: context.view.truncations(),
@@ -100,7 +136,9 @@ pub(crate) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     }
 }
 
-pub(crate) fn on_searched(core: &mut Core, FloorSearched { search, result }: FloorSearched, actions: &mut Vec<Action>) {
+pub(crate) fn on_searched(core: &mut Core, searched: FloorSearched, actions: &mut Vec<Action>) {
+    let FloorSearched { search, result, is_held_back } = searched;
+    core.retention_sweeps.has_held_back |= is_held_back;
     let result = result.map_err(|reason| Error::Read { reason });
     let reply = |to, response| Action::Reply { to, response };
     actions.push(match (search.purpose, result) {

@@ -22,9 +22,9 @@ use super::engine::event::Event;
 use super::engine::request::RequestId;
 use super::engine::scan::Scan;
 use super::metadata::Metadata;
-use crate::protocol::ids::{Moment, PhysicalOffset, millis};
+use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::retention::TopicRetention;
-use crate::store::{ClockJumps, FloorLimits, FoundFloor, ReadError, ReadMode, View};
+use crate::store::{Cutoff, Expiring, FloorLimits, FoundFloor, ReadError, ReadMode, View};
 use rules::RetentionRules;
 
 /// The schedule of the sweeps. A sweep searches one topic at a time, in name order.
@@ -34,7 +34,10 @@ pub(crate) struct Sweeps {
     /// The topic that the current sweep has searched last, or `None` between sweeps.
     last_topic: Option<Arc<str>>,
     is_searching: bool,
-    clock_jumps: ClockJumps,
+    /// Whether the current sweep has found messages that stay only because the store doubts its clock.
+    has_held_back: bool,
+    /// The same for the previous sweep.
+    had_held_back: bool,
     /// The rules that the store has as its archive policy.
     rules_in_store: Option<RetentionRules>,
 }
@@ -42,11 +45,15 @@ pub(crate) struct Sweeps {
 impl Sweeps {
     /// Returns when the next sweep starts, or `None` while one is running or no topic needs one.
     pub(super) fn next_deadline(&self, metadata: &Metadata, context: &BrokerContext) -> Option<Moment> {
-        let has_topics = !metadata.topics.with_retention().is_empty() || context.view.uses_archive();
-        (has_topics && !self.is_searching).then_some(self.next_sweep_at)
+        (has_topics(metadata, context) && !self.is_searching).then_some(self.next_sweep_at)
     }
 
-    /// Returns the next search, if one is due. A slave searches nothing, but watches the clock for its time as master.
+    /// Returns whether messages stay only because the store doubts its clock.
+    pub(super) fn holds_back_expiry(&self, metadata: &Metadata, context: &BrokerContext) -> bool {
+        has_topics(metadata, context) && (self.has_held_back || self.had_held_back)
+    }
+
+    /// Returns the next search, if one is due. A slave searches nothing.
     fn next_search(
         &mut self,
         metadata: &Metadata,
@@ -62,21 +69,27 @@ impl Sweeps {
             let interval = context.config.store.retention.clean_interval;
             self.next_sweep_at = now.steady.plus(i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).max(1));
         }
-        self.clock_jumps.observe(now, clock_jump_memory_millis(context));
         let last_topic = self.last_topic.take();
-        let topic = next_topic(metadata, &context.view, last_topic.as_deref()).filter(|_| is_master())?;
+        let Some(topic) = next_topic(metadata, &context.view, last_topic.as_deref()).filter(|_| is_master()) else {
+            self.had_held_back = std::mem::take(&mut self.has_held_back);
+            return None;
+        };
         let retention = enforced_limits(metadata, context, &topic);
         self.last_topic = Some(Arc::clone(&topic));
         self.is_searching = true;
-        let stored_before = retention.millis.map(|age| self.clock_jumps.time_before(now.wall, age));
+        let cutoff = retention.millis.map(|age| context.view.clock(now).cutoff(Expiring::Messages, age));
         Some(FloorSearch {
             purpose: Purpose::Sweep(retention),
             topic,
-            limits: FloorLimits { stored_before, bytes_to_keep: retention.bytes },
+            limits: Limits::Retention { cutoff, bytes_to_keep: retention.bytes },
             log_end: context.view.dispatched(),
             truncations: context.view.truncations(),
         })
     }
+}
+
+fn has_topics(metadata: &Metadata, context: &BrokerContext) -> bool {
+    !metadata.topics.with_retention().is_empty() || context.view.uses_archive()
 }
 
 /// Returns the next topic that has a limit of its own or archived messages.
@@ -88,12 +101,13 @@ fn next_topic(metadata: &Metadata, view: &View, after: Option<&str>) -> Option<A
 }
 
 fn enforced_limits(metadata: &Metadata, context: &BrokerContext, topic: &str) -> TopicRetention {
-    RetentionRules::new(metadata, &context.config).enforced_limits(topic, context.view.last_archived_retention(topic))
+    RetentionRules::new(metadata, &context.config).enforced_limits(topic, context.view.archived_retention(topic))
 }
 
-/// Returns how long a jump of the clock can matter to a message's age.
-fn clock_jump_memory_millis(context: &BrokerContext) -> i64 {
-    if context.view.uses_archive() { i64::MAX } else { millis(context.config.store.retention.file_reserved) }
+#[derive(Clone, Debug)]
+enum Limits {
+    Retention { cutoff: Option<Cutoff>, bytes_to_keep: Option<i64> },
+    Purge(FloorLimits),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -108,7 +122,7 @@ enum Purpose {
 struct FloorSearch {
     purpose: Purpose,
     topic: Arc<str>,
-    limits: FloorLimits,
+    limits: Limits,
     /// Messages from this offset on are kept, however long the search takes.
     log_end: PhysicalOffset,
     truncations: u64,
@@ -120,6 +134,17 @@ pub struct FloorSearched {
     search: FloorSearch,
     /// See [`View::find_floor`].
     result: Result<Option<FoundFloor>, String>,
+    /// Whether further messages would expire if the store did not doubt its clock.
+    is_held_back: bool,
+}
+
+impl FloorSearch {
+    fn is_held_back(&self, view: &View, found: FoundFloor) -> bool {
+        let Limits::Retention { cutoff: Some(cutoff), .. } = &self.limits else { return false };
+        // A failure here costs only a warning, so it must not fail the search.
+        let without_doubt = |cutoff| view.find_floor_by_cutoff(&self.topic, Some(&cutoff), None, self.log_end).ok()?;
+        cutoff.without_doubt().and_then(without_doubt).is_some_and(|floor| floor.messages > found.messages)
+    }
 }
 
 impl Scan for FloorSearch {
@@ -130,8 +155,14 @@ impl Scan for FloorSearch {
         if view.dispatched() < self.log_end {
             return Ok(self.failure_event("this broker's queues are behind its log; try again".to_owned()));
         }
-        let floor = view.find_floor(&self.topic, self.limits, self.log_end)?;
-        Ok(Event::FloorSearched(Box::new(FloorSearched { search: self.clone(), result: Ok(floor) })))
+        let floor = match &self.limits {
+            Limits::Retention { cutoff, bytes_to_keep } => {
+                view.find_floor_by_cutoff(&self.topic, cutoff.as_ref(), *bytes_to_keep, self.log_end)?
+            }
+            Limits::Purge(limits) => view.find_floor(&self.topic, *limits, self.log_end)?,
+        };
+        let is_held_back = floor.is_some_and(|floor| self.is_held_back(view, floor));
+        Ok(Event::FloorSearched(Box::new(FloorSearched { search: self.clone(), result: Ok(floor), is_held_back })))
     }
 
     fn message_to_await(&self) -> Option<PhysicalOffset> {
@@ -139,7 +170,7 @@ impl Scan for FloorSearch {
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        Event::FloorSearched(Box::new(FloorSearched { search: self.clone(), result: Err(reason) }))
+        Event::FloorSearched(Box::new(FloorSearched { search: self.clone(), result: Err(reason), is_held_back: false }))
     }
 }
 

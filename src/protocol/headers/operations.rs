@@ -43,6 +43,26 @@ header! {
 }
 
 header! {
+    /// How long a topic's archived messages stay. The field is added to the response header of 202 GET_TOPIC_STATS_INFO if
+    /// the topic has such messages.
+    ArchivedRetentionFields = "ArchivedRetentionFields" {
+        /// The age at which they expire. It exceeds the topic's retention if the topic has lost a longer one.
+        millis: i64 => "archivedRetentionMillis",
+    }
+}
+
+header! {
+    /// Whether a broker keeps expired data because its clock has jumped by more than a day. The fields are then added to
+    /// the table of 28 GET_BROKER_RUNTIME_INFO.
+    HeldExpiryFields = "HeldExpiryFields" {
+        /// Whether it does.
+        is_held_back: bool => "expiryHeldBack" or false,
+        /// The running time after which the data expires. It is absent if that also needs a restart.
+        remaining_millis: Option<i64> => "expiryResumesInMillis",
+    }
+}
+
+header! {
     /// The state of a broker's archive. The fields are added to the table of 28 GET_BROKER_RUNTIME_INFO if the store has
     /// an archive.
     ArchiveFields<'a> = "ArchiveFields" {

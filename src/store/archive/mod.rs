@@ -48,6 +48,8 @@ pub use format::exercise_archive_decoders;
 pub use format::names::ArchiveId;
 pub(super) use open::load;
 pub use peer::{ArchivePeer, ArchivePeers, PeerRequest};
+pub(crate) use read::floors::ArchivedRetention;
+pub(super) use read::floors::ArchivedTopic;
 pub use status::{ArchiveRequests, ArchiveStatus};
 
 use super::View;

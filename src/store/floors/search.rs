@@ -4,14 +4,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::sizes::CHUNKS_PER_SEARCH_MAX;
-use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::store::archive::ArchivedTopic;
 use crate::store::consume_queue::queue::{ConsumeQueueEntry, Queue};
 use crate::store::consume_queue::search::{EntryReader, Search};
+use crate::store::retention::clock::{Age, Cutoff, SKEW_MILLIS_MAX};
 use crate::store::{ReadError, ReadMode, View};
 
-/// How much older than a preceding message a message may be dated, as after a failover to a master with a slower clock.
-/// A larger step back means that the clock was wrong, so the message's time says nothing about those before it.
-const CLOCK_SKEW_MILLIS_MAX: i64 = 60_000;
+/// The number of stretches of messages that are dated ahead which one search passes. The next search continues after them.
+const STRETCHES_PER_SEARCH_MAX: usize = 16;
 
 /// Which messages of a topic must go. A message goes if either limit requires it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,19 @@ pub struct FoundFloor {
     pub position: PhysicalOffset,
     /// The number of messages that it hides and the current floor does not.
     pub messages: i64,
+}
+
+/// A message that a search by age has found.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct AgedMessage {
+    pub(in crate::store) position: PhysicalOffset,
+    pub(in crate::store) age: Age,
+}
+
+impl AgedMessage {
+    pub(in crate::store) fn new(position: PhysicalOffset, dated: Millis, cutoff: &Cutoff) -> AgedMessage {
+        AgedMessage { position, age: cutoff.age(position..=position, dated) }
+    }
 }
 
 /// The floor that a size limit requires in the log, and how much of the limit the messages above it leave.
@@ -57,18 +71,44 @@ impl View {
         limits: FloorLimits,
         log_end: PhysicalOffset,
     ) -> Result<Option<FoundFloor>, ReadError> {
-        self.read_across_archive(|| self.search_floor(topic, limits, log_end))
+        let cutoff = limits.stored_before.map(|time| self.shared.clock.get().cutoff_at(time));
+        self.find_floor_by_cutoff(topic, cutoff.as_ref(), limits.bytes_to_keep, log_end)
+    }
+
+    /// Like [`View::find_floor`], with a cutoff instead of a fixed time.
+    pub(crate) fn find_floor_by_cutoff(
+        &self,
+        topic: &str,
+        cutoff: Option<&Cutoff>,
+        bytes_to_keep: Option<i64>,
+        log_end: PhysicalOffset,
+    ) -> Result<Option<FoundFloor>, ReadError> {
+        self.read_across_archive(|| self.search_floor(topic, cutoff, bytes_to_keep, log_end))
+    }
+
+    /// Returns whether a message of the log has expired by its own date, or no longer exists. Blocks on I/O.
+    pub(crate) fn has_expired(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        offset: QueueOffset,
+        cutoff: &Cutoff,
+    ) -> Result<bool, ReadError> {
+        let Some(entry) = self.queue_entry_in_log(topic, queue, offset, ReadMode::Blocking)? else { return Ok(true) };
+        let dated = self.entry_store_time(&entry, ReadMode::Blocking)?;
+        Ok(dated.is_none_or(|dated| AgedMessage::new(entry.physical_offset, dated, cutoff).age == Age::Expired))
     }
 
     fn search_floor(
         &self,
         topic: &str,
-        limits: FloorLimits,
+        cutoff: Option<&Cutoff>,
+        bytes_to_keep: Option<i64>,
         log_end: PhysicalOffset,
     ) -> Result<Option<FoundFloor>, ReadError> {
         let current = self.shared.floors.of(topic).min(log_end);
         let archived = self.archived_topic(topic);
-        if limits.bytes_to_keep != Some(0) {
+        if bytes_to_keep != Some(0) {
             archived.check_certain()?;
         }
         // The queues may still have entries of files that have just left the log.
@@ -83,20 +123,15 @@ impl View {
             all.push(candidates);
         }
         let mut position = current;
-        if let Some(bytes) = limits.bytes_to_keep {
+        if let Some(bytes) = bytes_to_keep {
             let Some(by_size) = self.floor_by_size(all.clone(), bytes, first_in_log..log_end)? else { return Ok(None) };
             position = match by_size.floor > first_in_log {
                 true => by_size.floor,
                 false => current.max(archived.floor_by_size(by_size.bytes_left)?),
             };
         }
-        if let Some(time) = limits.stored_before {
-            let in_archive = if position < first_in_log { archived.first_stored_from(time)? } else { None };
-            let mut by_age = in_archive.unwrap_or(log_end);
-            for candidates in &all {
-                by_age = by_age.min(self.first_stored_from(candidates, time)?.unwrap_or(log_end));
-            }
-            position = position.max(by_age);
+        if let Some(cutoff) = cutoff {
+            position = self.floor_by_age(&archived, &all, cutoff, position)?.unwrap_or(log_end).max(position);
         }
         let mut messages = archived.count_before(position)?;
         for candidates in &all {
@@ -111,26 +146,71 @@ impl View {
         Ok(reader.first_message(search, candidates.offsets.clone(), |entry| entry.physical_offset < position)?.0)
     }
 
-    /// Returns the position of the first candidate that was not stored before `time`.
+    /// Returns the position of the first message from `from` on that must stay.
+    ///
+    /// Messages that are dated ahead go only if the next message with a credible date has expired. Any other message
+    /// goes only by its own date, because a later one with an older date may stem from a clock that was behind.
+    fn floor_by_age(
+        &self,
+        archived: &ArchivedTopic<'_>,
+        all: &[Candidates],
+        cutoff: &Cutoff,
+        mut from: PhysicalOffset,
+    ) -> Result<Option<PhysicalOffset>, ReadError> {
+        let first_other_than = |age: Age, from: PhysicalOffset| -> Result<Option<AgedMessage>, ReadError> {
+            if let Some(message) = archived.first_other_than(age, cutoff, from)? {
+                return Ok(Some(message));
+            }
+            let firsts = all.iter().map(|candidates| self.first_other_than(age, candidates, cutoff, from));
+            Ok(firsts.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().min_by_key(|message| message.position))
+        };
+        for _ in 0..STRETCHES_PER_SEARCH_MAX {
+            let Some(first) = first_other_than(Age::Expired, from)? else { return Ok(None) };
+            if first.age == Age::Current {
+                return Ok(Some(first.position));
+            }
+            match first_other_than(Age::DatedAhead, first.position)? {
+                Some(AgedMessage { position, age: Age::Expired }) => from = position,
+                _ => return Ok(Some(first.position)),
+            }
+        }
+        Ok(Some(from))
+    }
+
+    /// Returns the first candidate from `from` on whose age is not `skipped`.
     ///
     /// The search starts at the oldest message. A binary search could meet a message from a moment when the clock was
     /// far behind, and would then take all earlier ones for expired.
-    fn first_stored_from(&self, candidates: &Candidates, time: Millis) -> Result<Option<PhysicalOffset>, ReadError> {
+    fn first_other_than(
+        &self,
+        skipped: Age,
+        candidates: &Candidates,
+        cutoff: &Cutoff,
+        from: PhysicalOffset,
+    ) -> Result<Option<AgedMessage>, ReadError> {
         let mut newest_expired = Millis(0);
-        let mut first_kept = None;
-        let is_expired = |entry: ConsumeQueueEntry| -> Result<bool, ReadError> {
-            let stored_at = self.entry_store_time(&entry, ReadMode::Blocking)?.unwrap_or_default();
-            let is_expired = stored_at < time && newest_expired.since(stored_at) <= CLOCK_SKEW_MILLIS_MAX;
-            match is_expired {
-                true => newest_expired = newest_expired.max(stored_at),
-                false => first_kept = Some(entry.physical_offset),
+        let mut first = None;
+        let is_skipped = |entry: ConsumeQueueEntry| -> Result<bool, ReadError> {
+            let position = entry.physical_offset;
+            let dated = self.entry_store_time(&entry, ReadMode::Blocking)?.unwrap_or_default();
+            let mut message = AgedMessage::new(position, dated, cutoff);
+            if skipped == Age::Expired && message.age == Age::Expired {
+                let time = cutoff.latest_time(position..=position, dated);
+                newest_expired = newest_expired.max(time);
+                // After a step back, a date says nothing about the messages that the search has passed over.
+                if newest_expired.since(time) > SKEW_MILLIS_MAX {
+                    message.age = Age::Current;
+                }
             }
-            Ok(is_expired)
+            if message.age != skipped {
+                first = Some(message);
+            }
+            Ok(message.age == skipped)
         };
+        let offsets = self.offset_at(candidates, from, Search::Exponential)?..candidates.offsets.end;
         let mut reader = EntryReader::new(&self.shared.queues, &candidates.queue);
-        let read = |offset| reader.read(offset, ReadMode::Blocking);
-        Search::Exponential.boundary(candidates.offsets.clone(), read, is_expired)?;
-        Ok(first_kept)
+        Search::Exponential.boundary(offsets, |offset| reader.read(offset, ReadMode::Blocking), is_skipped)?;
+        Ok(first)
     }
 
     /// Returns the lowest floor that leaves at most `bytes_left` of the candidates, all of which lie within `positions`.

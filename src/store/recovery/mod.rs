@@ -166,6 +166,7 @@ impl Store {
         }
         super::timers::invalidate_timer_log_if_stale(&recovered.shared, disk.as_ref(), recovered.end)?;
         let mut store = Store::new(recovered, device, lock, now.steady);
+        store.start_clock(disk.as_ref(), now);
         Tombstones::load(&store.view())?;
         super::archive::load(&store.shared, disk.as_ref(), now.wall)?;
         super::floors::load::load(&store.view(), disk.as_ref())?;

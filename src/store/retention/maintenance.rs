@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::admission::{LOG_DISK_DESCRIPTION, usage_limit_reason};
+use super::clock::Expiring;
 use super::disk_limits::{LogDisk, PendingWorkPolicy};
 use super::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages};
 use super::pins::{DiskPressure, RetentionPins};
@@ -84,7 +85,6 @@ pub(crate) struct Maintenance {
     last_index_write: Moment,
     last_checkpoint: Moment,
     pub(super) last_disk_check: Option<Moment>,
-    pub(crate) clock_jumps: policy::ClockJumps,
     /// Decides which pinned log files are kept, and tracks the copying of their pending work.
     pins: RetentionPins,
     /// Position of the oldest record that the broker or the timer wheel needs, apart from the half and delayed messages
@@ -167,7 +167,6 @@ impl Maintenance {
             last_index_write: now,
             last_checkpoint: now,
             last_disk_check: None,
-            clock_jumps: policy::ClockJumps::default(),
             pins: RetentionPins::default(),
             pinned_from: None,
             oldest_pending: OldestPendingMessages::default(),
@@ -274,15 +273,14 @@ impl Store {
         self.maintenance.oldest_pending = oldest_pending;
     }
 
-    pub(crate) fn begin_disk_check(&mut self, now: Now) -> DiskCheckInput {
-        (self.maintenance.is_checking_disk, self.maintenance.last_disk_check) = (true, Some(now.steady));
+    pub(crate) fn begin_disk_check(&mut self, now: Moment) -> DiskCheckInput {
+        (self.maintenance.is_checking_disk, self.maintenance.last_disk_check) = (true, Some(now));
         // A check is also due once the log reaches `disk_check_offset`. Disable that trigger, so that a failed check is
         // retried only after the normal interval.
         self.admission.byte_limits.disk_check_offset = PhysicalOffset(i64::MAX);
-        self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
         let (queues_with_files, oldest_pending) =
             (self.maintenance.queues_with_files, self.maintenance.oldest_pending.clone());
-        DiskCheckInput { started_at: now.steady, written: self.written(), queues_with_files, oldest_pending }
+        DiskCheckInput { started_at: now, written: self.written(), queues_with_files, oldest_pending }
     }
 
     /// Deletes the queue and index files whose entries all point to deleted log files (request code 306). Without this
@@ -535,9 +533,10 @@ impl Store {
         // A replica's log start may have moved since the check ran.
         let log_start = self.shared.log.start();
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
-        let now_and_jumps = (self.maintenance.clock_jumps.clamp_to_observed(now), &self.maintenance.clock_jumps);
+        let cutoff = self.shared.clock.get().cutoff(Expiring::Files, millis(retention.file_reserved));
         let mut decision =
-            policy::decide(retention, &segments, first_retained_base, report.disks, now_and_jumps, is_manual);
+            policy::decide(retention, &segments, first_retained_base, report.disks, (now, &cutoff), is_manual);
+        self.shared.clock.set_holds_back_files(decision.is_expiry_held_back);
         let disk = self.commit_log_disk(report.disks.log, report.input.written);
         let first_pinned_file_end = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);

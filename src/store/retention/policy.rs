@@ -4,9 +4,10 @@
 use chrono::{Local, TimeZone, Timelike};
 
 use super::admission::LOG_DISK_DESCRIPTION;
+use super::clock::{Age, Cutoff};
 use crate::config::Retention;
 use crate::env::{DirEntry, DiskSpace};
-use crate::protocol::ids::{Millis, Now, millis};
+use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::files::layout;
 
 /// The position, modification time and size of a log file.
@@ -31,83 +32,23 @@ pub(crate) fn list_segments(entries: &[DirEntry]) -> Vec<SegmentInfo> {
     segments
 }
 
-/// How much the wall clock may gain on the monotonic clock between two checks. A larger gain counts as a jump: the wall
-/// clock was set, or the machine was suspended.
-const CLOCK_JUMP_MILLIS: i64 = 60_000;
-
-/// Forward jumps of the wall clock since the store was opened, found by comparing it with the monotonic (steady) clock.
-/// They do not count towards a file's age.
-#[derive(Debug, Default)]
-pub(crate) struct ClockJumps {
-    last_observed: Option<Now>,
-    /// The wall time before and after each jump, oldest first.
-    forward: Vec<(Millis, Millis)>,
-}
-
-impl ClockJumps {
-    /// Samples both clocks to detect a jump. Jumps older than `retention_millis` (`fileReservedTime`) are forgotten,
-    /// since they affect no unexpired file.
-    pub(crate) fn observe(&mut self, now: Now, retention_millis: i64) {
-        let expected = self
-            .last_observed
-            .map_or(now.wall, |last_observed| last_observed.wall.plus(now.steady.since(last_observed.steady)));
-        self.last_observed = Some(now);
-        // A backward jump cancels earlier forward jumps, newest first.
-        let mut backward_millis = expected.since(now.wall);
-        while backward_millis > 0
-            && let Some((before, after)) = self.forward.pop()
-        {
-            let remaining_millis = after.since(before) - backward_millis;
-            backward_millis = -remaining_millis;
-            if remaining_millis > 0 {
-                self.forward.push((before, before.plus(remaining_millis)));
-            }
+/// Returns for each file whether it has expired.
+///
+/// A file that was written while the clock was ahead expires with the next file that has a credible date. Every other file
+/// depends only on its own date. Otherwise, one file written while the clock was behind would make all earlier ones expire.
+fn find_expired(segments: &[SegmentInfo], cutoff: &Cutoff) -> Vec<bool> {
+    let mut is_expired = false;
+    let mut expired = Vec::with_capacity(segments.len());
+    for segment in segments.iter().rev() {
+        let start = PhysicalOffset(segment.base);
+        match cutoff.age(start..=start + (segment.bytes.cast_signed() - 1), segment.modified) {
+            Age::DatedAhead => {}
+            age => is_expired = age == Age::Expired,
         }
-        if now.wall.since(expected) > CLOCK_JUMP_MILLIS {
-            self.forward.push((expected, now.wall));
-        }
-        let expired_jump_count =
-            self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > retention_millis).count();
-        self.forward.drain(..expired_jump_count);
+        expired.push(is_expired);
     }
-
-    /// Limits `now` to the wall time of the last `observe` call, so that a forward jump that has not been detected yet
-    /// cannot make files expire.
-    pub(crate) fn clamp_to_observed(&self, now: Millis) -> Millis {
-        self.last_observed.map_or(now, |last_observed| last_observed.wall.min(now))
-    }
-
-    /// Returns the time before which data is older than `age_millis`, not counting the clock jumps since then.
-    pub(crate) fn time_before(&self, now: Millis, age_millis: i64) -> Millis {
-        self.forward.iter().rev().fold(now.plus(-age_millis), |time, (before, after)| match time < *after {
-            true => time.plus(-after.since(*before)),
-            false => time,
-        })
-    }
-
-    /// Returns the age in milliseconds of a file that was modified at `modified`, not counting later clock jumps.
-    fn age(&self, modified: Millis, now: Millis) -> i64 {
-        let later_jumps = self.forward.iter().filter(|(before, _)| modified <= *before);
-        now.since(modified) - later_jumps.map(|(before, after)| after.since(*before)).sum::<i64>()
-    }
-
-    /// Returns a lower bound for the age of each file.
-    ///
-    /// A file with a modification time in the future was written while the clock was ahead. It gets the age of the next
-    /// file in the log that is not dated in the future. Every other file's age depends only on its own modification
-    /// time. Otherwise, one file written while the clock was behind would make all earlier files expire.
-    fn ages(&self, segments: &[SegmentInfo], now: Millis) -> Vec<i64> {
-        let mut newer_file_age = 0;
-        let mut ages: Vec<i64> = Vec::with_capacity(segments.len());
-        for segment in segments.iter().rev() {
-            if segment.modified <= now {
-                newer_file_age = self.age(segment.modified, now);
-            }
-            ages.push(newer_file_age);
-        }
-        ages.reverse();
-        ages
-    }
+    expired.reverse();
+    expired
 }
 
 /// The disks of a store.
@@ -129,6 +70,8 @@ pub(crate) struct RetentionDecision {
     pub(crate) full_disk: Option<&'static str>,
     /// Whether any file, expired or not, was chosen while a disk is above `diskSpaceCleanForciblyRatio`.
     pub(super) is_forced: bool,
+    /// Whether a file stays that would have expired if a large jump of the clock were believed.
+    pub(super) is_expiry_held_back: bool,
 }
 
 impl RetentionDecision {
@@ -153,7 +96,7 @@ pub(crate) fn decide(
     segments: &[SegmentInfo],
     first_retained_base: i64,
     disks: Disks,
-    (now, jumps): (Millis, &ClockJumps),
+    (now, cutoff): (Millis, &Cutoff),
     is_manual: bool,
 ) -> RetentionDecision {
     let Disks { log, queues } = disks;
@@ -166,22 +109,28 @@ pub(crate) fn decide(
         limit if is_queue_disk_above(limit) => Some("disk of the consume queues and the index"),
         _ => None,
     };
-    let mut decision = RetentionDecision { to_delete: Vec::new(), full_disk, is_forced: false };
+    let mut decision =
+        RetentionDecision { to_delete: Vec::new(), full_disk, is_forced: false, is_expiry_held_back: false };
     let mut space_after_deletion = log;
-    let deletable =
-        segments.iter().zip(jumps.ages(segments, now)).filter(|(segment, _)| segment.base < first_retained_base);
-    for (segment, age) in deletable.take(options.delete_file_batch_max as usize) {
-        let expired = age > millis(options.file_reserved);
+    let deletable_count = segments.iter().take_while(|segment| segment.base < first_retained_base).count();
+    let expired = find_expired(segments, cutoff);
+    let batch = segments.iter().zip(&expired).take(deletable_count.min(options.delete_file_batch_max as usize));
+    for (segment, &is_expired) in batch {
         let limit = options.disk_clean_forcibly_percent;
         let is_low_on_space =
             is_usage_above(space_after_deletion, limit) || decision.to_delete.is_empty() && is_queue_disk_above(limit);
-        if !(options.clean_forcibly && is_low_on_space || expired && (is_deletion_time || is_above_max_usage)) {
+        if !(options.clean_forcibly && is_low_on_space || is_expired && (is_deletion_time || is_above_max_usage)) {
             break;
         }
         decision.to_delete.push(segment.base);
         decision.is_forced |= is_low_on_space;
         space_after_deletion.available =
             space_after_deletion.available.saturating_add(segment.bytes).min(space_after_deletion.total);
+    }
+    if let Some(without_doubt) = cutoff.without_doubt() {
+        let count = |expired: &[bool]| expired[..deletable_count].iter().take_while(|is_expired| **is_expired).count();
+        let kept_from = count(&expired).max(decision.to_delete.len());
+        decision.is_expiry_held_back = count(&find_expired(segments, &without_doubt)) > kept_from;
     }
     decision
 }
@@ -217,6 +166,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::protocol::ids::{Moment, Now};
+    use crate::store::{Clock, Expiring};
 
     const HOUR: i64 = 3_600_000;
 
@@ -233,6 +184,10 @@ mod tests {
             disk_warning_percent: 90,
             clean_forcibly: true,
         }
+    }
+
+    fn cutoff(now: Millis) -> Cutoff {
+        Clock::at(now).cutoff(Expiring::Files, 72 * HOUR)
     }
 
     /// Returns six files of 100 bytes, of which the oldest three are older than 72 hours and the newest is being
@@ -268,7 +223,7 @@ mod tests {
             &segments(now.0),
             500,
             disk_with_used_bytes(used_percent * 100),
-            (now, &ClockJumps::default()),
+            (now, &cutoff(now)),
             is_manual,
         );
         let found = (&*decision.to_delete, decision.full_disk.is_some());
@@ -296,14 +251,8 @@ mod tests {
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentInfo { modified: now, ..s }).collect();
         // Takes the used bytes. Returns the files to delete, and whether the disk counts as full.
         let decide = |bytes| {
-            let decision = decide(
-                &options(vec![]),
-                &fresh,
-                500,
-                disk_with_used_bytes(bytes),
-                (now, &ClockJumps::default()),
-                false,
-            );
+            let decision =
+                decide(&options(vec![]), &fresh, 500, disk_with_used_bytes(bytes), (now, &cutoff(now)), false);
             (decision.to_delete, decision.full_disk.is_some())
         };
         assert_eq!(decide(8_500), (vec![], false));
@@ -318,7 +267,7 @@ mod tests {
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentInfo { modified: now, ..s }).collect();
         let decide = |segments: &[SegmentInfo], percent: u64| {
             let queues = Some(DiskSpace { total: 100, available: 100 - percent });
-            let (disks, now) = (Disks { queues, ..disk_with_used_bytes(5_000) }, (now, &ClockJumps::default()));
+            let (disks, now) = (Disks { queues, ..disk_with_used_bytes(5_000) }, (now, &cutoff(now)));
             let decision = decide(&options(vec![]), segments, 500, disks, now, false);
             (decision.to_delete, decision.full_disk)
         };
@@ -329,47 +278,37 @@ mod tests {
         assert_eq!(decide(&fresh, 91), (vec![0], Some("disk of the consume queues and the index")));
     }
 
-    /// Asserts that files whose modification times lie `written` hours ago get the `expected` ages in hours. The files
-    /// are listed oldest first, and the clock may have been wrong when they were written.
-    fn assert_ages(jumps: &ClockJumps, written: &[i64], expected: &[i64]) {
-        let now = jumps.last_observed.unwrap_or_default().wall;
-        let segment = |hours: &i64| SegmentInfo { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };
-        let segments: Vec<_> = written.iter().map(segment).collect();
-        let ages: Vec<i64> = jumps.ages(&segments, now).iter().map(|age| age / HOUR).collect();
-        assert_eq!(ages, expected, "{written:?}");
-    }
-
     #[test]
     fn a_future_modification_time_does_not_block_deletion() {
-        let jumps = ClockJumps::default();
-        assert_ages(&jumps, &[100, 90, 80], &[100, 90, 80]);
-        assert_ages(&jumps, &[100, -5_000, -4_000, 80, 0], &[100, 80, 80, 80, 0]);
-        assert_ages(&jumps, &[-2, -1], &[0, 0]);
-        // A clock that was behind affects only the age of the file written at that time.
-        assert_ages(&jumps, &[3, 400_000, 1], &[3, 400_000, 1]);
+        // Takes how many hours ago each file was written, by a clock that may have been wrong.
+        let expired = |written: &[i64]| {
+            let segment = |hours: &i64| SegmentInfo { base: 0, modified: Millis(-hours * HOUR), bytes: 100 };
+            find_expired(&written.iter().map(segment).collect::<Vec<_>>(), &cutoff(Millis(0)))
+        };
+        assert_eq!(expired(&[100, -5_000, -4_000, 80, 0]), [true, true, true, true, false]);
+        assert_eq!(expired(&[100, -5_000, 70]), [true, false, false]);
+        assert_eq!(expired(&[-2, -1]), [false, false]);
+        // A clock that was behind affects only the file written at that time.
+        assert_eq!(expired(&[3, 400_000, 1]), [false, true, false]);
     }
 
     #[test]
-    fn a_forward_clock_jump_does_not_age_files() {
-        let (mut jumps, mut now) = (ClockJumps::default(), Now::default());
-        let mut advance = |jumps: &mut ClockJumps, elapsed_hours: i64, jump_hours: i64| {
-            now = now.plus(elapsed_hours * HOUR);
-            now.wall = now.wall.plus(jump_hours * HOUR);
-            jumps.observe(now, 72 * HOUR);
+    fn a_gap_at_startup_holds_back_expiry_but_not_forced_cleaning() {
+        let stopped_at = Millis(1_700_000_000_000);
+        let now = stopped_at.plus(1_000 * HOUR);
+        let mut clock = Clock::at(stopped_at);
+        clock.start(Now { wall: now, steady: Moment(0) }, PhysicalOffset(550));
+        let cutoff = clock.cutoff(Expiring::Files, 72 * HOUR);
+        let decide = |first_file: usize, first_retained_base, used_bytes| {
+            let segments = &segments(stopped_at.0)[first_file..];
+            let disks = disk_with_used_bytes(used_bytes);
+            let decision = decide(&options(vec![]), segments, first_retained_base, disks, (now, &cutoff), true);
+            (decision.to_delete, decision.is_expiry_held_back)
         };
-        advance(&mut jumps, 1_000, 0);
-        advance(&mut jumps, 1, 500);
-        assert_ages(&jumps, &[571, 501, 0], &[71, 1, 0]);
-        advance(&mut jumps, 10, 300);
-        assert_ages(&jumps, &[811, 310, 5], &[11, 10, 5]);
-        advance(&mut jumps, 1, -150);
-        assert_ages(&jumps, &[662, 5], &[12, 5]);
-        advance(&mut jumps, 1, -600);
-        assert_ages(&jumps, &[63, 5], &[13, 5]);
-        // The backward jumps cancelled all but 50 hours of the first jump. That remainder is forgotten once it is older
-        // than the retention period.
-        advance(&mut jumps, 100, 0);
-        assert_eq!(jumps.forward, []);
+        assert_eq!(decide(2, 500, 5_000), (vec![200], true));
+        assert_eq!(decide(2, 300, 5_000), (vec![200], false));
+        assert_eq!(decide(3, 500, 8_550), (vec![300], true));
+        assert_eq!(decide(3, 500, 8_650), (vec![300, 400], false));
     }
 
     #[test]
@@ -395,7 +334,7 @@ mod tests {
                 segments,
                 first_retained_base,
                 disk_with_used_bytes(9_900),
-                (now, &ClockJumps::default()),
+                (now, &cutoff(now)),
                 false,
             )
             .to_delete

@@ -34,7 +34,7 @@ use crate::tools::rebuild::build_queues_and_index;
 /// The directories in the root that a restore replaces. It leaves alone what it does not know, such as other stores.
 const REPLACED_DIRS: [&str; 4] = [CONFIG_DIR, "consumequeue", "index", "timerlog"];
 /// The files in the root that a restore replaces, besides `DATA_FILES`.
-const REPLACED_FILES: [&str; 10] = [
+const REPLACED_FILES: [&str; 11] = [
     EPOCHS,
     "epochFileCheckpoint.bak",
     RAFT_STATE,
@@ -45,6 +45,7 @@ const REPLACED_FILES: [&str; 10] = [
     "abort",
     "durable",
     "timerwheel",
+    store::TRUSTED_TIME_FILE,
 ];
 
 /// The content of the restore marker once `archive restore` has emptied the store.

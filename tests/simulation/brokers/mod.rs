@@ -43,3 +43,4 @@ mod seeds;
 mod timers;
 mod turn_effects;
 mod world;
+mod wrong_clock;

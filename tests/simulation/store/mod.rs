@@ -4,6 +4,7 @@
 //! `SIM_SEED=n cargo test --test simulation store::seeds` repeats one seed. `SIM_SEEDS=n` runs n seeds.
 
 pub mod archive;
+mod clock;
 mod copy_seeds;
 mod corruption;
 mod end_offsets;

@@ -1,8 +1,9 @@
 //! What a broker tells admin tools about its retention settings and its archive.
 
 use crate::broker::engine::context::BrokerContext;
+use crate::broker::engine::core::Core;
 use crate::broker::metadata::Metadata;
-use crate::protocol::headers::operations::{ArchiveFields, RetentionSettings};
+use crate::protocol::headers::operations::{ArchiveFields, HeldExpiryFields, RetentionSettings};
 use crate::protocol::topic_name;
 use crate::store::ArchiveStatus;
 
@@ -14,6 +15,15 @@ pub(super) fn topic_settings(metadata: &Metadata, context: &BrokerContext, topic
         || topic_name::is_lmq(topic);
     let settings = context.config.retention_settings();
     RetentionSettings { default_millis: settings.default_millis.filter(|_| !is_internal), ..settings }
+}
+
+/// Returns `None` unless something would have expired if the store believed its clock.
+pub(super) fn held_expiry_fields(core: &Core) -> Option<HeldExpiryFields> {
+    let Core { retention_sweeps, lite, metadata, context, .. } = core;
+    let doubt = context.view.clock(context.time).doubt()?;
+    let holds_back_messages = retention_sweeps.holds_back_expiry(metadata, context) || lite.holds_back_expiry();
+    let is_held_back = context.view.holds_back_files() || holds_back_messages && !context.is_slave();
+    is_held_back.then_some(HeldExpiryFields { is_held_back, remaining_millis: doubt.remaining_millis })
 }
 
 pub(super) fn archive_fields<'a>(context: &BrokerContext, status: &'a ArchiveStatus) -> ArchiveFields<'a> {

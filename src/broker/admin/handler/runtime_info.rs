@@ -60,6 +60,9 @@ fn add_own_keys(core: &Core, table: &mut RuntimeInfoTable) {
     if let Some(archive) = core.context.view.archive_status() {
         retention_info::archive_fields(&core.context, &archive).encode(&mut fields);
     }
+    if let Some(held_expiry) = retention_info::held_expiry_fields(core) {
+        held_expiry.encode(&mut fields);
+    }
     fields.iter().for_each(|(key, value)| table.insert(key, value));
     table.insert(runtime_key::SEND_REFUSAL, core.send_refusal().unwrap_or_default());
     table.insert(runtime_key::SLAVES_EXPECTED, core.ha.replicas_expected(&core.context));

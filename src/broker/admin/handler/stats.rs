@@ -16,6 +16,7 @@ use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::name;
+use crate::broker::retention::handler::archived_retention_millis;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::{
     Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
@@ -25,7 +26,9 @@ use crate::protocol::body::topic::{ConsumeTimeSpan, QueueTimeSpan, TopicOffset, 
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRequest};
-use crate::protocol::headers::operations::{PendingWorkFields, RetentionSettings, TopicHistoryFields};
+use crate::protocol::headers::operations::{
+    ArchivedRetentionFields, PendingWorkFields, RetentionSettings, TopicHistoryFields,
+};
 use crate::protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
 use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
@@ -111,6 +114,7 @@ pub struct TopicStatsQuery {
     body: TopicStatsTable,
     pending_work: PendingWorkFields,
     retention: RetentionSettings,
+    archived_retention: Option<ArchivedRetentionFields>,
 }
 
 impl TopicStatsQuery {
@@ -127,6 +131,7 @@ impl TopicStatsQuery {
         let mut response = ok_json(&body);
         self.pending_work.encode(&mut response.ext);
         self.retention.encode(&mut response.ext);
+        self.archived_retention.iter().for_each(|fields| fields.encode(&mut response.ext));
         history.encode(&mut response.ext);
         Ok(response)
     }
@@ -204,6 +209,8 @@ pub(crate) fn topic_stats(core: &Core, command: &Command) -> Result<Query, Error
         body,
         pending_work: core.pending_work(Some(topic)),
         retention: retention_info::topic_settings(metadata, context, topic),
+        archived_retention: archived_retention_millis(metadata, context, topic)
+            .map(|millis| ArchivedRetentionFields { millis }),
     }))))
 }
 

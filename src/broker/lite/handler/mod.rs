@@ -249,7 +249,7 @@ pub(in crate::broker) fn on_read_result(
         | ReadOutcome::JournalBatch(generation, _)
         | ReadOutcome::WildcardQueues(generation, ..)
             if generation != lite.generation => {}
-        ReadOutcome::ExpiredQueues(_, queues) => lite.append_expiries_to_journal(context, queues),
+        ReadOutcome::ExpiredQueues(_, result) => lite.append_expiries_to_journal(context, result),
         ReadOutcome::JournalBatch(_, result) => lite.on_replay_batch(context, result),
         ReadOutcome::WildcardQueues(_, wildcard, queues) => {
             lite.wildcard_lookups_in_flight -= 1;

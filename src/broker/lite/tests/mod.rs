@@ -337,6 +337,18 @@ fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
     assert_eq!(pop(broker, "one", &[]), "a0");
 }
 
+#[test]
+fn a_gap_at_startup_expires_no_lite_topic() {
+    let mut broker = lite_fixture(&format!("{PROMPT_EXPIRY_CONFIG}\ntimerWheelEnable = false"), "").broker;
+    send(&mut broker, "a");
+    broker.now.wall = broker.now.wall.plus(2 * 86_400_000);
+    let broker = &mut broker.crash_and_reopen();
+    broker.advance_millis(40_000);
+    assert_eq!((stored_lite_topics(broker).as_str(), broker.machine.core.lite.holds_back_expiry()), ("a", true));
+    broker.advance_millis(40_000);
+    assert_eq!((stored_lite_topics(broker).as_str(), broker.machine.core.lite.holds_back_expiry()), ("", false));
+}
+
 /// Returns how many lite topic queues the broker checks for messages when each client subscribes and polls once.
 fn count_examined_queues(broker: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
     let before = broker.machine.core.lite.queue_check_count;

@@ -25,7 +25,7 @@ use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pull::handler::not_found_response;
 use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
-use crate::broker::retention::handler::check_new_retention;
+use crate::broker::retention::handler::{check_new_retention, note_former_retention, warn_about_lite_retention};
 use crate::broker::retry::handler::admin::RetryTopics;
 use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
@@ -42,6 +42,7 @@ use crate::protocol::headers::topic_admin::{
 };
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::json;
+use crate::protocol::retention::FORMER_RETENTION;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
@@ -240,8 +241,12 @@ fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: Topic
         return Err(Error::InvalidParameter { reason });
     }
     let current = metadata.topics.get(&topic.topic_name).map(|(_, existing)| &existing.attributes);
+    // Java's tools and those of 0.1.1 take the broker's own attribute for a setting, and copy or remove it.
+    topic.attributes.retain(|change, _| change.trim_start_matches(['+', '-']) != FORMER_RETENTION);
     topic.attributes = apply_topic_attribute_changes(current, &topic.attributes)?;
     check_new_retention(metadata, &topic)?;
+    note_former_retention(metadata, context, &mut topic);
+    warn_about_lite_retention(context, &topic);
     Ok(topic)
 }
 

@@ -6,9 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::blocks::{Reader, incomplete};
 use super::queue::ArchivedQueue;
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::store::archive::catalog::{Catalog, RunRef};
+use crate::store::archive::format::entry::Entry;
 use crate::store::archive::format::names::UploadName;
+use crate::store::floors::search::AgedMessage;
+use crate::store::retention::clock::{Age, Cutoff};
 use crate::store::{ReadError, ReadMode, View};
 
 /// The number of entries that a search by age decodes at a time.
@@ -75,6 +78,58 @@ impl Reader<'_> {
         Ok(count)
     }
 
+    /// Returns the first message of a queue's `runs`, from `from` on, that has not expired. `floor` is the current one.
+    fn first_unexpired(
+        self,
+        runs: &[RunRef],
+        cutoff: &Cutoff,
+        from: PhysicalOffset,
+        floor: PhysicalOffset,
+    ) -> Result<Option<AgedMessage>, ReadError> {
+        let is_expired =
+            |run: &RunRef| cutoff.age(run.first_position..=run.last_position, run.latest_time) == Age::Expired;
+        for run in runs.iter().filter(|run| !is_expired(run)) {
+            let head = AgedMessage::new(run.first_position, run.first_time, cutoff);
+            if head.position >= from && head.age != Age::Expired {
+                return Ok(Some(head));
+            }
+            // The entries are read in order, because a binary search could pass a message that is dated later.
+            let mut index = if from == floor { self.hidden_count(run, floor)? } else { self.count_before(run, from)? };
+            while index < run.count {
+                let end = run.count.min(index + SEARCH_ENTRIES);
+                let entries = self.entries(run, index..end)?;
+                let mut messages =
+                    entries.iter().map(|entry| AgedMessage::new(entry.position, entry.store_time, cutoff));
+                if let Some(message) = messages.find(|message| message.age != Age::Expired) {
+                    return Ok(Some(message));
+                }
+                index = end;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the message that ends a stretch of messages, from `from` on, that are dated ahead. It reads only the last
+    /// run that starts within the stretch, because to a clock that is far behind, the whole archive is dated ahead.
+    fn first_not_dated_ahead(
+        self,
+        runs: &[RunRef],
+        cutoff: &Cutoff,
+        from: PhysicalOffset,
+    ) -> Result<Option<AgedMessage>, ReadError> {
+        let head = |run: &RunRef| AgedMessage::new(run.first_position, run.first_time, cutoff);
+        let aged = |entry: Entry| AgedMessage::new(entry.position, entry.store_time, cutoff);
+        let is_skipped = |message: AgedMessage| message.position < from || message.age == Age::DatedAhead;
+        let (skipped, rest) = runs.split_at(runs.iter().take_while(|run| is_skipped(head(run))).count());
+        if let Some(run) = skipped.last() {
+            let index = self.partition_point(run, |entry| is_skipped(aged(entry)))?;
+            if index < run.count {
+                return Ok(Some(aged(self.entry(run, index)?)));
+            }
+        }
+        Ok(rest.first().map(head))
+    }
+
     /// Returns the size of the run's records from `position` on.
     fn bytes_from(self, run: &RunRef, position: PhysicalOffset) -> Result<i64, ReadError> {
         Ok(i64::from(match self.count_before(run, position)? {
@@ -135,14 +190,31 @@ impl View {
         catalog.topics.range::<str, _>((after, Unbounded)).next().map(|(topic, _)| Arc::clone(topic))
     }
 
-    /// Returns the retention with which a topic was last archived, in milliseconds. Does not block.
-    #[must_use]
-    pub fn last_archived_retention(&self, topic: &str) -> Option<i64> {
+    /// Returns with which retention a topic's messages were archived, or `None` if none is visible. Does not block.
+    pub(crate) fn archived_retention(&self, topic: &str) -> Option<ArchivedRetention> {
         let catalog = self.uses_archive().then(|| self.shared.archive.catalog())?;
-        let newest_runs = catalog.topics.get(topic)?.values().filter_map(|chain| chain.last());
-        let run = newest_runs.max_by_key(|run| run.last_position)?;
-        Some(run.manifest.topics[run.topic as usize].retention_millis)
+        let floor = self.shared.archive_floor(topic);
+        let chains = catalog.topics.get(topic)?.values();
+        let visible = chains.map(|chain| &chain[chain.partition_point(|run| run.last_position < floor)..]);
+        let oldest = visible.clone().filter_map(<[RunRef]>::first).min_by_key(|run| run.first_position)?;
+        let newest = visible.filter_map(<[RunRef]>::last).max_by_key(|run| run.last_position)?;
+        let millis = |run: &RunRef| run.manifest.topics[run.topic as usize].retention_millis;
+        Some(ArchivedRetention {
+            first_position: oldest.first_position.max(floor),
+            first_millis: millis(oldest),
+            last_position: newest.last_position,
+            last_millis: millis(newest),
+        })
     }
+}
+
+/// The oldest and the newest visible message of a topic's archive, each with the retention at the time of its upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ArchivedRetention {
+    pub(crate) first_position: PhysicalOffset,
+    pub(crate) first_millis: i64,
+    pub(crate) last_position: PhysicalOffset,
+    pub(crate) last_millis: i64,
 }
 
 impl ArchivedTopic<'_> {
@@ -161,29 +233,24 @@ impl ArchivedTopic<'_> {
         firsts.try_for_each(|(run, floor)| self.reader.hidden_count(run, floor).map(drop))
     }
 
-    /// Returns the position of the first message that was not stored before `time`. It may be a hidden one.
-    pub(in crate::store) fn first_stored_from(&self, time: Millis) -> Result<Option<PhysicalOffset>, ReadError> {
-        let mut first = None;
+    /// Returns the first message from `from` on whose age is not `skipped`.
+    pub(in crate::store) fn first_other_than(
+        &self,
+        skipped: Age,
+        cutoff: &Cutoff,
+        from: PhysicalOffset,
+    ) -> Result<Option<AgedMessage>, ReadError> {
+        let mut firsts = Vec::new();
         for queue in &self.queues {
-            let Some(run) = queue.runs().iter().find(|run| run.latest_time >= time) else { continue };
-            let mut position = run.first_position;
-            if run.first_time < time {
-                // The entries are read in order, because a binary search could pass a message that is dated later.
-                let mut index = self.reader.hidden_count(run, queue.floor)?;
-                position = run.last_position;
-                while index < run.count {
-                    let end = run.count.min(index + SEARCH_ENTRIES);
-                    let entries = self.reader.entries(run, index..end)?;
-                    if let Some(entry) = entries.iter().find(|entry| entry.store_time >= time) {
-                        position = entry.position;
-                        break;
-                    }
-                    index = end;
-                }
-            }
-            first = Some(first.map_or(position, |first: PhysicalOffset| first.min(position)));
+            let from = from.max(queue.floor);
+            let runs = &queue.runs()[queue.runs().partition_point(|run| run.last_position < from)..];
+            firsts.extend(if skipped == Age::Expired {
+                self.reader.first_unexpired(runs, cutoff, from, queue.floor)?
+            } else {
+                self.reader.first_not_dated_ahead(runs, cutoff, from)?
+            });
         }
-        Ok(first)
+        Ok(firsts.into_iter().min_by_key(|message| message.position))
     }
 
     /// Returns the lowest floor that leaves at most `bytes_max` of the records, or 0 if the current one does.

@@ -23,6 +23,14 @@ fn move_messages_to_archive(broker: &mut Broker) {
     assert!(broker.view().log_range().0 >= end, "the files must be archived and deleted");
 }
 
+/// Lets `hours` pass in two downtimes, because one of more than a day would not count at once.
+fn restart_after(broker: &mut Broker, hours: i64) {
+    for _ in 0..2 {
+        broker.crash(Crash::Power, hours * HOUR_MILLIS / 2);
+        broker.advance(0);
+    }
+}
+
 fn run(seed: u64) -> Result<Consumers, String> {
     let mut broker = Broker::new(seed, CONFIG_LINES);
     let mut consumers = Consumers::new(seed, None);
@@ -50,12 +58,12 @@ fn the_sweep_expires_archived_messages_by_their_age() {
         broker.push_message(TOPICS[0], body, &[]);
         broker.advance(1_000);
         move_messages_to_archive(&mut broker);
-        broker.crash(Crash::Power, 40 * HOUR_MILLIS);
+        restart_after(&mut broker, 40);
     }
     let mut objects_before = u64::MAX;
     // The first message is 80, 110 and 150 hours old, and the second is 40 hours younger.
     for (hours_later, min) in [(0, 0), (30, 1), (40, 2)] {
-        broker.crash(Crash::Power, hours_later * HOUR_MILLIS);
+        restart_after(&mut broker, hours_later);
         broker.advance(30_000);
         assert_eq!(broker.view().queue_range(TOPICS[0], QueueId(0)).min.0, min);
         let objects = broker.view().archive_status().unwrap().objects;
