@@ -72,6 +72,7 @@ pub use purge::Purged;
 pub use reader::{Position, ReadEvent, ReadOptions, ReadProgress, Reader};
 pub use reset::{OffsetChange, ResetPlan};
 pub use retention::{Retention, RetentionSource};
+pub(crate) use retention::{lite_retention_warning, parse_max_size, parse_retention};
 pub(crate) use topics::MESSAGE_TYPE;
 pub use topics::{Applied, Change, QueueRange, Topic, TopicOnBroker, TopicSettings};
 pub use users::{AclEntry, Explanation, User, UserSettings};

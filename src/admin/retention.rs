@@ -4,12 +4,42 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::topics::is_internal;
+use super::topics::{MESSAGE_TYPE, is_internal};
 use super::{AdminClient, Broker, Error, RuntimeInfo, TopicOnBroker};
+use crate::config::units::{parse_bytes, parse_duration};
 use crate::protocol::command::ExtFields;
 use crate::protocol::headers::operations::RetentionSettings;
 use crate::protocol::retention::{RetentionAttributes, TopicRetention};
 use crate::protocol::topic_name;
+
+/// The value of `retention` or `max_size`, in a command or a file, that removes the limit.
+const NO_LIMIT: &str = "none";
+
+/// Converts an age such as "30d" to the value of its attribute, which is empty for no limit.
+pub(crate) fn parse_retention(text: &str) -> Result<String, String> {
+    match parse_duration(text) {
+        Some(age) if !age.is_zero() => Ok(age.as_millis().to_string()),
+        _ if text == NO_LIMIT => Ok(String::new()),
+        _ => Err("expected a positive number with a unit: ms, s, m, h or d, as in 1h30m".to_owned()),
+    }
+}
+
+/// Converts a size such as "50GiB" to the value of its attribute, which is empty for no limit.
+pub(crate) fn parse_max_size(text: &str) -> Result<String, String> {
+    match parse_bytes(text) {
+        Some(bytes) if bytes > 0 && text.ends_with(char::is_alphabetic) => Ok(bytes.to_string()),
+        _ if text == NO_LIMIT => Ok(String::new()),
+        _ => Err("expected a whole positive number with a unit: KiB, MiB, GiB or TiB, as in 50GiB".to_owned()),
+    }
+}
+
+/// Returns the warning for a topic whose lite consumers cannot use its retention. `condition` says where that is so.
+pub(crate) fn lite_retention_warning(topic: &str, condition: &str) -> String {
+    format!(
+        "lite consumers cannot use the retention of {topic} {condition}: they do not read the archive, and skip the \
+         messages that are older than fileReservedTime; raise that if they need them"
+    )
+}
 
 /// The limits that apply to a topic on one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -53,6 +83,14 @@ pub(crate) struct RetentionRules {
 }
 
 impl RetentionRules {
+    /// The rules of a broker with the default configuration.
+    pub(super) const DEFAULT: RetentionRules = RetentionRules {
+        log_millis: 72 * 3_600_000,
+        default_millis: None,
+        uses_reserve_time: false,
+        can_be_archived: true,
+    };
+
     /// Returns `None` for a Java or 0.1.0 broker, which reports no such settings.
     pub(super) fn from_fields(fields: &ExtFields) -> Option<RetentionRules> {
         let RetentionSettings { log_millis, default_millis, uses_reserve_time } =
@@ -71,15 +109,18 @@ impl RetentionRules {
         }
     }
 
-    /// Returns the retention of a topic that has these attributes.
-    pub(crate) fn retention(self, attributes: &BTreeMap<String, String>) -> Retention {
-        let own = RetentionAttributes::of(attributes).unwrap_or_default();
-        let settings = RetentionSettings {
+    fn settings(self) -> RetentionSettings {
+        RetentionSettings {
             log_millis: self.log_millis,
             default_millis: self.default_millis,
             uses_reserve_time: self.uses_reserve_time && self.can_be_archived,
-        };
-        let limit = settings.age_limit(own);
+        }
+    }
+
+    /// Returns the retention of a topic that has these attributes.
+    pub(crate) fn retention(self, attributes: &BTreeMap<String, String>) -> Retention {
+        let own = RetentionAttributes::of(attributes).unwrap_or_default();
+        let limit = self.settings().age_limit(own);
         let source = match limit {
             None => RetentionSource::Broker,
             _ if own.limits.millis.is_some() => RetentionSource::Topic,
@@ -88,6 +129,29 @@ impl RetentionRules {
         };
         let millis = limit.unwrap_or(self.log_millis);
         Retention { millis, source, max_bytes: own.limits.bytes, is_archived: millis > self.log_millis }
+    }
+
+    /// Returns the age at which a topic's archived messages expire after a change of attributes. It is `current_millis`
+    /// before the change.
+    fn archived_millis_after(
+        self,
+        old: &BTreeMap<String, String>,
+        new: &BTreeMap<String, String>,
+        current_millis: i64,
+    ) -> i64 {
+        let retention = self.retention(new);
+        let has_former = current_millis > self.retention(old).millis;
+        let [old, new] = [old, new].map(|attributes| RetentionAttributes::of(attributes).unwrap_or_default());
+        if retention.source != RetentionSource::Topic && (has_former || self.settings().loses_retention(old, new)) {
+            current_millis.max(retention.millis)
+        } else {
+            retention.millis
+        }
+    }
+
+    /// Returns whether a topic with these attributes has lite topics, and is archived although they are not.
+    pub(crate) fn outlasts_lite_topics(self, attributes: &BTreeMap<String, String>) -> bool {
+        attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "LITE") && self.retention(attributes).is_archived
     }
 
     /// Returns whether a topic with these attributes has a `reserve.time` that only the broker's settings disable.
@@ -105,6 +169,31 @@ impl RuntimeInfo {
 }
 
 impl TopicOnBroker {
+    /// Returns whether lite consumers could not use the retention if the topic had these attributes.
+    pub(crate) fn outlasts_lite_topics(&self, attributes: &BTreeMap<String, String>) -> bool {
+        self.retention_rules.is_some_and(|rules| rules.outlasts_lite_topics(attributes))
+    }
+
+    /// Returns for how long the archived messages would stay if the topic had these attributes, provided that this exceeds
+    /// the retention that the attributes give it.
+    pub(crate) fn former_retention_with(&self, attributes: &BTreeMap<String, String>) -> Option<i64> {
+        let rules = self.retention_rules?;
+        let millis = rules.archived_millis_after(&self.attributes, attributes, self.archived_retention_millis?);
+        (millis > rules.retention(attributes).millis).then_some(millis)
+    }
+
+    /// Returns the limits that would be enforced at once if the topic had these attributes, unless none becomes lower.
+    fn lowered_limits_with(&self, attributes: &BTreeMap<String, String>) -> Option<TopicRetention> {
+        let (Some(rules), Some(current_millis)) = (self.retention_rules, self.archived_retention_millis) else {
+            let has_archived_messages = self.archived_bytes.is_some_and(|bytes| bytes > 0);
+            return lowered_limits(self.retention_rules, &self.attributes, attributes, has_archived_messages);
+        };
+        let millis = rules.archived_millis_after(&self.attributes, attributes, current_millis);
+        let is_lower =
+            millis < current_millis || lowered_limits(Some(rules), &self.attributes, attributes, false).is_some();
+        is_lower.then(|| TopicRetention { millis: Some(millis), ..TopicRetention::of(attributes) })
+    }
+
     /// Returns whether the broker would ignore `reserve.time` if the topic had these attributes.
     pub(crate) fn ignores_reserve_time(&self, attributes: &BTreeMap<String, String>) -> bool {
         self.retention_rules.is_some_and(|rules| rules.ignores_reserve_time(attributes))
@@ -144,8 +233,7 @@ impl AdminClient {
         current: &TopicOnBroker,
         attributes: &BTreeMap<String, String>,
     ) -> Result<Option<i64>, Error> {
-        let has_archived_messages = current.archived_bytes.is_some_and(|bytes| bytes > 0);
-        match lowered_limits(current.retention_rules, &current.attributes, attributes, has_archived_messages) {
+        match current.lowered_limits_with(attributes) {
             Some(limits) => self.messages_beyond(master, topic, limits).await.map(Some),
             None => Ok(None),
         }
@@ -159,12 +247,7 @@ mod tests {
 
     const MILLIS_PER_HOUR: i64 = 3_600_000;
     /// A broker that keeps its commit log for 72 hours, and has no archive settings.
-    const PLAIN: RetentionRules = RetentionRules {
-        log_millis: 72 * MILLIS_PER_HOUR,
-        default_millis: None,
-        uses_reserve_time: false,
-        can_be_archived: true,
-    };
+    const PLAIN: RetentionRules = RetentionRules::DEFAULT;
     /// The same broker with a default retention of 100 hours, and with `reserve.time` enabled.
     const ARCHIVING: RetentionRules =
         RetentionRules { default_millis: Some(100 * MILLIS_PER_HOUR), uses_reserve_time: true, ..PLAIN };
@@ -221,6 +304,24 @@ mod tests {
         assert!(!ARCHIVING.ignores_reserve_time(&attributes("reserve.time=200")));
         for text in ["", "reserve.time=-1", "reserve.time=", "reserve.time=200 hours=1"] {
             assert!(!PLAIN.ignores_reserve_time(&attributes(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn archived_messages_keep_a_retention_that_is_removed_but_not_one_that_is_replaced() {
+        for (old, current_hours, new, expected) in [
+            ("hours=500", 500, "", 500),
+            ("hours=500", 500, "reserve.time=200", 500),
+            ("hours=80", 80, "", 100),
+            ("hours=500", 500, "hours=200", 200),
+            ("reserve.time=500", 500, "", 500),
+            ("reserve.time=500", 500, "reserve.time=200", 200),
+            ("", 500, "retention.bytes=2048", 500),
+            ("", 500, "hours=200", 200),
+        ] {
+            let millis =
+                ARCHIVING.archived_millis_after(&attributes(old), &attributes(new), current_hours * MILLIS_PER_HOUR);
+            assert_eq!(millis / MILLIS_PER_HOUR, expected, "from {old:?} to {new:?}");
         }
     }
 

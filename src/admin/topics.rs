@@ -18,7 +18,7 @@ use crate::protocol::body::topic::{TopicConfig, TopicConfigTable, TopicList, Top
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::DeleteTopicRequest;
-use crate::protocol::headers::operations::TopicHistoryFields;
+use crate::protocol::headers::operations::{ArchivedRetentionFields, TopicHistoryFields};
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
 use crate::protocol::topic_name;
 
@@ -68,6 +68,9 @@ pub struct TopicOnBroker {
     pub archived_bytes: Option<i64>,
     /// The store time of the oldest message, in milliseconds since the Unix epoch.
     pub oldest_stored_at: Option<i64>,
+    /// The age in milliseconds at which the archived messages expire, if there are any. It exceeds that of `retention`
+    /// if the topic has lost a longer one. A 0.1.1 broker does not report it.
+    pub archived_retention_millis: Option<i64>,
     /// The queues, sorted by id.
     pub queues: Vec<QueueRange>,
     #[serde(skip)]
@@ -336,6 +339,7 @@ impl AdminClient {
             retention_rules,
             archived_bytes: history.archived_bytes,
             oldest_stored_at: history.oldest_store_time.map(|time| time.0),
+            archived_retention_millis: ArchivedRetentionFields::decode(&response.ext).ok().map(|fields| fields.millis),
             attributes: config.attributes,
             put_rate: stats.topic_put_tps,
             pending: PendingWork::from_fields(&response.ext),

@@ -1,5 +1,7 @@
 //! Sizes and times with units. A number without a suffix is in the unit that Java uses for the configuration key.
 
+use std::time::Duration;
+
 /// The unit of a time value that has no suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeUnit {
@@ -65,6 +67,15 @@ pub fn parse_time(text: &str, unit: TimeUnit) -> Option<i64> {
     }
     let millis = number.checked_mul(TIME_UNITS.iter().find(|(name, _)| *name == suffix)?.1)?;
     (millis % unit.millis() == 0).then(|| millis / unit.millis())
+}
+
+/// Parses one or more numbers with units, such as "1h30m", and adds them up.
+pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
+    let unit_start = text.find(char::is_alphabetic)?;
+    let unit_end = text[unit_start..].find(|c: char| !c.is_alphabetic()).map_or(text.len(), |end| unit_start + end);
+    let (first, rest) = text.split_at(unit_end);
+    let first = Duration::from_millis(parse_time(first, TimeUnit::Millis)?.try_into().ok()?);
+    if rest.is_empty() { Some(first) } else { first.checked_add(parse_duration(rest)?) }
 }
 
 /// Parses a delay level such as "30s" or "2h" into milliseconds. The suffixes are s, m, h and d (Java:

@@ -2,27 +2,18 @@
 
 use std::time::Duration;
 
-use crate::config::units::{TimeUnit, parse_time};
+use crate::config::units;
 
 /// Parses a positive duration with a unit, such as "500ms" or "1h30m".
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration = with_unit(text).filter(|duration| !duration.is_zero());
+    let duration = units::parse_duration(text).filter(|duration| !duration.is_zero());
     duration.ok_or_else(|| "expected a positive number with a unit: ms, s, m, h or d, as in 1h30m".to_owned())
 }
 
 /// Parses a duration of `bench`, which also accepts zero, and a number of seconds without a unit.
 pub(crate) fn parse_duration_or_seconds(text: &str) -> Result<Duration, String> {
-    let duration = with_unit(text).or_else(|| text.parse().ok().map(Duration::from_secs));
+    let duration = units::parse_duration(text).or_else(|| text.parse().ok().map(Duration::from_secs));
     duration.ok_or_else(|| "expected a time such as 30s, 2m or 500ms".to_owned())
-}
-
-/// Parses one or more numbers with units, such as "1h30m", and adds them up.
-fn with_unit(text: &str) -> Option<Duration> {
-    let unit_start = text.find(char::is_alphabetic)?;
-    let unit_end = text[unit_start..].find(|c: char| !c.is_alphabetic()).map_or(text.len(), |end| unit_start + end);
-    let (first, rest) = text.split_at(unit_end);
-    let first = Duration::from_millis(parse_time(first, TimeUnit::Millis)?.try_into().ok()?);
-    if rest.is_empty() { Some(first) } else { first.checked_add(with_unit(rest)?) }
 }
 
 #[cfg(test)]

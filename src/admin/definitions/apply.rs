@@ -14,6 +14,7 @@ use crate::admin::users::user_command;
 use crate::admin::{AdminClient, Applied, Broker, Change, Error, Partial, TopicSettings, UserSettings};
 use crate::protocol::body::access::AclInfo;
 use crate::protocol::body::assignment::SetMessageRequestMode;
+use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest};
@@ -58,8 +59,10 @@ impl AdminClient {
         let current = self.describe_topic_on(&step.broker, config).await?;
         if let Some(messages) = self.messages_lost_with(&step.broker, &key.name, &current, &new.attributes).await? {
             let other_risk = step.risk.take().map(|risk| format!(", and {risk}")).unwrap_or_default();
+            let keeps_archive = current.former_retention_with(&new.attributes).is_some();
+            let exception = if keeps_archive { " but spares those already archived" } else { "" };
             step.risk = Some(format!(
-                "lowers the retention, which removes the older messages for good ({messages} now){other_risk}"
+                "lowers the retention, which removes the older messages for good ({messages} now){exception}{other_risk}"
             ));
         }
         Ok(())
@@ -215,22 +218,11 @@ impl AdminClient {
     }
 
     async fn put_topic(&self, broker: &Broker, current: Option<&Definition>, new: &Topic) -> Result<(), Error> {
-        let old_attributes = match current {
-            Some(Definition::Topic(old)) => old.to_config().attributes,
-            _ => [(MESSAGE_TYPE.to_owned(), NORMAL.to_uppercase())].into(),
-        };
-        let config = new.to_config();
-        self.put_topic_config(broker, &config, &attribute_changes(&old_attributes, &config.attributes)?).await
+        self.put_topic_config(broker, &new.to_config(), &topic_attribute_changes(current, new)?).await
     }
 
     async fn put_group(&self, broker: &Broker, current: Option<&Definition>, new: &Group) -> Result<(), Error> {
-        let mut config = new.to_config();
-        config.attributes = new.attributes.iter().map(|(name, value)| (format!("+{name}"), value.clone())).collect();
-        if let Some(Definition::Group(old)) = current {
-            let removed = old.attributes.keys().filter(|name| !new.attributes.contains_key(*name));
-            config.attributes.extend(removed.map(|name| (format!("-{name}"), String::new())));
-        }
-        self.put_group_config(broker, &config).await
+        self.put_group_config(broker, &group_update(current, new)).await
     }
 
     /// Deletes each topic or group from all its brokers, and stops at the first failure. `steps` are sorted by key.
@@ -295,6 +287,26 @@ impl AdminClient {
         });
         try_concurrently(waits.collect()).await.map(drop)
     }
+}
+
+/// Returns the attribute changes of the request that creates or updates a topic.
+pub(super) fn topic_attribute_changes(current: Option<&Definition>, new: &Topic) -> Result<String, Error> {
+    let old_attributes = match current {
+        Some(Definition::Topic(old)) => old.to_config().attributes,
+        _ => [(MESSAGE_TYPE.to_owned(), NORMAL.to_uppercase())].into(),
+    };
+    attribute_changes(&old_attributes, &new.to_config().attributes)
+}
+
+/// Returns the body of the request that creates or updates a group.
+pub(super) fn group_update(current: Option<&Definition>, new: &Group) -> SubscriptionGroupConfig {
+    let mut config = new.to_config();
+    config.attributes = new.attributes.iter().map(|(name, value)| (format!("+{name}"), value.clone())).collect();
+    if let Some(Definition::Group(old)) = current {
+        let removed = old.attributes.keys().filter(|name| !new.attributes.contains_key(*name));
+        config.attributes.extend(removed.map(|name| (format!("-{name}"), String::new())));
+    }
+    config
 }
 
 /// Marks the steps that a slave no longer needs, because it has copied them from its master.

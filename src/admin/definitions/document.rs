@@ -180,6 +180,11 @@ impl Document {
         applicable.filter_map(|(key, variants)| Some((key.clone(), select(variants)?))).collect()
     }
 
+    /// Iterates over all forms of all definitions.
+    pub(super) fn definitions(&self) -> impl Iterator<Item = &Definition> {
+        self.variants.values().flatten().map(|variant| &variant.definition)
+    }
+
     /// Returns whether the document has the definition for any broker.
     pub(super) fn contains(&self, key: &Key) -> bool {
         self.variants.contains_key(key)
@@ -288,6 +293,14 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn limits_with_units_equal_their_attributes() {
+        let topic = |fields: &str| snapshot("a", &format!("topic = [{{ name = 't', {fields} }}]")).definitions;
+        let attributes = "attributes = { 'retention.ms' = '2592000000', 'retention.bytes' = '53687091200' }";
+        assert_eq!(topic("retention = '30d', max_size = '50GiB'"), topic(attributes));
+        assert_eq!(topic("retention = 'none', max_size = 'none'"), topic("queues = 8"));
+    }
+
+    #[test]
     fn java_tables_cover_only_their_kinds_and_lose_their_internal_entries() {
         let text = r#"{"exportTime":1,"topicConfigTable":{"%RETRY%g":{},"TBW102":{},"c":{},
             "t":{"readQueueNums":4,"writeQueueNums":4,"perm":4,"attributes":{"message.type":"FIFO"}}}}"#;
@@ -306,6 +319,16 @@ pub(super) mod tests {
             ("topic = [{ name = 't', queus = 1 }]", "topic t: unknown field `queus`"),
             ("topic = [{ name = 't', queues = -1 }]", "negative"),
             ("topic = [{ name = 't', type = 'ordered' }]", "expected one of normal"),
+            (
+                "topic = [{ name = 't', retention = '30' }]",
+                "topic t: retention: expected a positive number with a unit",
+            ),
+            ("topic = [{ name = 't', retention = '500ms' }]", "not in range(1000,"),
+            ("topic = [{ name = 't', max_size = '50G' }]", "topic t: max_size: expected"),
+            ("topic = [{ name = 't', max_size = '1KB' }]", "not in range(1024,"),
+            ("topic = [{ name = 't', attributes = { 'retention.ms' = '30d' } }]", "not in range(1000,"),
+            ("topic = [{ name = 't', retention = '1d', attributes = { 'retention.ms' = '1000' } }]", "set either"),
+            ("request_mode = [{ group = 'g', topic = '%RETRY%g', mode = 'pop' }]", "always pulled"),
             ("topic = [{ queues = 1 }]", "topic number 1: The specified topic is blank"),
             ("topic = [{ name = '%DLQ%g' }]", "maintain it themselves"),
             ("topic = [{ name = 't' }, { name = 't' }]", "defined twice"),

@@ -24,6 +24,7 @@ mod drift;
 mod fetch;
 mod model;
 mod plan;
+mod review;
 mod store_tables;
 
 pub(crate) use diff::{Difference, FieldChange};
@@ -32,4 +33,5 @@ pub(crate) use drift::Drift;
 pub(crate) use fetch::ClusterDefinitions;
 pub(crate) use model::{Key, Kind};
 pub(crate) use plan::{Plan, PlanOptions, Step};
+pub(crate) use review::Review;
 pub(crate) use store_tables::StoreTables;

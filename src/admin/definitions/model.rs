@@ -7,9 +7,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::admin::Broker;
 use crate::admin::topics::{DEFAULT_QUEUES, MESSAGE_TYPE};
-use crate::auth::{Action, AddressList, Effect, PolicyType, ResourcePattern, SECRET_BYTES_MAX, Secret};
+use crate::admin::{Broker, parse_max_size, parse_retention};
+use crate::auth::{
+    ADDRESSES_PER_ENTRY_MAX, Action, AddressList, ENTRIES_PER_USER_MAX, Effect, NAME_BYTES_MAX, PolicyType,
+    ResourcePattern, SECRET_BYTES_MAX, Secret,
+};
+use crate::broker::metadata::attributes::apply_topic_attribute_changes;
 use crate::protocol::body::access::{PolicyEntryInfo, PolicyInfo};
 use crate::protocol::body::assignment::MessageRequestMode;
 use crate::protocol::body::group::{
@@ -17,6 +21,7 @@ use crate::protocol::body::group::{
     SubscriptionGroupConfig,
 };
 use crate::protocol::body::topic::{TopicConfig, TopicFilterType};
+use crate::protocol::retention::{FORMER_RETENTION, RETENTION_BYTES, RETENTION_MILLIS};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
@@ -180,6 +185,9 @@ impl Definition {
             _ if self.is_internal() => Err("the brokers maintain it themselves; remove it from the file".to_owned()),
             Definition::Topic(topic) => topic.checked().map(Definition::Topic),
             Definition::Group(group) => group.checked().map(Definition::Group),
+            Definition::RequestMode(ref mode) if topic_name::is_retry(&mode.topic) => {
+                Err("a retry topic is always pulled, and has no request mode".to_owned())
+            }
             Definition::RequestMode(ref mode) => check_pair(&mode.group, &mode.topic).map(|()| self),
             Definition::ForbiddenTopic(ref entry) => check_pair(&entry.group, &entry.topic).map(|()| self),
             Definition::User(ref user) => user.check().map(|()| self),
@@ -204,6 +212,11 @@ pub(crate) struct Topic {
     pub order: bool,
     pub multi_tag: bool,
     pub sys_flag: i32,
+    /// This and `max_size` are only read from a document. The canonical form has them as attributes.
+    #[serde(skip_serializing)]
+    retention: Option<String>,
+    #[serde(skip_serializing)]
+    max_size: Option<String>,
     /// The attributes other than the message type.
     pub attributes: BTreeMap<String, String>,
 }
@@ -218,6 +231,7 @@ impl Default for Topic {
 impl From<TopicConfig> for Topic {
     fn from(mut config: TopicConfig) -> Topic {
         let message_type = config.attributes.remove(MESSAGE_TYPE);
+        config.attributes.remove(FORMER_RETENTION);
         config.attributes.retain(|name, value| !IMPLIED_ATTRIBUTES.contains(&(name.as_str(), value.as_str())));
         Topic {
             name: config.topic_name,
@@ -230,6 +244,8 @@ impl From<TopicConfig> for Topic {
             order: config.order,
             multi_tag: config.topic_filter_type == TopicFilterType::MultiTag,
             sys_flag: config.topic_sys_flag,
+            retention: None,
+            max_size: None,
             attributes: config.attributes,
         }
     }
@@ -256,7 +272,7 @@ impl Topic {
         }
     }
 
-    fn checked(self) -> Result<Topic, String> {
+    fn checked(mut self) -> Result<Topic, String> {
         topic_name::check_topic(&self.name).map_err(|error| error.to_string())?;
         if self.queues < 0 || self.write_queue_count() < 0 {
             return Err("the number of queues is negative".to_owned());
@@ -267,7 +283,27 @@ impl Topic {
         if self.attributes.contains_key(MESSAGE_TYPE) {
             return Err(format!("set type instead of the attribute {MESSAGE_TYPE}"));
         }
+        self.set_limit("retention", RETENTION_MILLIS, self.retention.as_deref().map(parse_retention))?;
+        self.set_limit("max_size", RETENTION_BYTES, self.max_size.as_deref().map(parse_max_size))?;
         Ok(Topic::from(self.to_config()))
+    }
+
+    /// Moves the parsed value of a field, if the document has one, to its attribute, and validates the attribute.
+    fn set_limit(
+        &mut self,
+        field: &str,
+        attribute: &str,
+        parsed: Option<Result<String, String>>,
+    ) -> Result<(), String> {
+        if let Some(value) = parsed.transpose().map_err(|reason| format!("{field}: {reason}"))? {
+            if self.attributes.contains_key(attribute) {
+                return Err(format!("set either {field} or the attribute {attribute}"));
+            }
+            self.attributes.extend((!value.is_empty()).then(|| (attribute.to_owned(), value)));
+        }
+        let change = self.attributes.get(attribute).map(|value| (format!("+{attribute}"), value.clone()));
+        let checked = apply_topic_attribute_changes(None, &change.into_iter().collect());
+        checked.map(drop).map_err(|error| format!("{field}: {error}"))
     }
 }
 
@@ -447,6 +483,8 @@ impl User {
         let is_invalid = |password: &str| password.trim().is_empty() || password.len() > SECRET_BYTES_MAX;
         if self.name.trim().is_empty() || self.name.contains(char::is_control) {
             Err("the name is blank or has control characters".to_owned())
+        } else if self.name.len() > NAME_BYTES_MAX {
+            Err(format!("the name is longer than {NAME_BYTES_MAX} bytes"))
         } else if self.password.as_ref().is_some_and(|password| is_invalid(password.expose())) {
             Err(format!("the password is blank or longer than {SECRET_BYTES_MAX} bytes"))
         } else {
@@ -501,6 +539,15 @@ impl Policy {
     pub(super) fn checked(&self) -> Result<Policy, String> {
         if self.entries.is_empty() || self.entries.iter().any(|entry| entry.actions.is_empty()) {
             return Err("it needs at least one entry, and each entry needs an action".to_owned());
+        }
+        if self.resource.len() > NAME_BYTES_MAX
+            || self.entries.len() > ENTRIES_PER_USER_MAX
+            || self.entries.iter().any(|entry| entry.source_ips.len() > ADDRESSES_PER_ENTRY_MAX)
+        {
+            return Err(format!(
+                "it may have a resource of {NAME_BYTES_MAX} bytes, {ENTRIES_PER_USER_MAX} entries, and \
+                 {ADDRESSES_PER_ENTRY_MAX} source_ips in each"
+            ));
         }
         let resource = self.resource.parse::<ResourcePattern>().map_err(|error| error.to_string())?;
         let mut entries = BTreeSet::new();

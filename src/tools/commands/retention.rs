@@ -1,18 +1,19 @@
 //! `mqcontainer topic purge`, and the retention options of `topic create` and `topic update`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::position::{PositionOption, parse_position};
 use super::values::ScopeOptions;
 use super::{Error, Output, format};
-use crate::admin::{AdminClient, Partial, Position, Purged, Retention, RetentionSource, Scope};
-use crate::config::units::parse_bytes;
+use crate::admin::{
+    AdminClient, Partial, Position, Purged, Retention, RetentionSource, Scope, TopicOnBroker, lite_retention_warning,
+    parse_max_size, parse_retention,
+};
 use crate::protocol::ids::Millis;
 use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
-use crate::tools::durations::parse_duration;
 
-/// The value of an option that removes a limit.
-const NO_LIMIT: &str = "none";
 /// The configuration key with which `reserve.time` takes effect.
 pub(super) const USE_RESERVE_TIME_KEY: &str = "archive.use_reserve_time";
 
@@ -20,10 +21,10 @@ pub(super) const USE_RESERVE_TIME_KEY: &str = "archive.use_reserve_time";
 #[derive(Args)]
 pub(super) struct RetentionOptions {
     /// The age at which messages expire, such as 12h or 30d; none removes the limit
-    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_retention)]
     retention: Option<String>,
     /// The size on each broker above which the oldest messages expire, such as 50GiB; none removes the limit
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_max_size)]
     max_size: Option<String>,
 }
 
@@ -34,20 +35,8 @@ impl RetentionOptions {
     }
 }
 
-fn parse_age(text: &str) -> Result<String, String> {
-    if text == NO_LIMIT { Ok(String::new()) } else { parse_duration(text).map(|age| age.as_millis().to_string()) }
-}
-
-fn parse_size(text: &str) -> Result<String, String> {
-    match parse_bytes(text) {
-        Some(bytes) if bytes > 0 && text.ends_with(char::is_alphabetic) => Ok(bytes.to_string()),
-        _ if text == NO_LIMIT => Ok(String::new()),
-        _ => Err("expected a whole positive number with a unit: KiB, MiB, GiB or TiB, as in 50GiB".to_owned()),
-    }
-}
-
 /// Describes the age at which a topic's messages expire and the setting behind it, as in "3d00h (fileReservedTime)".
-pub(super) fn describe_age(retention: Retention) -> String {
+fn describe_age(retention: Retention) -> String {
     let source = match retention.source {
         RetentionSource::Topic => RETENTION_MILLIS,
         RetentionSource::ReserveTime => RESERVE_TIME,
@@ -55,6 +44,31 @@ pub(super) fn describe_age(retention: Retention) -> String {
         RetentionSource::Broker => "fileReservedTime",
     };
     format!("{} ({source})", format::duration(retention.millis))
+}
+
+/// Describes a topic's age limit on a broker, including a longer one that its archived messages still have.
+pub(super) fn describe_ages(on_broker: &TopicOnBroker) -> Option<String> {
+    let age = describe_age(on_broker.retention?);
+    Some(match on_broker.former_retention_with(&on_broker.attributes) {
+        Some(millis) => format!("{age}, {} for earlier archived messages", format::duration(millis)),
+        None => age,
+    })
+}
+
+/// Warns if the lite consumers of a topic cannot use the retention that it has on these brokers after `changes`.
+pub(super) fn warn_about_lite_topics<'a>(
+    topic: &str,
+    parts: impl IntoIterator<Item = &'a TopicOnBroker>,
+    changes: &BTreeMap<String, String>,
+    out: &mut Output,
+) {
+    let is_affected = |part: &&TopicOnBroker| {
+        part.outlasts_lite_topics(&part.attributes.clone().into_iter().chain(changes.clone()).collect())
+    };
+    let brokers: Vec<&str> = parts.into_iter().filter(is_affected).map(|part| part.broker.as_str()).collect();
+    if !brokers.is_empty() {
+        out.note(format_args!("warning: {}", lite_retention_warning(topic, &format!("on {}", brokers.join(", ")))));
+    }
 }
 
 /// Warns that a topic's `reserve.time` has no effect on these brokers, if there are any.

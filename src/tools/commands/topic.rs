@@ -3,7 +3,7 @@
 //! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_take_value`
 //! warns about those errors and returns the value.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use serde::Serialize;
@@ -15,7 +15,7 @@ use super::{Error, Output, format};
 use crate::admin::{
     AdminClient, Applied, Change, MESSAGE_TYPE, Partial, PendingWork, Scope, Topic, TopicOnBroker, TopicSettings,
 };
-use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
+use crate::protocol::retention::{FORMER_RETENTION, RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
 use crate::protocol::sys_flag::perm;
 
 #[derive(Args)]
@@ -148,6 +148,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             if topic.errors.is_empty() {
                 topic.errors = groups.errors;
             }
+            retention::warn_about_lite_topics(&topic.value.name, &topic.value.brokers, &BTreeMap::new(), out);
             let oldest_stored_at = admin.oldest_store_time(&topic.value).await.map(|time| time.0);
             let details =
                 TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value, oldest_stored_at };
@@ -190,12 +191,14 @@ async fn create(
     let current_read_queues = 0;
     check_queues(&settings, current_read_queues)?;
     let applied = admin.create_topic(topic, &settings, scope).await?;
-    // A failure of this query costs only the warning, so it does not fail a creation that has succeeded.
-    if settings.attributes.contains_key(RESERVE_TIME)
+    // A failure of this query costs only the warnings, so it does not fail a creation that has succeeded.
+    let is_lite = settings.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "LITE");
+    if (is_lite || settings.attributes.contains_key(RESERVE_TIME))
         && let Ok(created) = admin.topic(topic).await
     {
         let ignoring = created.value.brokers.iter().filter(|part| part.ignores_reserve_time(&part.attributes));
         retention::warn_about_reserve_time(&ignoring.map(|part| part.broker.as_str()).collect::<Vec<_>>(), out);
+        retention::warn_about_lite_topics(topic, &created.value.brokers, &BTreeMap::new(), out);
     }
     print_applied(&format!("topic {topic}"), applied, out)
 }
@@ -218,6 +221,7 @@ async fn update(
     // This is `None` unless the retention becomes lower somewhere.
     let mut expiring_messages = None;
     let mut brokers_ignoring_reserve_time = Vec::new();
+    let mut former_retention_millis = None;
     for on_broker in &current.value.brokers {
         let Some(master) = masters.value.iter().find(|master| master.name == on_broker.broker) else { continue };
         let mut attributes = on_broker.attributes.clone();
@@ -228,6 +232,7 @@ async fn update(
         if on_broker.ignores_reserve_time(&attributes) {
             brokers_ignoring_reserve_time.push(on_broker.broker.as_str());
         }
+        former_retention_millis = former_retention_millis.max(on_broker.former_retention_with(&attributes));
         check_queues(settings, on_broker.read_queues)?;
         let removed_queue_ids = settings.read_queues.unwrap_or(i32::MAX)..on_broker.read_queues;
         hidden_messages += on_broker
@@ -248,6 +253,13 @@ async fn update(
     // Removing an age can lower the retention too, because a default may then apply.
     let may_lower_retention = TopicRetention::of(&settings.attributes).is_limited()
         || [RETENTION_MILLIS, RESERVE_TIME].into_iter().any(|name| settings.attributes.contains_key(name));
+    if let Some(millis) = former_retention_millis.filter(|_| may_lower_retention) {
+        out.note(format_args!(
+            "note: the messages that are already archived keep their retention of {}; to remove them earlier, set \
+             --retention or purge the topic",
+            format::duration(millis)
+        ));
+    }
     if !current.errors.is_empty() && may_lower_retention {
         effects.push("set the retention on brokers whose messages could not be counted".to_owned());
     }
@@ -255,6 +267,8 @@ async fn update(
         out.confirm(yes, effects.join(", and "))?;
     }
     retention::warn_about_reserve_time(&brokers_ignoring_reserve_time, out);
+    let selected = current.value.brokers.iter().filter(|part| masters.value.iter().any(|it| it.name == part.broker));
+    retention::warn_about_lite_topics(topic, selected, &settings.attributes, out);
     print_applied(&format!("topic {topic}"), admin.update_topic(topic, settings, scope).await?, out)
 }
 
@@ -328,10 +342,10 @@ pub(super) fn list_table(topics: &[Topic]) -> Table {
 
 fn retention_table(topic: &Topic) -> Table {
     let mut table = Table::new(&["BROKER", "RETENTION", ">MAX SIZE", ">ARCHIVED", "OLDEST MESSAGE"]);
-    for TopicOnBroker { broker, retention, archived_bytes, oldest_stored_at, .. } in &topic.brokers {
+    for on_broker @ TopicOnBroker { broker, retention, archived_bytes, oldest_stored_at, .. } in &topic.brokers {
         table.row(&[
             broker,
-            &format::value_or_dash(retention.map(retention::describe_age)),
+            &format::value_or_dash(retention::describe_ages(on_broker)),
             &format::value_or_dash(retention.and_then(|retention| retention.max_bytes).map(format::size)),
             &format::value_or_dash(archived_bytes.map(format::size)),
             &format::value_or_dash(oldest_stored_at.map(format::time)),
@@ -364,7 +378,9 @@ fn print_topic(
             (false, false) => "none",
         };
         let has_column = |name: &str| {
-            name == MESSAGE_TYPE || on_broker.retention.is_some() && [RETENTION_MILLIS, RETENTION_BYTES].contains(&name)
+            name == MESSAGE_TYPE
+                || on_broker.retention.is_some()
+                    && [RETENTION_MILLIS, RETENTION_BYTES, FORMER_RETENTION].contains(&name)
         };
         let other_attributes = on_broker.attributes.iter().filter(|(name, _)| !has_column(name));
         let attributes = other_attributes.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");

@@ -8,6 +8,7 @@ mod dead_letters;
 mod definitions;
 mod diagnosis;
 mod effective_retention;
+mod expiry;
 mod failures;
 mod groups;
 mod messages;

@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::admin::definitions::{Difference, FieldChange, Key, Plan, Step};
+use crate::admin::definitions::{Difference, FieldChange, Key, Plan, Review, Step};
 use crate::admin::{AdminClient, Change};
 use crate::tools::commands::{Error, Output, format};
 use crate::tools::progress::Progress;
@@ -32,7 +32,16 @@ struct StepReport<'a> {
     is_applied: bool,
 }
 
-pub(super) fn show_diff(plan: &Plan, out: &mut Output) -> Result<(), Error> {
+/// Prints the warnings of a review, and fails with its rejections.
+pub(super) fn report_review(Review { mut rejections, warnings }: Review, out: &mut Output) -> Result<(), Error> {
+    warnings.iter().for_each(|warning| out.note(format_args!("warning: {warning}")));
+    let Some(last) = rejections.pop() else { return Ok(()) };
+    rejections.iter().for_each(|rejection| out.note(format_args!("error: {rejection}")));
+    Err(Error::Failed(last))
+}
+
+pub(super) async fn show_diff(plan: &Plan, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    report_review(admin.review_plan(plan).await, out)?;
     if !plan.steps.is_empty() {
         out.set_failure_exit_code();
     }
@@ -49,6 +58,12 @@ pub(super) async fn apply(
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
+    let mut review = admin.review_plan(&plan).await;
+    // In a real run, the brokers decide. One of a later release may accept more.
+    if !options.dry_run {
+        review.rejections.clear();
+    }
+    report_review(review, out)?;
     note_unlisted(&plan, out);
     // An error is returned only at the end, so that a closed pipe cannot make the command succeed without changes.
     let printed = if out.is_json() { Ok(()) } else { print_steps(&plan, out).and_then(|()| out.flush()) };

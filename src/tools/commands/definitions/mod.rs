@@ -13,7 +13,7 @@ use serde_json::json;
 use self::changes::ApplyOptions;
 use super::values::ScopeOptions;
 use super::{Error, Output};
-use crate::admin::definitions::{ClusterDefinitions, Document, Kind, Plan, PlanOptions};
+use crate::admin::definitions::{ClusterDefinitions, Document, Kind, Plan, PlanOptions, Review};
 use crate::admin::{AdminClient, Broker, Scope};
 
 #[derive(Args)]
@@ -90,10 +90,11 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         }
         Action::Export(arguments) => export(arguments, admin, out).await,
         Action::Check { file } => {
-            let kinds = file::read(&file)?.kinds;
-            out.show(&json!({ "kinds": kinds }), |out| out.line("The definitions are valid."))
+            let document = file::read(&file)?;
+            changes::report_review(Review::of_document(&document), out)?;
+            out.show(&json!({ "kinds": document.kinds }), |out| out.line("The definitions are valid."))
         }
-        Action::Diff(source) => changes::show_diff(&plan_for_file(source, admin, out).await?, out),
+        Action::Diff(source) => changes::show_diff(&plan_for_file(source, admin, out).await?, admin, out).await,
         Action::Apply { source, options } => {
             changes::apply(plan_for_file(source, admin, out).await?, &options, admin, out).await
         }

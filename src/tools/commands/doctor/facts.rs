@@ -7,7 +7,7 @@ use std::path::Path;
 use futures_util::stream::{self, StreamExt};
 
 use super::Check;
-use crate::admin::{self, AdminClient, Broker, BrokerHealth, Group, Health, RuntimeInfo};
+use crate::admin::{self, AdminClient, Broker, BrokerHealth, Group, Health, MESSAGE_TYPE, RuntimeInfo};
 use crate::env::{Disk, FdUsage, Inodes, SystemDisk};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -132,17 +132,18 @@ async fn broker_facts(admin: &AdminClient, anonymous: Option<&AdminClient>, heal
     }
 }
 
-/// Fetches the topics that have an age of their own, unless the broker is too old to apply it.
+/// Fetches the topics that have an age of their own or lite topics, unless the broker is too old to apply an age.
 async fn add_topics(admin: &AdminClient, facts: &mut BrokerFacts) {
     if facts.runtime.retention_rules().is_none() {
         return;
     }
     facts.topics_with_age = admin.topic_configs(&facts.broker).await.map(|configs| {
         let topics = configs.into_iter().map(|(name, config)| (name, config.attributes));
-        let has_age = |attributes: &BTreeMap<String, String>| {
-            attributes.contains_key(RETENTION_MILLIS) || attributes.contains_key(RESERVE_TIME)
+        let is_relevant = |attributes: &BTreeMap<String, String>| {
+            let is_lite = attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "LITE");
+            is_lite || attributes.contains_key(RETENTION_MILLIS) || attributes.contains_key(RESERVE_TIME)
         };
-        topics.filter(|(_, attributes)| has_age(attributes)).collect()
+        topics.filter(|(_, attributes)| is_relevant(attributes)).collect()
     });
 }
 

@@ -61,6 +61,7 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
         check_disk(broker, &mut report);
         check_clock(broker, &mut report);
         check_reserve_time(broker, &mut report);
+        check_lite_retention(broker, &mut report);
         if broker.accepts_unsigned {
             let problem = format!("{} accepts requests without credentials", broker.broker);
             let next_step = "Set authenticationEnabled and authorizationEnabled, and check the ACL 1.0 address lists.";
@@ -224,14 +225,34 @@ fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &Bro
     if names.is_empty() {
         return;
     }
-    let named = names[..names.len().min(NAMED_TOPICS_MAX)].join(", ");
-    let ellipsis = if names.len() > NAMED_TOPICS_MAX { ", ..." } else { "" };
-    let count = format::count(names.len(), "topic");
-    let problem = format!("{RESERVE_TIME} has no effect on {broker}, but is set for {count}: {named}{ellipsis}");
+    let problem = format!("{RESERVE_TIME} has no effect on {broker}, but is set for {}", list_topics(&names));
     let next_step = format!(
         "Set {USE_RESERVE_TIME_KEY} to let it lengthen the retention, or run mqcontainer topic update with --retention."
     );
     report.add_finding(Check::Retention, problem, next_step);
+}
+
+fn check_lite_retention(BrokerFacts { broker, runtime, topics_with_age, .. }: &BrokerFacts, report: &mut Report) {
+    let (Some(rules), Ok(topics)) = (runtime.retention_rules(), topics_with_age) else { return };
+    let affected =
+        topics.iter().filter(|(name, attributes)| rules.for_topic(name, broker).outlasts_lite_topics(attributes));
+    let names: Vec<&str> = affected.map(|(name, _)| name.as_str()).collect();
+    if !names.is_empty() {
+        let problem = format!(
+            "lite consumers do not read the archive of {broker}, so they cannot use the retention of {}",
+            list_topics(&names)
+        );
+        let next_step =
+            "Raise fileReservedTime, or lower the retention to it with mqcontainer topic update --retention.";
+        report.add_finding(Check::Retention, problem, next_step);
+    }
+}
+
+/// Formats topics as in "2 topics: a, b".
+fn list_topics(names: &[&str]) -> String {
+    let named = names[..names.len().min(NAMED_TOPICS_MAX)].join(", ");
+    let ellipsis = if names.len() > NAMED_TOPICS_MAX { ", ..." } else { "" };
+    format!("{}: {named}{ellipsis}", format::count(names.len(), "topic"))
 }
 
 /// Returns the age in milliseconds at which a topic's messages expire on a broker, if it is known.
