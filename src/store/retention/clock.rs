@@ -182,7 +182,8 @@ impl Clock {
 
     /// If the clock jumps forward again soon after a step back, that step may have been the error instead of its correction.
     fn forget_undone_corrections(&mut self, step_millis: i64) {
-        let wall = self.wall;
+        // A clock that is behind would make an old correction seem recent.
+        let wall = self.steps.iter().fold(self.wall, |wall, step| wall.plus(-step.millis.min(0)));
         self.corrections.retain(|correction| {
             let is_recent = wall.since(correction.at).abs() < DAY_MILLIS;
             let is_undone = correction.error_millis > 0 && step_millis > (correction.error_millis - DAY_MILLIS).max(0);
