@@ -1,7 +1,7 @@
 //! The blocks that were last read from archives.
 //!
-//! All blocks are in one ring buffer, in which a new block overwrites the oldest. Blocks with allocations of their own
-//! would be scattered over the allocator's heaps, which keep freed memory instead of returning it to the system.
+//! All blocks are in one ring buffer, in which a new block overwrites the oldest. The buffer is an anonymous mapping, which
+//! needs memory only where it has been written, and returns it to the system when it is dropped. An allocator would keep it.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lru::LruCache;
+use memmap2::MmapMut;
 
 use super::format::names::{Part, UploadName};
 use crate::protocol::ids::{Moment, millis};
@@ -18,10 +19,6 @@ const BLOCK_OVERHEAD_BYTES: usize = 192;
 
 /// The overhead of the blocks may take one of this many parts of the cache's size.
 const OVERHEAD_SHARE: usize = 16;
-
-/// The least that the ring reserves. glibc gives an allocation above 32 MiB a mapping of its own, which needs memory
-/// only where it is written, and is unmapped when it is freed.
-const RESERVED_BYTES_MIN: usize = 33 << 20;
 
 /// The number of cleaning intervals over which the use of the cache is judged: a minute by default.
 const IDLE_INTERVALS: i64 = 6;
@@ -39,8 +36,8 @@ pub(super) struct BlockId {
 pub struct ArchiveCache(Arc<Mutex<Blocks>>);
 
 struct Blocks {
-    /// Grows up to `ring_bytes_max`.
-    ring: Vec<u8>,
+    /// Has `ring_bytes_max` bytes, and exists while there may be blocks.
+    ring: Option<MmapMut>,
     ring_bytes_max: usize,
     /// The position after the newest block. Positions only increase, and wrap around the ring.
     end: u64,
@@ -57,6 +54,13 @@ struct Block {
     is_used: bool,
 }
 
+impl Blocks {
+    /// Returns how much of the ring takes memory.
+    fn written_bytes(&self) -> usize {
+        usize::try_from(self.end).map_or(self.ring_bytes_max, |end| end.min(self.ring_bytes_max))
+    }
+}
+
 impl ArchiveCache {
     /// Creates an empty cache.
     #[must_use]
@@ -64,7 +68,7 @@ impl ArchiveCache {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let blocks_max = bytes_max / OVERHEAD_SHARE / BLOCK_OVERHEAD_BYTES;
         ArchiveCache(Arc::new(Mutex::new(Blocks {
-            ring: Vec::new(),
+            ring: None,
             ring_bytes_max: bytes_max - blocks_max * BLOCK_OVERHEAD_BYTES,
             end: 0,
             by_age: LruCache::unbounded(),
@@ -76,6 +80,7 @@ impl ArchiveCache {
     /// Appends a part of a block to `out`. Returns whether the cache has it.
     pub(super) fn copy_to(&self, id: &BlockId, part: Range<usize>, out: &mut Vec<u8>) -> bool {
         let Blocks { ring, ring_bytes_max, by_age, .. } = &mut *self.lock();
+        let Some(ring) = ring else { return false };
         let Some(block) = by_age.peek_mut(id).filter(|block| part.end <= block.len) else { return false };
         block.is_used = true;
         out.extend_from_slice(&ring[(block.position % *ring_bytes_max as u64) as usize..][part]);
@@ -87,19 +92,15 @@ impl ArchiveCache {
         if !(1..=*ring_bytes_max).contains(&bytes.len()) {
             return;
         }
+        // Reads also work without a cache.
+        *ring = ring.take().or_else(|| MmapMut::map_anon(*ring_bytes_max).ok());
+        let Some(ring) = ring else { return };
         let lap = *ring_bytes_max as u64;
         let len = bytes.len() as u64;
         // A block is never split at the end of the ring.
         let position = if *end % lap + len <= lap { *end } else { end.next_multiple_of(lap) };
         *end = position + len;
-        let offset = (position % lap) as usize;
-        if ring.len() < offset + bytes.len() {
-            ring.reserve(RESERVED_BYTES_MIN.saturating_sub(ring.len()));
-            ring.truncate(offset);
-            ring.extend_from_slice(bytes);
-        } else {
-            ring[offset..][..bytes.len()].copy_from_slice(bytes);
-        }
+        ring[(position % lap) as usize..][..bytes.len()].copy_from_slice(bytes);
         by_age.put(id, Block { position, len: bytes.len(), is_used: true });
         while by_age.len() > *blocks_max || by_age.peek_lru().is_some_and(|(_, oldest)| *end - oldest.position > lap) {
             by_age.pop_lru();
@@ -123,10 +124,10 @@ impl ArchiveCache {
             block.is_used = false;
             used_bytes += block.len;
         }
-        if used_bytes < blocks.ring.len() / 4 {
+        if used_bytes < blocks.written_bytes() / 4 {
             blocks.end = 0;
             // They are freed after the lock, which readers need.
-            let _ring = std::mem::take(&mut blocks.ring);
+            let _ring = blocks.ring.take();
             let _index = std::mem::replace(&mut blocks.by_age, LruCache::unbounded());
             drop(blocks);
         }
@@ -139,7 +140,7 @@ impl ArchiveCache {
 
 impl fmt::Debug for ArchiveCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ArchiveCache").field("bytes", &self.lock().ring.len()).finish_non_exhaustive()
+        f.debug_struct("ArchiveCache").field("bytes", &self.lock().written_bytes()).finish_non_exhaustive()
     }
 }
 
@@ -173,7 +174,7 @@ mod tests {
                     prop_assert!(found.map_or(other != number, |bytes| bytes == content(other)));
                 }
                 let blocks = cache.lock();
-                prop_assert!(blocks.ring.len() + blocks.by_age.len() * BLOCK_OVERHEAD_BYTES <= 20_000);
+                prop_assert!(blocks.ring.as_ref().unwrap().len() + blocks.by_age.len() * BLOCK_OVERHEAD_BYTES <= 20_000);
             }
         }
     }
@@ -183,7 +184,7 @@ mod tests {
         let cache = ArchiveCache::new(1 << 20);
         let capacity_at = |second: i64| {
             cache.free_if_idle(Moment(second * 1_000), Duration::from_secs(10));
-            cache.lock().ring.capacity()
+            cache.lock().ring.as_ref().map_or(0, |ring| ring.len())
         };
         assert_eq!(capacity_at(0), 0);
         (0..10).for_each(|number| cache.insert(id(number), &[number; 1_000]));
