@@ -139,6 +139,9 @@ pub trait Disk: Send + Sync {
         (0..count).for_each(read);
     }
 
+    /// Blocks the calling background thread, which leaves the disk to others. The simulated disk returns at once.
+    fn pause(&self, _duration: std::time::Duration) {}
+
     /// Returns whether the path exists.
     fn exists(&self, path: &Path) -> bool;
 

@@ -9,6 +9,9 @@ use bytes::Bytes;
 
 use super::Disk;
 
+/// The number of files in one page of a directory's listing.
+const DIRECTORY_PAGE_ENTRIES: usize = 8_192;
+
 /// One object of a listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectEntry {
@@ -75,15 +78,34 @@ impl ObjectDirectory {
         self.disk.sync_dir(parent)
     }
 
-    fn list_into(&self, dir: &str, objects: &mut Vec<ObjectEntry>) -> io::Result<()> {
-        for entry in self.disk.list(&self.root.join(dir))? {
-            let name = if dir.is_empty() { entry.name } else { format!("{dir}/{}", entry.name) };
-            match entry.is_dir {
-                true => self.list_into(&name, objects)?,
-                false => objects.push(ObjectEntry { name, len: entry.len }),
+    /// Appends the objects below `dir` that sort after `after` in order, until `objects` has `count_max` entries.
+    fn list_into(&self, dir: &str, after: &str, count_max: usize, objects: &mut Vec<ObjectEntry>) -> io::Result<()> {
+        // With its `/`, a directory sorts like the names in it.
+        let to_entry = |entry: super::DirEntry| {
+            let name = format!("{dir}{}{}", entry.name, if entry.is_dir { "/" } else { "" });
+            ObjectEntry { name, len: entry.len }
+        };
+        let mut entries: Vec<_> =
+            self.disk.list(&self.root.join(dir.trim_end_matches('/')))?.into_iter().map(to_entry).collect();
+        entries.sort();
+        for entry in entries {
+            let is_dir = entry.name.ends_with('/');
+            if objects.len() >= count_max {
+                break;
+            } else if is_dir && (*entry.name > *after || after.starts_with(&entry.name)) {
+                self.list_into(&entry.name, after, count_max, objects)?;
+            } else if *entry.name > *after {
+                objects.push(entry);
             }
         }
         Ok(())
+    }
+
+    fn list_after(&self, dir: &str, after: &str, count_max: usize) -> io::Result<Vec<ObjectEntry>> {
+        let mut objects = Vec::new();
+        let dir = if dir.is_empty() { String::new() } else { format!("{dir}/") };
+        self.list_into(&dir, after, count_max, &mut objects)?;
+        Ok(objects)
     }
 }
 
@@ -101,10 +123,13 @@ impl ObjectStore for ObjectDirectory {
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<ObjectEntry>> {
-        let mut objects = Vec::new();
-        self.list_into(dir, &mut objects)?;
-        objects.sort();
-        Ok(objects)
+        self.list_after(dir, "", usize::MAX)
+    }
+
+    fn list_page(&self, dir: &str, after: &str) -> io::Result<ObjectPage> {
+        let entries = self.list_after(dir, after, DIRECTORY_PAGE_ENTRIES)?;
+        let next = entries.get(DIRECTORY_PAGE_ENTRIES - 1).map(|last| last.name.clone());
+        Ok(ObjectPage { entries, next })
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
@@ -113,5 +138,26 @@ impl ObjectStore for ObjectDirectory {
         let Some(dir) = path.parent().filter(|dir| self.disk.exists(dir)) else { return Ok(()) };
         self.disk.sync_dir(dir)?;
         if dir != self.root && self.disk.list(dir)?.is_empty() { self.disk.remove_dir(dir) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::SystemDisk;
+
+    #[test]
+    fn a_directory_is_listed_in_the_order_of_a_bucket_from_any_name_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let directory = ObjectDirectory::new(Arc::new(SystemDisk), dir.path().to_owned());
+        let names = ["a-b", "a/b/c", "a/b0", "a0", "b/a", "b/b"];
+        names.iter().rev().for_each(|name| directory.put(name, Bytes::new()).unwrap());
+        let list = |after, count_max| -> Vec<String> {
+            directory.list_after("", after, count_max).unwrap().into_iter().map(|entry| entry.name).collect()
+        };
+        assert_eq!(list("", 9), names);
+        for (index, after) in names.iter().enumerate() {
+            assert_eq!(list(after, 2), names[index + 1..names.len().min(index + 3)]);
+        }
     }
 }

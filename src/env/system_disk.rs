@@ -187,6 +187,10 @@ impl Disk for SystemDisk {
         Ok(names)
     }
 
+    fn pause(&self, duration: std::time::Duration) {
+        thread::sleep(duration);
+    }
+
     fn read_in_parallel(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
         let next_index = AtomicUsize::new(0);
         let claimed_indexes = || std::iter::repeat_with(|| next_index.fetch_add(1, Ordering::Relaxed));
