@@ -8,7 +8,7 @@ use http::Uri;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::checked::{ArchiveOptions, Broker};
+use super::checked::{ArchiveOptions, ArchiveTable, ArchiveTimes, Broker};
 use super::error::{Error, SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::keys::Section;
@@ -31,10 +31,11 @@ pub(super) fn build(
     table: Option<&RawTable>,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
-) -> Option<ArchiveOptions> {
+) -> Option<ArchiveTable> {
     let default_cache_bytes = scale_default_cache(ArchiveOptions::default().cache_bytes, host_env);
     let Some(table) = table else {
-        return Some(ArchiveOptions { cache_bytes: default_cache_bytes, ..ArchiveOptions::default() });
+        let options = ArchiveOptions { cache_bytes: default_cache_bytes, ..ArchiveOptions::default() };
+        return Some(ArchiveTable { options, times: ArchiveTimes::default() });
     };
     let mut values = resolve(Section::Archive, &table.location, &table.entries, |_, _| None, diagnostics)?;
     values.expand_home("ca_file", host_env);
@@ -46,15 +47,21 @@ pub(super) fn build(
         for key in BUCKET_KEYS.into_iter().filter(|key| values.is_set(key)).chain(opt_in) {
             diagnostics.errors.push(invalid(&values, key, "needs a bucket: set url = \"s3://bucket/prefix\""));
         }
+        if values.is_set("upload_within") {
+            diagnostics.warnings.push(&values.location("upload_within"), "upload_within", "has no effect without url");
+        }
         None
     };
-    Some(ArchiveOptions {
+    let times =
+        ArchiveTimes { delete_after: values.duration("delete_after"), upload_within: values.duration("upload_within") };
+    let options = ArchiveOptions {
         bucket,
         default_retention: values.is_set("retention").then(|| values.duration("retention")),
         uses_reserve_time: values.bool("use_reserve_time"),
         drops_on_full_disk: values.text("on_full_disk") == "drop",
         cache_bytes: if values.is_set("cache_size") { values.number("cache_size") } else { default_cache_bytes },
-    })
+    };
+    Some(ArchiveTable { options, times })
 }
 
 /// Warns if `retention` changes nothing, as when a number of hours was written without its unit.

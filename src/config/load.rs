@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::checked::{ArchiveOptions, Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
+use super::checked::{ArchiveTable, Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
 use super::declarations::{BrokerDeclaration, BrokerDeclarations};
 use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation, Warnings};
@@ -86,8 +86,9 @@ impl Config {
             .map_err(|error| diagnostics.errors.push(error))
             .ok()
             .map(|table| BrokerSource::from_conf(table.clone(), table.location, path.to_owned()));
+        let archive = ArchiveTable { options: self.archive.clone(), times: self.archive_times };
         let broker =
-            source.and_then(|source| build_broker(&source, &self.defaults, &self.archive, host_env, &mut diagnostics));
+            source.and_then(|source| build_broker(&source, &self.defaults, &archive, host_env, &mut diagnostics));
         let broker = diagnostics.errors.into_result(broker)?;
         let added_brokers = std::slice::from_ref(&broker);
         warn_overridden_name_servers(&self.container, added_brokers, &mut diagnostics.warnings);
@@ -239,7 +240,8 @@ pub(super) fn build(
         proxy,
         security,
         tls,
-        archive,
+        archive: archive.options,
+        archive_times: archive.times,
         brokers,
         declarations,
         defaults,
@@ -538,7 +540,7 @@ pub(super) fn read_conf(
 fn build_broker(
     source: &BrokerSource,
     defaults: &[RawEntry],
-    archive: &ArchiveOptions,
+    archive: &ArchiveTable,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<Broker> {
@@ -607,5 +609,5 @@ fn check_defaults_without_brokers(
         conf_file: None,
         has_inline_keys: true,
     };
-    drop(build_broker(&source, defaults, &ArchiveOptions::default(), host_env, diagnostics));
+    drop(build_broker(&source, defaults, &ArchiveTable::default(), host_env, diagnostics));
 }

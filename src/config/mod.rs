@@ -65,7 +65,7 @@ pub use checked::{
     Registration, Replication, Requests, Retention, Role, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Topics,
     Transactions, Transfer,
 };
-pub use checked::{ArchiveOptions, BrokerAccess, PortAccess, Security, Whitelist};
+pub use checked::{ArchiveOptions, ArchiveTimes, BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
 pub(crate) use data_dirs::DefaultDataDir;
 #[expect(deprecated, reason = "the former names stay reachable")]

@@ -65,9 +65,9 @@ impl Broker {
         let mut errors = Errors::default();
         check_broker(&values, &mut errors);
         refuse_new_wildcard_addresses(&values, &changes, &mut errors);
+        let archive = super::checked::ArchiveTable { options: self.archive.clone(), times: self.archive_times };
         // `origin` is the path of the broker's `.conf` file.
-        let mut new =
-            Broker::from_values(values, self.origin.clone(), self.archive.clone()).with_addresses(self.addresses);
+        let mut new = Broker::from_values(values, self.origin.clone(), archive).with_addresses(self.addresses);
         // The bound ports stay as they are. A new `listenPort` changes only the advertised port.
         new.keep_ports_and_check_addresses(self, &mut changes, &mut errors);
         let local_peer = |broker: &Broker| broker.dledger.as_ref().and_then(|member| member.local_peer().cloned());

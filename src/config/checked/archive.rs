@@ -31,3 +31,26 @@ impl Default for ArchiveOptions {
         }
     }
 }
+
+/// The keys of `[archive]` that say when objects are written and deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ArchiveTimes {
+    /// `delete_after`: how long an object stays once all of its messages are hidden.
+    pub delete_after: Duration,
+    /// `upload_within`: the time within which a confirmed message reaches the bucket.
+    pub upload_within: Duration,
+}
+
+impl Default for ArchiveTimes {
+    fn default() -> ArchiveTimes {
+        ArchiveTimes { delete_after: Duration::from_hours(72), upload_within: Duration::from_hours(1) }
+    }
+}
+
+/// All of `[archive]`. It has two parts, because users of the library construct [`ArchiveOptions`] field by field.
+#[derive(Clone, Debug, Default)]
+pub(in crate::config) struct ArchiveTable {
+    pub(in crate::config) options: ArchiveOptions,
+    pub(in crate::config) times: ArchiveTimes,
+}

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::access::BrokerAccess;
-use super::archive::ArchiveOptions;
+use super::archive::{ArchiveOptions, ArchiveTable, ArchiveTimes};
 use super::controller_mode::ControllerMode;
 use super::dledger::{Dledger, Peer};
 use super::group::Group;
@@ -38,6 +38,8 @@ pub struct Broker {
     pub store: StoreOptions,
     /// `[archive]`, which is the same for all brokers of the process.
     pub archive: ArchiveOptions,
+    /// The times in `[archive]`.
+    pub archive_times: ArchiveTimes,
     /// Options of commit log replication.
     pub replication: Replication,
     /// Options of the broker group, such as acting master.
@@ -164,7 +166,7 @@ impl Broker {
     }
 
     /// Builds the options. The caller must also check the values with `config::rules` and discard the result on errors.
-    pub(in crate::config) fn from_values(values: Values, origin: Option<PathBuf>, archive: ArchiveOptions) -> Broker {
+    pub(in crate::config) fn from_values(values: Values, origin: Option<PathBuf>, archive: ArchiveTable) -> Broker {
         let main: u16 = values.number("listenPort");
         let dledger = Dledger::from_values(&values);
         let controller_mode = ControllerMode::from_values(&values);
@@ -195,7 +197,8 @@ impl Broker {
                 ha: ip_or_unspecified(&values, "brokerIP2"),
             },
             store: StoreOptions::from_values(&values),
-            archive,
+            archive: archive.options,
+            archive_times: archive.times,
             replication: Replication::from_values(&values),
             group: Group::from_values(&values),
             dledger,

@@ -26,7 +26,8 @@ use super::declarations::BrokerDeclarations;
 use super::raw::RawEntry;
 
 pub use access::{BrokerAccess, Whitelist};
-pub use archive::ArchiveOptions;
+pub(super) use archive::ArchiveTable;
+pub use archive::{ArchiveOptions, ArchiveTimes};
 pub(super) use broker::parse_network_addresses;
 pub use broker::{
     Addresses, Broker, BrokerLimits, DelayLevels, Ports, Registration, Requests, Role, STORE_OPEN_FILES_MAX, Topics,
@@ -64,6 +65,8 @@ pub struct Config {
     pub tls: super::Tls,
     /// `[archive]`. Each [`Broker`] has a copy.
     pub archive: ArchiveOptions,
+    /// The times in `[archive]`.
+    pub archive_times: ArchiveTimes,
     /// The brokers: first the `[[broker]]` tables in file order, then the files in `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.

@@ -75,6 +75,20 @@ pub(super) const KEYS: &[Key] = &[
         "Let Java's topic attribute reserve.time lengthen a topic's retention. The attribute never shortens it.",
     ),
     Key::new(
+        "delete_after",
+        Kind::Time { unit: TimeUnit::Seconds, min: 0, max: HUNDRED_YEARS_IN_SECONDS },
+        "72h",
+        "How long the objects of purged, expired and deleted messages stay, so that archive restore can bring the \
+         messages back. Only time during which the broker runs counts.",
+    ),
+    Key::new(
+        "upload_within",
+        Kind::Time { unit: TimeUnit::Seconds, min: 1, max: HUNDRED_YEARS_IN_SECONDS },
+        "1h",
+        "The time within which a message of an archived topic reaches the bucket, even if its commit log file is not \
+         full.",
+    ),
+    Key::new(
         "on_full_disk",
         Kind::Words(&["refuse", "drop"]),
         "refuse",
