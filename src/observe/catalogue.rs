@@ -269,12 +269,16 @@ families! {
     ARCHIVE_SIZE = "mqcontainer_archive_size_bytes" Gauge Broker []
         "Size of the archive's objects that hold messages or their indexes. A broker exports archive metrics only if \
          its store has an archive. Replicas that share a bucket each report the same objects.";
+    ARCHIVE_HIDDEN_BYTES = "mqcontainer_archive_hidden_bytes" Gauge Broker []
+        "The part of the archive's size in objects whose messages are all purged, expired or deleted, and which wait for \
+         their deletion.";
     ARCHIVE_OBJECTS = "mqcontainer_archive_objects" Gauge Broker []
         "Objects in the archive that hold messages or their indexes.";
     ARCHIVE_BACKLOG = "mqcontainer_archive_backlog_bytes" Gauge Broker []
-        "Commit log bytes from the first file that is due for archiving to the last.";
+        "Commit log bytes from the oldest message that awaits archiving: up to the end of the log with a bucket, and up to \
+         the end of the expired files with a directory.";
     ARCHIVE_OLDEST_UNARCHIVED_AGE = "mqcontainer_archive_oldest_unarchived_age_seconds" Gauge Broker []
-        "Age of the oldest message that is due for archiving; 0 if there is none.";
+        "Age of the oldest message that awaits archiving; 0 if there is none.";
     ARCHIVE_REQUESTS = "mqcontainer_archive_requests_total" Counter Broker ["operation"]
         "Requests to the archive's directory or bucket; operation is get, put, list or delete.";
     ARCHIVE_ERRORS = "mqcontainer_archive_errors_total" Counter Broker []

@@ -90,8 +90,9 @@ pub use crate::protocol::retention::TopicRetention;
 pub(crate) use archive::ArchivedRetention;
 pub use archive::schedule::{ArchiveRole, TopicDefinitions};
 pub use archive::{
-    ARCHIVE_DIR, ArchiveAccess, ArchiveCache, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy, ArchiveRequests,
-    ArchiveStatus, PeerRequest, exercise_archive_decoders, inspect as stored_archive,
+    ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveAccess, ArchiveCache, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy,
+    ArchiveRequests, ArchiveStatus, PeerRequest, exercise_archive_decoders, inspect as stored_archive,
+    marker_has_messages,
 };
 pub(crate) use commit_log::durable_offset;
 pub use commit_log::prehashed::PrehashedMessages;

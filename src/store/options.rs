@@ -2,7 +2,7 @@
 
 use super::ArchiveAccess;
 use super::files::owner::StoreOwner;
-use crate::config::{DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Transfer};
+use crate::config::{ArchiveTimes, DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Transfer};
 
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -36,6 +36,8 @@ pub struct Options {
     pub owner: Option<(StoreOwner, u64)>,
     /// The container's bucket and cache. With `None`, an archive is in the store's directory and has its own cache.
     pub archive: Option<ArchiveAccess>,
+    /// When the archive writes and deletes objects.
+    pub archive_times: ArchiveTimes,
     /// Whether a full disk deletes commit log files that are not archived yet, instead of refusing sends.
     pub drops_unarchived_on_full_disk: bool,
     /// A random number by which the store shortens its intervals between index writes and between checkpoints. Brokers
@@ -72,6 +74,7 @@ impl Options {
             is_resyncing: false,
             owner: None,
             archive: None,
+            archive_times: ArchiveTimes::default(),
             drops_unarchived_on_full_disk: false,
             jitter: 0,
         }

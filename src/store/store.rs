@@ -404,7 +404,7 @@ impl Store {
             self.maintenance.is_job_running = true;
             jobs.push(self.job(work));
         }
-        jobs.extend(self.start_archive_step_if_due(steady).map(|step| self.job(Work::Archive(step))));
+        jobs.extend(self.start_archive_step_if_due(now).map(|step| self.job(Work::Archive(step))));
         jobs
     }
 

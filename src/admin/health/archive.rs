@@ -2,7 +2,7 @@
 
 use super::Health;
 use crate::admin::{Broker, RuntimeInfo};
-use crate::protocol::headers::operations::ArchiveFields;
+use crate::protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields};
 
 impl Health {
     /// Checks the archive of one broker, if it reports one.
@@ -10,7 +10,25 @@ impl Health {
         let fields = runtime.fields();
         let Ok(archive) = ArchiveFields::decode(&fields) else { return };
         let backend = if archive.uses_bucket { "bucket" } else { "directory" };
-        if let Some(failure) = archive.failure {
+        let safety = ArchiveSafetyFields::decode(&fields).unwrap_or_default();
+        if let Some(cause) = archive.failure.filter(|_| safety.is_missing) {
+            return self.problems.push(format!(
+                "the archive of {broker} is missing, so its messages cannot be read and the broker deletes no commit log \
+                 file: {cause}"
+            ));
+        }
+        if safety.has_second_master {
+            self.warnings.push(format!(
+                "another master writes to the archive of {broker}, so no objects are deleted; stop the master that was \
+                 replaced, or run \"mqcontainer restore --in-place\" on it if it is a snapshot"
+            ));
+        }
+        if let Some(failure) = archive.failure.filter(|_| safety.is_read_failure) {
+            self.problems.push(format!(
+                "the archive of {broker} is failing to serve messages ({failure}); their consumers wait until you repair its \
+                 {backend}"
+            ));
+        } else if let Some(failure) = archive.failure {
             let on_full_disk = if archive.drops_on_full_disk { "deletes unarchived messages" } else { "rejects sends" };
             self.problems.push(format!(
                 "the archive of {broker} is failing ({failure}); repair its {backend} before the disk is full, because \
@@ -45,7 +63,7 @@ impl Health {
         if archive.unknown_objects > 0 {
             self.warnings.push(format!(
                 "the archive {backend} of {broker} has {}, which the broker never deletes; run \"mqcontainer archive \
-                 verify\", and move what does not belong there",
+                 list\", and remove what is left of a drill or does not belong there",
                 count(archive.unknown_objects, "unknown object")
             ));
         }

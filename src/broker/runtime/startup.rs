@@ -351,6 +351,7 @@ pub fn open_with_archive(
         timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
         open_files_max: config.limits.open_files,
         archive,
+        archive_times: config.archive_times,
         drops_unarchived_on_full_disk: config.archive.drops_on_full_disk,
         jitter: seed.to_le_bytes()[0],
         ..store::Options::new(config.store.clone(), config.delay_levels.clone())

@@ -122,6 +122,7 @@ fn add_archive(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     let Some(archive) = &snapshot.archive else { return };
     let values = [
         (&series::ARCHIVE_SIZE, archive.bytes),
+        (&series::ARCHIVE_HIDDEN_BYTES, archive.hidden_bytes),
         (&series::ARCHIVE_OBJECTS, archive.objects),
         (&series::ARCHIVE_BACKLOG, archive.backlog_bytes),
         (&series::ARCHIVE_ERRORS, archive.errors),

@@ -92,6 +92,27 @@ header! {
 }
 
 header! {
+    /// How a broker's archive protects its history. The fields are added to the table of 28 GET_BROKER_RUNTIME_INFO if the
+    /// store has an archive.
+    ArchiveSafetyFields = "ArchiveSafetyFields" {
+        /// Whether the store's directory `archive` is not the one that it had. [`ArchiveFields::failure`] has the details.
+        is_missing: bool => "archiveMissing" or false,
+        /// Whether [`ArchiveFields::failure`] is that of a read, while archiving works.
+        is_read_failure: bool => "archiveReadFailure" or false,
+        /// Whether another replica has recently acted as master too, so that the broker deletes no objects.
+        has_second_master: bool => "archiveHasSecondMaster" or false,
+    }
+}
+
+header! {
+    /// What becomes of a topic's removed messages. The field is added to the response header of 202 GET_TOPIC_STATS_INFO.
+    ArchiveDeletionFields = "ArchiveDeletionFields" {
+        /// `delete_after` in milliseconds. Earlier releases delete hidden objects at once.
+        delete_after_millis: i64 => "archiveDeleteAfterMillis" or 0,
+    }
+}
+
+header! {
     /// 990410 TRACE_MESSAGE, which finds the stored copies of messages.
     TraceRequest<'a> = "TraceRequest" {
         /// The topic to which the messages were sent.

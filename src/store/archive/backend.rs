@@ -17,7 +17,7 @@ use super::format::names::{DATA_DIR, UploadName};
 use super::format::state::{self, PublishedState, STATE_BYTES_MAX};
 use super::format::{corrupt, is_damage};
 use super::status::ArchiveStatus;
-use crate::env::{ObjectDirectory, ObjectEntry, ObjectStore};
+use crate::env::{ObjectDirectory, ObjectEntry, ObjectPage, ObjectStore};
 
 /// What a store's archive shares with the rest of its container.
 #[derive(Clone)]
@@ -108,6 +108,11 @@ impl ObjectStore for Backend {
         self.request(dir, |objects| objects.list(dir))
     }
 
+    fn list_page(&self, dir: &str, after: &str) -> io::Result<ObjectPage> {
+        self.counters().requests.list += 1;
+        self.request(dir, |objects| objects.list_page(dir, after))
+    }
+
     fn delete(&self, name: &str) -> io::Result<()> {
         self.counters().requests.delete += 1;
         self.request(name, |objects| objects.delete(name))
@@ -119,7 +124,7 @@ impl ObjectStore for Backend {
     }
 }
 
-fn read_whole(objects: &dyn ObjectStore, entry: &ObjectEntry, bytes_max: u64) -> io::Result<Bytes> {
+pub(super) fn read_whole(objects: &dyn ObjectStore, entry: &ObjectEntry, bytes_max: u64) -> io::Result<Bytes> {
     if (1..=bytes_max).contains(&entry.len) {
         objects.get(&entry.name, 0..entry.len)
     } else {

@@ -2,22 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
-use super::backend::read_state;
+use super::backend::{read_state, read_whole};
 use super::catalog::{Catalog, RunRef};
 use super::format::entry::{ENTRY_BYTES, Entry};
 use super::format::manifest::{Manifest, ObjectSummary};
-use super::format::names::{ArchiveId, MANIFESTS_DIR, Part, StateName, UploadName};
-use super::format::state::{self, PublishedState, ReplicaState, STATE_BYTES_MAX};
+use super::format::names::{ArchiveId, MANIFESTS_DIR, Part, STATE_DIR, SignName, StateName, UploadName};
+use super::format::state::{self, PublishedState, ReplicaState, STATE_BYTES_MAX, SavedFloors, SignOfLife};
 use super::format::{corrupt, is_damage};
+use super::marker::Marker;
 use super::open::{INCOMPLETE_FILE, REPLICA_FILE, SET_ASIDE_DIR, read_manifests};
+use super::succession::Life;
 use crate::env::{Disk, ObjectEntry, ObjectStore, is_plain_name};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 /// What is stored for one broker name.
 pub struct Contents {
-    /// One archive for each commit log that has used the place, ordered by their newest message.
+    /// One archive for each installation that has used the place, ordered by their newest message.
     pub archives: Vec<StoredArchive>,
     /// The objects that belong to none of them. A running upload is among these.
     pub unknown: Vec<ObjectEntry>,
@@ -25,14 +28,21 @@ pub struct Contents {
     pub is_incomplete: bool,
 }
 
-/// The archive of one commit log.
+/// The archive of one installation.
 pub struct StoredArchive {
     /// Its id.
     pub id: ArchiveId,
     /// The objects that are missing, or whose corruption a listing shows.
     pub damaged: Vec<Damage>,
+    /// The archive that has outlived and replaced this one, if it is that of a lost site or of a copy that has ended.
+    pub superseded_by: Option<ArchiveId>,
     state: PublishedState,
     catalog: Catalog,
+    newest_sign: Option<SignOfLife>,
+    /// The floors below which objects have been deleted.
+    deleted_below: SavedFloors,
+    /// Whether the state no longer is the stored one.
+    is_altered: bool,
 }
 
 /// A missing or corrupt object.
@@ -61,6 +71,8 @@ pub struct StoredTopic {
     pub newest: Millis,
     /// The retention with which the newest was archived, in milliseconds.
     pub retention_millis: i64,
+    /// The longest retention with which any of them was archived, in milliseconds.
+    pub longest_retention_millis: i64,
     /// The topic's settings, unless the broker had not published them yet.
     pub definition: Option<serde_json::Value>,
 }
@@ -112,7 +124,7 @@ impl FileKind {
             Some(name) => FileKind::Manifest { base: PhysicalOffset(name.base) },
             None if path == REPLICA_FILE || StateName::from_path(path).is_some() => FileKind::State,
             None if path == INCOMPLETE_FILE => FileKind::IncompleteMarker,
-            None if is_file_of_replica(path) => FileKind::Ignored,
+            None if is_file_of_replica(path) || SignName::from_path(path).is_some() => FileKind::Ignored,
             None => FileKind::Data,
         }
     }
@@ -166,14 +178,36 @@ pub fn read_contents(disk: &dyn Disk, objects: &dyn ObjectStore) -> io::Result<C
     });
     let sizes: BTreeMap<_, _> = all.iter().map(|entry| (entry.name.as_str(), entry.len)).collect();
     archives.iter_mut().for_each(|archive| archive.check_sizes(&sizes));
+    find_successors(&mut archives, objects, &all)?;
     archives.sort_by_key(StoredArchive::newest_time);
     all.retain(|entry| {
-        let upload = UploadName::from_manifest_path(&entry.name).or_else(|| UploadName::from_data_path(&entry.name));
+        let upload = UploadName::from_path(&entry.name);
         let is_known =
             |name| manifests.contains_key(&name) && archives.iter().any(|it| it.state.has_upload(it.id, name));
-        StateName::from_path(&entry.name).is_none() && !upload.is_some_and(is_known)
+        StateName::from_path(&entry.name).is_none()
+            && SignName::from_path(&entry.name).is_none()
+            && !upload.is_some_and(is_known)
     });
     Ok(Contents { archives, unknown: all, is_incomplete })
+}
+
+/// Reads the signs of life, and notes which archives are superseded.
+fn find_successors(archives: &mut [StoredArchive], objects: &dyn ObjectStore, all: &[ObjectEntry]) -> io::Result<()> {
+    for entry in all {
+        let id = SignName::from_path(&entry.name).map(|name| name.archive);
+        let Some(archive) = archives.iter_mut().find(|archive| Some(archive.id) == id) else { continue };
+        let sign = match read_whole(objects, entry, STATE_BYTES_MAX) {
+            Err(error) if is_damage(&error) => None,
+            content => state::decode::<SignOfLife>(&content?),
+        };
+        archive.newest_sign = archive.newest_sign.into_iter().chain(sign).max_by_key(|sign| sign.written_at);
+    }
+    let lives: Vec<Life> = archives.iter().map(StoredArchive::life).collect();
+    for (archive, life) in archives.iter_mut().zip(&lives) {
+        let successors = lives.iter().filter(|other| other.supersedes(life));
+        archive.superseded_by = successors.max_by_key(|other| other.last_seen_at).map(|other| other.id);
+    }
+    Ok(())
 }
 
 /// Returns an empty state if the file is absent, as in a bucket, or corrupt.
@@ -226,7 +260,67 @@ impl StoredArchive {
                 Err(error) => return Err(error),
             }
         }
-        Ok(StoredArchive { id, damaged, state, catalog: Catalog::new(uploads) })
+        Ok(StoredArchive {
+            id,
+            damaged,
+            superseded_by: None,
+            state,
+            catalog: Catalog::new(uploads),
+            newest_sign: None,
+            deleted_below: SavedFloors::new(),
+            is_altered: false,
+        })
+    }
+
+    fn life(&self) -> Life {
+        let signed_at = self.last_sign_of_life().unwrap_or_default();
+        Life {
+            id: self.id,
+            aliases: self.state.aliases.clone(),
+            origin: self.state.origin.clone(),
+            // The messages of a copy can all be older than the copy itself.
+            last_seen_at: signed_at.max(self.newest_time().unwrap_or_default()).0.max(self.state.origin.started_at),
+            sign_interval_millis: self.newest_sign.map_or(0, |sign| sign.interval_millis),
+        }
+    }
+
+    /// Returns when a master last reported that it uses the archive. A directory and 0.1.1 have no such reports.
+    #[must_use]
+    pub fn last_sign_of_life(&self) -> Option<Millis> {
+        self.newest_sign.map(|sign| Millis(sign.written_at))
+    }
+
+    /// Makes the purged, expired and deleted messages visible again, as far as their objects still exist.
+    pub fn include_removed(&mut self) {
+        self.state.floors = self.deleted_below.clone();
+        self.is_altered = true;
+    }
+
+    /// Leaves out the uploads that have a message from `time` or later.
+    pub fn end_before(&mut self, time: Millis) {
+        let mut uploads = self.catalog.uploads.clone();
+        let later = uploads.extract_if(.., |_, manifest| manifest.runs.iter().any(|run| run.latest_time >= time));
+        self.state.excluded.extend(later.map(|(name, _)| name));
+        self.catalog = Catalog::new(uploads);
+        self.is_altered = true;
+    }
+
+    /// Returns the topics that have messages of a deleted predecessor which cannot be served, because the queue offsets
+    /// were used again. Each comes with the store time of the first message that reuses one.
+    #[must_use]
+    pub fn recreated_topics(&self) -> BTreeMap<Arc<str>, Millis> {
+        let mut topics = BTreeMap::new();
+        for manifest in self.catalog.uploads.values() {
+            for run in &manifest.runs {
+                let topic = manifest.topic_of(run);
+                let first = &self.catalog.topics[topic][&run.queue][0];
+                if (self.floor(topic)..first.first_position).contains(&run.last_position) {
+                    let time = topics.entry(Arc::clone(topic)).or_insert(first.first_time);
+                    *time = first.first_time.min(*time);
+                }
+            }
+        }
+        topics
     }
 
     fn floor(&self, topic: &str) -> PhysicalOffset {
@@ -247,6 +341,15 @@ impl StoredArchive {
         });
         let damaged: Vec<_> = damaged.collect();
         self.damaged.extend(damaged);
+        for manifest in self.catalog.uploads.values() {
+            let is_gone = |part| !sizes.contains_key(manifest.name.path_of(part).as_str());
+            for run in &manifest.runs {
+                let topic = manifest.topic_of(run);
+                if run.last_position < self.floor(topic) && is_gone(Part::Data(run.object)) {
+                    state::raise(&mut self.deleted_below, topic, run.last_position.0 + 1);
+                }
+            }
+        }
     }
 
     /// Returns whether the state, and with it the floors and deletions, could be read. Without it, a restore would revive
@@ -330,9 +433,11 @@ impl StoredArchive {
                 topic.messages += (run.offsets().end - counted_to.max(first.offset)).max(0).unsigned_abs();
                 topic.bytes += u64::from(run.bytes - first.start);
                 topic.oldest = topic.oldest.min(first.store_time);
+                let retention_millis = run.manifest.topics[run.topic as usize].retention_millis;
+                topic.longest_retention_millis = topic.longest_retention_millis.max(retention_millis);
                 if run.latest_time >= topic.newest {
                     topic.newest = run.latest_time;
-                    topic.retention_millis = run.manifest.topics[run.topic as usize].retention_millis;
+                    topic.retention_millis = retention_millis;
                 }
             }
             topics.extend((topic.messages > 0).then_some(topic));
@@ -372,6 +477,12 @@ impl StoredArchive {
         for manifest in self.catalog.uploads.values() {
             directory.put(&manifest.name.manifest_path(), manifest.encode().into())?;
         }
+        // An archive directory has its own states, from which the broker would take the floors again.
+        let stored = directory.list(STATE_DIR)?.into_iter().filter_map(|entry| StateName::from_path(&entry.name)).max();
+        if let Some(newest) = stored.filter(|_| self.is_altered) {
+            let name = StateName { generation: newest.generation.saturating_add(1), archive: self.id };
+            directory.put(&name.path(), state::encode(&self.state)?.into())?;
+        }
         let state = ReplicaState {
             id: Some(self.id),
             // Damage must not count here, because only a broker that has listed the archive replaces a corrupt state.
@@ -379,11 +490,20 @@ impl StoredArchive {
             has_corrupt_manifests: !self.has_all_manifests(),
             // A floor can lie beyond the remaining uploads, where the new log will have other messages.
             floors: self.state.floors.iter().map(|(topic, floor)| (topic.clone(), self.end().0.min(*floor))).collect(),
-            older_master_end: 0,
             excluded: self.state.excluded.clone(),
+            ..ReplicaState::default()
         };
         directory.put(REPLICA_FILE, state::encode(&state)?.into())?;
         directory.delete(INCOMPLETE_FILE)
+    }
+
+    /// Records in the store at `root` that it has this archive.
+    ///
+    /// # Errors
+    /// The write fails.
+    pub fn mark_store(&self, disk: &dyn Disk, root: &Path, is_in_bucket: bool) -> Result<(), crate::store::Error> {
+        let topics = self.catalog.topics.keys().map(ToString::to_string).collect();
+        Marker { id: Some(self.id), released_end: 0, topics, is_in_bucket, is_copy: true }.write(disk, root)
     }
 }
 

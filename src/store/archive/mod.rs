@@ -1,29 +1,33 @@
 //! The archive, which keeps the messages of some topics after their commit log files are deleted.
 //!
 //! ```text
-//! closed commit log file --upload--> objects sorted by queue --manifest--> catalog --> View
-//!          ^                                                                  |
-//!          +------------- released for deletion once it is covered -----------+
+//! commit log file --upload--> objects sorted by queue --manifest--> catalog --> View
+//!        ^                                                             |
+//!        +----------- released for deletion once it is covered --------+
 //! ```
 //!
 //! An *upload* holds messages from one commit log file. It consists of *runs*, each with consecutive messages of one
-//! queue. A file usually has one upload, and gets another if a further topic needs archiving. A message is read from the
+//! queue. A file has several uploads if it fills slowly, or if a further topic needs archiving. A message is read from the
 //! archive once its file has left the log. The *writer* is the replica that uploads and deletes: the master if the
 //! replicas share a bucket, and otherwise each replica for its own directory.
+//!
+//! An *installation* is a group of replicas with one line of history, and has an id. A copy of a store that becomes master
+//! without having rejoined its group starts a new installation, which *inherits* the uploads that it knows.
 //!
 //! - `format/`: the objects. `backend.rs` reaches them, and `catalog.rs` indexes their manifests.
 //! - `read/`: the archive's half of each read of the [`View`].
 //! - `work/`: the background *step*, which does everything that changes the archive. `schedule.rs` starts it.
 //! - `peer.rs`: the requests with which a replica gets the history from before the start of its log.
-//! - `open.rs`: startup. `inspect.rs`: an archive without its store, for the commands.
+//! - `open.rs`: startup, which compares the directory with the store's marker (`marker.rs`).
+//! - `inspect.rs` and `succession.rs`: archives without their stores, for the commands.
 //!
 //! Invariants:
 //!
 //! - A commit log file is deleted only after a step has released it: the listed uploads cover its archived topics, and
 //!   the floors and deletions that it records are saved.
 //! - An upload of a file that is still in the log enters the catalog only if the log has its anchor.
-//! - An object is deleted only if saved floors hide all of its messages and their file has left the log, or if this
-//!   replica has abandoned its upload and still has the file.
+//! - An object is deleted only if `work/expiry.rs` permits it, or if this replica has abandoned its upload.
+//! - An installation writes to a bucket only under its own id, and adopts no floor of another for an upload that it has.
 //! - A read that cannot tell whether a message exists fails. It never skips the message.
 
 mod backend;
@@ -31,11 +35,13 @@ mod cache;
 mod catalog;
 mod format;
 pub mod inspect;
+mod marker;
 mod open;
 mod peer;
 mod read;
 pub(super) mod schedule;
 mod status;
+mod succession;
 pub(super) mod work;
 
 use std::collections::BTreeSet;
@@ -46,6 +52,8 @@ pub use backend::ArchiveAccess;
 pub use cache::ArchiveCache;
 pub use format::exercise_archive_decoders;
 pub use format::names::ArchiveId;
+pub(super) use marker::note_if_copy;
+pub use marker::{ARCHIVE_MARKER_FILE, marker_has_messages};
 pub(super) use open::load;
 pub use peer::{ArchivePeer, ArchivePeers, PeerRequest};
 pub(crate) use read::floors::ArchivedRetention;
@@ -78,7 +86,11 @@ pub(super) struct Archive {
     cache: ArchiveCache,
     /// Whether the store has an archive or a topic that needs one. Reads of other stores take no lock.
     is_used: AtomicBool,
+    /// Whether the broker is the master now. The role of a running step can be outdated.
+    is_master: AtomicBool,
     knowledge: Mutex<Knowledge>,
+    /// Whether the file `incomplete` exists. The store creates it and the step removes it, each with this lock.
+    incomplete_file: Mutex<bool>,
     outage: read::failures::Outage,
     hidden_counts: read::floors::HiddenCounts,
     /// Locked by the running step.
@@ -93,6 +105,15 @@ struct Knowledge {
     state: ReplicaState,
     /// Set if this replica's log began at this offset, until another replica has supplied what came before.
     awaited_end: Option<PhysicalOffset>,
+    /// Whether a replica with an `awaited_end` is asking its master for the first time whether there is an archive.
+    is_asking_master: bool,
+    /// Topics that are known to have archived messages, while the catalog is incomplete.
+    expected_topics: BTreeSet<String>,
+    /// Set if the directory was not the store's archive at startup. Nothing is then read from it or written to it.
+    missing: Option<marker::Missing>,
+    /// Whether the store is a copy whose id may still be in use by the original. That ends when a master tells it the id
+    /// of its group, or when it starts an installation of its own in a bucket.
+    is_copy: bool,
     /// The number of manifests that cannot be read, so that their messages are unknown.
     corrupt_manifests: usize,
     /// The objects that a listing or a read has found missing or corrupt since the last audit.
@@ -106,10 +127,31 @@ impl Knowledge {
         self.awaited_end.is_some() || !self.state.is_listed
     }
 
+    fn may_lack_uploads(&self) -> bool {
+        self.is_incomplete() || self.corrupt_manifests > 0
+    }
+
     /// Returns whether the archive may have messages of this topic that the catalog lacks.
     fn may_lack_messages_of(&self, topic: &str) -> bool {
-        (self.is_incomplete() || self.corrupt_manifests > 0)
-            && self.policy.as_ref().is_some_and(|policy| policy.archived_retention(topic).is_some())
+        self.may_lack_uploads()
+            && (self.expected_topics.contains(topic)
+                || self.catalog.topics.contains_key(topic)
+                || self.policy.as_ref().is_some_and(|policy| policy.archived_retention(topic).is_some()))
+    }
+
+    /// Returns the topics that have archived messages, as far as this replica knows.
+    fn archived_topics(&self) -> BTreeSet<String> {
+        self.catalog.topics.keys().map(ToString::to_string).chain(self.expected_topics.iter().cloned()).collect()
+    }
+
+    fn to_marker(&self, is_in_bucket: bool) -> marker::Marker {
+        marker::Marker {
+            id: self.state.id,
+            released_end: self.state.released_end.unwrap_or(0),
+            topics: self.archived_topics(),
+            is_in_bucket,
+            is_copy: self.is_copy,
+        }
     }
 }
 
@@ -120,6 +162,10 @@ impl Archive {
 
     fn knowledge(&self) -> MutexGuard<'_, Knowledge> {
         self.knowledge.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn incomplete_file(&self) -> MutexGuard<'_, bool> {
+        self.incomplete_file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn catalog(&self) -> Arc<Catalog> {

@@ -1,6 +1,6 @@
 //! Loads the catalog when a store is opened. This reads only the store's directory, never the bucket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::backend::{ArchiveAccess, Backend, read_manifest};
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
-use super::format::names::{DATA_DIR, MANIFESTS_DIR, STATE_DIR, StateName, UploadName};
+use super::format::names::{ArchiveId, DATA_DIR, MANIFESTS_DIR, STATE_DIR, StateName, UploadName};
 use super::format::state::{self, ReplicaState};
 use super::format::{corrupt, is_damage};
+use super::marker::{Found, Marker, Verdict};
 use super::work::Worker;
 use super::{ARCHIVE_DIR, Archive, ArchiveCache, Knowledge};
 use crate::config::ArchiveOptions;
@@ -40,7 +41,9 @@ impl Archive {
             backend: Backend::new(ObjectDirectory::new(Arc::clone(disk), dir), bucket, has_data),
             cache,
             is_used: AtomicBool::new(false),
+            is_master: AtomicBool::new(false),
             knowledge: Mutex::default(),
+            incomplete_file: Mutex::default(),
             outage: Default::default(),
             hidden_counts: Default::default(),
             worker: Mutex::default(),
@@ -51,48 +54,108 @@ impl Archive {
 /// Must run after recovery, and before the floors are loaded.
 pub(in crate::store) fn load(shared: &Shared, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
     let archive = &shared.archive;
-    let dir = shared.options.store.root.join(ARCHIVE_DIR);
+    let root = &shared.options.store.root;
+    let dir = root.join(ARCHIVE_DIR);
+    if shared.log.written().0 == 0 {
+        discard_for_empty_log(disk, root, now).map_err(Error::io("open", &dir))?;
+    }
+    let mut marker = Marker::read(disk, root)?;
     let mut knowledge = Knowledge::default();
     knowledge.state.is_listed = !archive.backend.has_bucket();
-    if disk.exists(&dir) {
-        let result = match shared.log.written() {
-            PhysicalOffset(0) => set_aside(disk, &dir, now),
-            _ => read_knowledge(shared, disk, &dir, &mut knowledge),
-        };
-        result.map_err(Error::io("open", &dir))?;
+    if marker.is_some() || disk.exists(&dir) {
+        let expected = marker.clone().unwrap_or_default();
+        read_knowledge(shared, disk, expected, &mut knowledge).map_err(Error::io("open", &dir))?;
     }
-    *archive.knowledge() = knowledge;
-
-    let marker = owner::read_marker(disk, &shared.options.store.root);
-    let copy_id = marker.and_then(|marker| u64::from_str_radix(&marker.copy_id, 16).ok());
+    if marker.is_none() && knowledge.state.id.is_some() {
+        // 0.1.1 wrote none. It cannot wait for a step, because a restore opens the store without running one.
+        let is_in_bucket = archive.backend.has_bucket() && !archive.backend.has_data_to_move;
+        let first = knowledge.to_marker(is_in_bucket);
+        match first.write(disk, root) {
+            Err(error) if error.is_disk_full() => {}
+            result => marker = result.map(|()| Some(first))?,
+        }
+    }
+    let owner = owner::read_marker(disk, root);
+    let copy_id = owner.and_then(|owner| u64::from_str_radix(&owner.copy_id, 16).ok());
     let seed = shared.options.owner.as_ref().map_or(0, |(_, random)| *random) ^ now.0.cast_unsigned().rotate_left(20);
-    *archive.worker.lock().unwrap_or_else(PoisonError::into_inner) = Worker::new(copy_id.unwrap_or(0), seed);
+    let marker = marker.unwrap_or_default();
+    let has_local_data = archive.backend.has_data_to_move && !marker.is_in_bucket;
+    let worker = Worker::new(copy_id.unwrap_or(0), seed, marker, knowledge.state.waits.clone(), has_local_data);
+    *archive.worker.lock().unwrap_or_else(PoisonError::into_inner) = worker;
+    *archive.incomplete_file() = knowledge.awaited_end.is_some();
+    *archive.knowledge() = knowledge;
     Ok(())
 }
 
-fn read_knowledge(shared: &Shared, disk: &dyn Disk, dir: &Path, knowledge: &mut Knowledge) -> io::Result<()> {
-    let directory = &shared.archive.backend.directory;
-    let log_start = shared.log.start();
+fn read_knowledge(shared: &Shared, disk: &dyn Disk, marker: Marker, knowledge: &mut Knowledge) -> io::Result<()> {
+    let archive = &shared.archive;
+    let dir = shared.options.store.root.join(ARCHIVE_DIR);
     if disk.exists(&dir.join(INCOMPLETE_FILE)) {
         let text = String::from_utf8(disk.read(&dir.join(INCOMPLETE_FILE))?).unwrap_or_default();
-        knowledge.awaited_end = Some(text.trim().parse().map_or(log_start, PhysicalOffset));
+        knowledge.awaited_end = Some(text.trim().parse().map_or(shared.log.start(), PhysicalOffset));
     }
-    if !disk.exists(&dir.join(REPLICA_FILE)) {
-        // Without its floors, the catalog would revive messages. The first step gets both from the published state.
-        let states = directory.list(STATE_DIR)?;
-        let newest_state = states.iter().filter_map(|entry| StateName::from_path(&entry.name)).max();
-        let manifests = directory.list(MANIFESTS_DIR)?;
-        let newest_upload = manifests.iter().filter_map(|entry| UploadName::from_manifest_path(&entry.name)).max();
-        let id = newest_upload.map(|name| name.archive).or(newest_state.map(|name| name.archive));
-        if id.is_some() {
-            knowledge.state = ReplicaState { id, ..ReplicaState::default() };
-            shared.archive.is_used.store(true, Ordering::Release);
+    let saved = read_replica_file(disk, &dir)?;
+    let object_ids = if saved.is_none() { object_ids(&archive.backend.directory)? } else { Vec::new() };
+    let found = match &saved {
+        Some(state) => {
+            let ids = state.id.into_iter().chain(state.previous_id).collect();
+            Found::Replica { ids, released_end: state.released_end }
         }
-        return Ok(());
+        None => Found::Objects(object_ids.iter().copied().collect()),
+    };
+    let verdict = marker.judge(&found, archive.backend.has_bucket());
+    let id = marker.id.or(object_ids.last().copied());
+    match (verdict, saved) {
+        (Verdict::Missing(missing), _) => {
+            knowledge.state = ReplicaState { id, ..ReplicaState::default() };
+            knowledge.missing = Some(missing);
+            let reason = missing.describe(&shared.options.store.root);
+            tracing::error!(
+                reason,
+                "the archive is missing, so its messages cannot be read and no commit log file is deleted"
+            );
+            knowledge.status.failure = Some(reason);
+        }
+        (_, Some(state)) => {
+            knowledge.state = ReplicaState { is_listed: state.is_listed && verdict == Verdict::Intact, ..state };
+            read_catalog(shared, disk, knowledge)?;
+        }
+        // Without its floors, the catalog would revive messages. The first step gets both from the published state.
+        (_, None) if id.is_some() => knowledge.state = ReplicaState { id, ..ReplicaState::default() },
+        (_, None) => return Ok(()),
     }
-    knowledge.state = state::decode(&disk.read(&dir.join(REPLICA_FILE))?).ok_or_else(|| {
-        corrupt(format!("remove the file {REPLICA_FILE}, so that the broker rebuilds it from the archive; it"))
-    })?;
+    knowledge.state.released_end = Some(knowledge.state.released_end.unwrap_or(0).max(marker.released_end));
+    knowledge.expected_topics = marker.topics;
+    knowledge.is_copy = marker.is_copy && knowledge.state.id.is_some();
+    if knowledge.is_copy {
+        // These are the original's, as are its ids.
+        knowledge.state.aliases = BTreeSet::new();
+        knowledge.state.unfinished = BTreeSet::new();
+    }
+    archive.is_used.store(true, Ordering::Release);
+    Ok(())
+}
+
+fn read_replica_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<ReplicaState>> {
+    let path = dir.join(REPLICA_FILE);
+    let decode = |content: Vec<u8>| {
+        state::decode(&content).ok_or_else(|| {
+            corrupt(format!("remove the file {REPLICA_FILE}, so that the broker rebuilds it from the archive; it"))
+        })
+    };
+    disk.exists(&path).then(|| disk.read(&path).and_then(decode)).transpose()
+}
+
+/// Returns the ids in the names of a directory's states and manifests. That of the newest manifest is last.
+fn object_ids(directory: &ObjectDirectory) -> io::Result<Vec<ArchiveId>> {
+    let states = directory.list(STATE_DIR)?.into_iter().filter_map(|entry| StateName::from_path(&entry.name));
+    let uploads = directory.list(MANIFESTS_DIR)?.into_iter().filter_map(|entry| UploadName::from_path(&entry.name));
+    Ok(states.map(|name| name.archive).chain(uploads.map(|name| name.archive)).collect())
+}
+
+fn read_catalog(shared: &Shared, disk: &dyn Disk, knowledge: &mut Knowledge) -> io::Result<()> {
+    let directory = &shared.archive.backend.directory;
+    let log_start = shared.log.start();
     // The log has the records of higher floors, unless it was restored from an older copy.
     knowledge.state.floors.values_mut().for_each(|floor| *floor = log_start.0.min(*floor));
 
@@ -116,7 +179,6 @@ fn read_knowledge(shared: &Shared, disk: &dyn Disk, dir: &Path, knowledge: &mut 
     }
     knowledge.corrupt_manifests = knowledge.corrupt_manifests.max(knowledge.state.has_corrupt_manifests.into());
     knowledge.catalog = Arc::new(Catalog::new(uploads));
-    shared.archive.is_used.store(true, Ordering::Release);
     Ok(())
 }
 
@@ -140,17 +202,33 @@ pub(super) fn read_manifests(
     results.into_inner().unwrap_or_else(PoisonError::into_inner).into_values().collect()
 }
 
+/// Returns how far a log must reach before it can be compared with an upload.
+pub(super) fn anchor_end(manifest: &Manifest) -> PhysicalOffset {
+    let anchor = manifest.anchor;
+    if anchor.size == 0 { manifest.end } else { anchor.position + i64::from(anchor.size) }
+}
+
 /// Returns whether an upload was made from this log. Its file must not have left the log.
 pub(super) fn has_anchor(shared: &Shared, manifest: &Manifest) -> io::Result<bool> {
     let anchor = manifest.anchor;
-    if manifest.end > shared.log.written() || anchor.size == 0 {
-        return Ok(manifest.end <= shared.log.written());
+    if anchor_end(manifest) > shared.log.written() || anchor.size == 0 {
+        return Ok(anchor_end(manifest) <= shared.log.written());
     }
     match shared.log.read(anchor.position, anchor.size as usize, ReadMode::Blocking) {
         Ok(Some(record)) => Ok(crc32fast::hash(&record) == anchor.checksum),
         Ok(None) | Err(ReadError::WouldBlock) => Ok(false),
         Err(error) => Err(io::Error::other(error)),
     }
+}
+
+/// The marker goes first, because it must not outlast the directory that it describes.
+fn discard_for_empty_log(disk: &dyn Disk, root: &Path, now: Millis) -> io::Result<()> {
+    if disk.exists(&Marker::path(root)) {
+        disk.remove(&Marker::path(root))?;
+        disk.sync_dir(root)?;
+    }
+    let dir = root.join(ARCHIVE_DIR);
+    if disk.exists(&dir) { set_aside(disk, &dir, now) } else { Ok(()) }
 }
 
 /// Moves an archive out of the way of an empty log, which will reuse its offsets or copy another replica's archive. The

@@ -1,10 +1,12 @@
 //! The requests with which a replica learns the archive's id from another, and copies an archive directory. A new
 //! replica's log starts where its master's does, so replication alone would leave it without the older messages.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,9 @@ pub(super) const READ_BYTES_MAX: u64 = 4 << 20;
 
 /// The most names in one response, which then has less than 4 MiB.
 const NAMES_MAX: usize = 50_000;
+
+/// The most topics in one response, which adds less than 3 MiB.
+const TOPICS_MAX: usize = 20_000;
 
 /// Another replica of the same log.
 pub trait ArchivePeer: Send + Sync {
@@ -49,7 +54,16 @@ pub struct PeerRequest(pub(super) Request);
 #[serde(rename_all = "camelCase")]
 pub(super) enum Request {
     /// Asks for a [`Summary`], with the uploads after `after` whose files start below `below`.
-    Summary { after: Option<UploadName>, below: i64 },
+    Summary {
+        after: Option<UploadName>,
+        below: i64,
+        /// The ids of a follower that is no copy. They tell a restored master that it has rejoined their installation.
+        #[serde(default)]
+        ids: BTreeSet<ArchiveId>,
+        /// Whether the response should name the archived topics.
+        #[serde(default)]
+        wants_topics: bool,
+    },
     /// Asks for a manifest. The response is empty if the upload has expired.
     Manifest { upload: UploadName },
     /// Asks for the floors of an upload's topics. The response is empty if the upload has expired.
@@ -63,7 +77,9 @@ pub(super) enum Request {
 pub(super) struct Summary {
     /// Whether the replica has an archive or a topic that needs one.
     pub(super) is_used: bool,
+    /// Absent while the replica has none, or has that of its original.
     pub(super) id: Option<ArchiveId>,
+    pub(super) topics: Vec<String>,
     /// The offset below which the replica's catalog has all that was archived.
     pub(super) complete_below: i64,
     /// Whether the replica uses a bucket and has moved all of its directory there.
@@ -84,7 +100,16 @@ impl View {
         let archive = &self.shared.archive;
         let catalog = archive.catalog();
         match &request.0 {
-            Request::Summary { after, below } => to_json(&self.summary(*after, *below)),
+            Request::Summary { after, below, ids, wants_topics } => {
+                if self.uses_archive() && archive.is_master.load(Ordering::Acquire) {
+                    let mut knowledge = archive.knowledge();
+                    let current = knowledge.state.id.filter(|_| !knowledge.is_copy);
+                    knowledge.state.add_aliases(ids.iter().copied().filter(|id| Some(*id) != current));
+                }
+                let topics = if *wants_topics { archive.knowledge().archived_topics() } else { BTreeSet::new() };
+                let topics = topics.into_iter().take(TOPICS_MAX).collect();
+                to_json(&Summary { topics, ..self.summary(*after, *below) })
+            }
             Request::Manifest { upload } => {
                 Ok(catalog.uploads.get(upload).map(|manifest| manifest.encode().into()).unwrap_or_default())
             }
@@ -117,7 +142,7 @@ impl View {
         let catalog = Arc::clone(&knowledge.catalog);
         let is_used = self.uses_archive();
         let is_incomplete = knowledge.awaited_end.is_some() || is_used && knowledge.is_incomplete();
-        let id = knowledge.state.id;
+        let id = knowledge.state.id.filter(|_| !knowledge.is_copy);
         drop(knowledge);
         let backend = &self.shared.archive.backend;
         let has_local_data =
@@ -127,6 +152,7 @@ impl View {
         Summary {
             is_used,
             id,
+            topics: Vec::new(),
             complete_below: match is_used {
                 true if is_incomplete => 0,
                 true => log_start.0,

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 
 use super::open::INCOMPLETE_FILE;
 use super::work::{PeersToAsk, Release, Step, StepResult};
-use super::{ArchivePeers, ArchivePolicy};
+use super::{ARCHIVE_DIR, ArchivePeers, ArchivePolicy};
 use crate::env::ObjectStore;
-use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::store::Store;
+use crate::protocol::ids::{Moment, Now, PhysicalOffset};
 use crate::store::shared::Shared;
+use crate::store::{Error, Store};
 
 /// The pause before a replica that knows of no archive repeats a failed query for one.
 const UNUSED_RETRY_MILLIS: i64 = 60_000;
@@ -43,6 +43,8 @@ pub(in crate::store) struct ArchiveSchedule {
     pub(in crate::store) is_running: bool,
     /// When to compare the archive with that of another replica, if that is needed.
     peer_sync_at: Option<Moment>,
+    /// Whether a step has asked another replica since the store was opened or its log started anew.
+    has_asked: bool,
     /// The end of the files that retention wants to delete.
     wanted_end: PhysicalOffset,
     pressure: Pressure,
@@ -87,6 +89,7 @@ impl Store {
     /// Sets the role. Only a master writes to a bucket.
     pub fn set_archive_role(&mut self, role: ArchiveRole) {
         if std::mem::replace(&mut self.archive.role, role) != role {
+            self.shared.archive.is_master.store(role == ArchiveRole::Master, Ordering::Release);
             self.archive.peer_sync_at = Some(Moment(0));
             self.archive.is_due = true;
         }
@@ -111,17 +114,21 @@ impl Store {
         must_check
     }
 
-    /// Notes that the empty log of this replica now starts at `start`. Blocks on disk I/O.
-    pub(in crate::store) fn on_log_started_at(&mut self, start: PhysicalOffset) {
+    /// Notes that the empty log of this replica is about to start at `start`, so that it lacks what its group has archived
+    /// before. That is saved first, even if the replica knows of no archive yet. Blocks on disk I/O.
+    pub(in crate::store) fn await_history_before(&mut self, start: PhysicalOffset) -> Result<(), Error> {
         let archive = &self.shared.archive;
-        archive.knowledge().awaited_end = Some(start).filter(|start| start.0 > 0);
+        let path = self.shared.options.store.root.join(ARCHIVE_DIR).join(INCOMPLETE_FILE);
+        let mut file_exists = archive.incomplete_file();
+        *file_exists = true;
+        archive.backend.directory.put(INCOMPLETE_FILE, start.to_string().into()).map_err(Error::io("write", &path))?;
+        let mut knowledge = archive.knowledge();
+        knowledge.awaited_end = Some(start);
+        knowledge.is_asking_master = true;
+        self.archive.has_asked = false;
         self.archive.peer_sync_at = Some(Moment(0));
         self.archive.is_due = true;
-        if archive.is_used() {
-            // After a crash, only this file shows that history is missing, so it must precede the log's first record.
-            // If the write fails, the next step repeats it and reports the error.
-            drop(archive.backend.directory.put(INCOMPLETE_FILE, start.to_string().into()));
-        }
+        Ok(())
     }
 
     /// Removes from `to_delete` the files that no step has released, and asks for their release. Returns whether there
@@ -145,26 +152,36 @@ impl Store {
         to_delete.len() < count
     }
 
-    pub(in crate::store) fn start_archive_step_if_due(&mut self, now: Moment) -> Option<Box<Step>> {
+    pub(in crate::store) fn start_archive_step_if_due(&mut self, now: Now) -> Option<Box<Step>> {
         if !self.archive.is_due || self.archive.is_running || self.stopping {
             return None;
         }
-        self.archive.is_due = false;
-        let peers = self.peers_to_ask(now);
+        let peers = self.peers_to_ask(now.steady);
+        let mut knowledge = self.shared.archive.knowledge();
+        let is_unanswered = knowledge.awaited_end.is_some() && !self.archive.has_asked;
+        knowledge.is_asking_master = is_unanswered && peers.is_some();
+        drop(knowledge);
         if peers.is_none() && !self.shared.archive.is_used() {
+            // A new replica asks as soon as it knows its master's address.
+            self.archive.is_due = is_unanswered && self.archive.role == ArchiveRole::Following;
             return None;
         }
+        self.archive.is_due = false;
         self.archive.is_running = true;
         if peers.is_some() {
             self.archive.peer_sync_at = None;
+            self.archive.has_asked = true;
         }
         let log = &self.shared.log;
-        let closed_end = PhysicalOffset(log.file_start(self.flushed().min(self.reput.dispatched())));
+        let confirmed_end = self.flushed().min(self.reput.dispatched());
+        let closed_end = PhysicalOffset(log.file_start(confirmed_end));
         Some(Box::new(Step {
-            now,
+            now: now.steady,
+            wall_time: now.wall,
             role: self.archive.role,
             peers,
             definitions: self.archive.definitions.clone(),
+            confirmed_end,
             closed_end,
             wanted_end: self.archive.wanted_end.min(closed_end),
             pressure: self.archive.pressure,
@@ -191,6 +208,7 @@ impl Store {
 
     pub(in crate::store) fn on_archive_step_done(&mut self, result: StepResult) {
         self.archive.is_running = false;
+        self.shared.archive.knowledge().is_asking_master &= !self.archive.has_asked;
         self.archive.is_due |= result.has_more;
         self.archive.checked_truncations = result.checked_truncations;
         if let Some(asked_at) = result.peer_sync_unfinished_since {

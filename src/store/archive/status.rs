@@ -1,6 +1,6 @@
 //! What an archive reports about itself.
 
-use crate::protocol::ids::Millis;
+use crate::protocol::ids::{Millis, millis};
 use crate::store::View;
 
 /// The state of a store's archive. The counters start at 0 when the broker starts.
@@ -10,9 +10,11 @@ pub struct ArchiveStatus {
     pub bytes: u64,
     /// The number of those objects.
     pub objects: u64,
-    /// The bytes of commit log from the first file that is due for archiving to the last.
+    /// The part of `bytes` in objects whose messages are all hidden, and which wait for their deletion.
+    pub hidden_bytes: u64,
+    /// The bytes of commit log from the oldest message that awaits archiving to the end of what is due.
     pub backlog_bytes: u64,
-    /// The store time of the oldest message that is due for archiving.
+    /// The store time of the oldest message that awaits archiving.
     pub oldest_unarchived_time: Option<Millis>,
     /// Objects of this archive that are missing or corrupt.
     pub damaged_objects: u64,
@@ -20,6 +22,12 @@ pub struct ArchiveStatus {
     pub unknown_objects: u64,
     /// Whether this replica still has to copy the archive from another, or to load it from the bucket.
     pub is_incomplete: bool,
+    /// Whether the store's directory `archive` is not the one that it had. `failure` then has the way out.
+    pub is_missing: bool,
+    /// Whether another replica has recently acted as master too, so that this one deletes no objects.
+    pub has_second_master: bool,
+    /// Whether `failure` is that of a read, while archiving works.
+    pub is_read_failure: bool,
     /// Why the last attempt to archive has failed, or else why some archived messages still cannot be read.
     pub failure: Option<String>,
     /// The requests to the directory or the bucket.
@@ -61,13 +69,16 @@ impl View {
     pub fn archive_status(&self) -> Option<ArchiveStatus> {
         let archive = Some(&self.shared.archive).filter(|archive| archive.is_used())?;
         let ArchiveStatus { requests, errors, read_bytes, written_bytes, .. } = *archive.backend.counters();
+        let read_failure = archive.outage.reason();
         let corrupt = archive.outage.corrupt_objects();
         let knowledge = archive.knowledge();
         let damaged = knowledge.damaged_objects.len() + corrupt.difference(&knowledge.damaged_objects).count();
         Some(ArchiveStatus {
             damaged_objects: (damaged + knowledge.corrupt_manifests) as u64,
             is_incomplete: knowledge.is_incomplete(),
-            failure: knowledge.status.failure.clone().or_else(|| archive.outage.reason()),
+            is_read_failure: knowledge.status.failure.is_none() && read_failure.is_some(),
+            is_missing: knowledge.missing.is_some() || knowledge.status.is_missing,
+            failure: knowledge.status.failure.clone().or(read_failure),
             requests,
             errors,
             read_bytes,
@@ -76,9 +87,17 @@ impl View {
         })
     }
 
-    /// Returns whether this new replica still has to get the archive from another. Does not block.
+    /// Returns how long the archive keeps the objects of hidden messages.
+    #[must_use]
+    pub fn archive_delete_after_millis(&self) -> i64 {
+        millis(self.shared.options.archive_times.delete_after)
+    }
+
+    /// Returns whether this replica still has to get the archive from another, or has lost it. Does not block.
     #[must_use]
     pub fn awaits_archive(&self) -> bool {
-        self.uses_archive() && self.shared.archive.knowledge().awaited_end.is_some()
+        let knowledge = self.shared.archive.knowledge();
+        knowledge.missing.is_some()
+            || knowledge.awaited_end.is_some() && (self.uses_archive() || knowledge.is_asking_master)
     }
 }

@@ -141,6 +141,7 @@ impl Store {
         // Check that the directory belongs to this broker, and record the owner in a marker file. A directory that is
         // new or was copied from another store is a new replica, and gets the random `new_copy_id` as its id.
         if let Some((owner, new_copy_id)) = &options.owner {
+            super::archive::note_if_copy(disk.as_ref(), store_options)?;
             check_and_record_owner(disk.as_ref(), store_options, owner, *new_copy_id)?;
         }
         let device = disk.device(&store_options.commit_log).map_err(Error::io("inspect", &store_options.commit_log))?;

@@ -344,13 +344,12 @@ impl Store {
         if self.maintenance.creating_segment.is_some() || self.must_check_archive_before_new_start() {
             return Err(AppendError::Busy);
         }
-        if let Err(error) = self.writer.start_empty_log_at(at) {
+        if let Err(error) = self.await_history_before(at).and_then(|()| self.writer.start_empty_log_at(at)) {
             return Err(self.on_write_failed(&error));
         }
         self.flush.start_empty_log_at(at);
         self.reput.start_empty_log_at(at);
         self.shared.publish_recovered_offsets(at, at);
-        self.on_log_started_at(at);
         Ok(())
     }
 

@@ -5,13 +5,15 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use crate::store::ArchiveId;
+use crate::tools::commands::position::{PositionOption, parse_position};
 use crate::tools::durations::parse_duration;
 
 const EXAMPLES: &str = "\
 Examples:
   mqcontainer archive list -c container.toml
   mqcontainer archive verify --broker broker-a
-  mqcontainer archive restore --broker broker-a --dry-run";
+  mqcontainer archive restore --broker broker-a --dry-run
+  mqcontainer archive restore -c recovery.toml --include-removed";
 
 /// List and verify the archives in the configured bucket or stores, and restore a lost broker from its archive
 #[derive(Args)]
@@ -49,6 +51,12 @@ pub(super) struct RestoreOptions {
     /// Raise the retention of the restored topics to at least this, such as 90d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(super) retention: Option<Duration>,
+    /// Also restore purged, expired and deleted messages whose objects still exist; for a separate broker
+    #[arg(long)]
+    pub(super) include_removed: bool,
+    /// Only the uploads whose messages were all stored before this time, such as 2026-03-01T14:30
+    #[arg(long, value_name = "TIME", value_parser = parse_position, requires = "include_removed")]
+    pub(super) before: Option<PositionOption>,
     /// Restore even if the archive's state or a manifest is damaged; removed messages may then return
     #[arg(long)]
     pub(super) force: bool,

@@ -19,6 +19,8 @@ struct BrokerRow {
     broker: String,
     location: String,
     archives: Vec<ArchiveRow>,
+    /// The archives of lost sites and of copies that have ended.
+    superseded_archives: Vec<ArchiveRow>,
     unknown_objects: usize,
     unknown_bytes: u64,
     /// The first few of the unknown objects.
@@ -28,6 +30,9 @@ struct BrokerRow {
 #[derive(Serialize)]
 struct ArchiveRow {
     id: ArchiveId,
+    /// When a master last reported that it uses the archive.
+    last_alive: Option<i64>,
+    superseded_by: Option<ArchiveId>,
     objects: u64,
     bytes: u64,
     topics: Vec<TopicRow>,
@@ -105,17 +110,22 @@ fn read(location: &Location<'_>, context: &Context<'_>) -> Result<BrokerRow, Err
         let topics = archive.topics(&*location.objects).map_err(|error| location.unreadable(&error))?;
         Ok(ArchiveRow {
             id: archive.id,
+            last_alive: archive.last_sign_of_life().map(|time| time.0),
+            superseded_by: archive.superseded_by,
             objects: archive.object_count(),
             bytes: archive.bytes(),
             topics: topics.iter().map(TopicRow::new).collect(),
             damaged: archive.damaged.iter().map(DamageRow::new).collect(),
         })
     };
+    let mut archives = contents.archives.iter().map(to_row).collect::<Result<Vec<_>, Error>>()?;
+    let superseded_archives = archives.extract_if(.., |archive| archive.superseded_by.is_some()).collect();
     Ok(BrokerRow {
         cluster: location.cluster.clone(),
         broker: location.broker.clone(),
         location: location.address.clone(),
-        archives: contents.archives.iter().map(to_row).collect::<Result<_, Error>>()?,
+        archives,
+        superseded_archives,
         unknown_objects: contents.unknown.len(),
         unknown_bytes: contents.unknown.iter().map(|entry| entry.len).sum(),
         unknown_names: contents.unknown.into_iter().take(UNKNOWN_NAMES_MAX).map(|entry| entry.name).collect(),
@@ -125,10 +135,12 @@ fn read(location: &Location<'_>, context: &Context<'_>) -> Result<BrokerRow, Err
 fn print(row: &BrokerRow, out: &mut Output) -> Result<(), Error> {
     let archives = format::count(row.archives.len(), "archive");
     out.line(format!("Broker {} (cluster {}) has {archives} in {}.", row.broker, row.cluster, row.location))?;
-    for archive in &row.archives {
+    for archive in row.archives.iter().chain(&row.superseded_archives) {
         let objects = format::count(archive.objects, "object");
+        let alive = archive.last_alive.map(|time| format!(", last in use {}", format::time(time))).unwrap_or_default();
+        let successor = archive.superseded_by.map(|id| format!(", superseded by {id}")).unwrap_or_default();
         out.line("")?;
-        out.line(format!("Archive {}: {objects}, {}", archive.id, HumanBytes(archive.bytes)))?;
+        out.line(format!("Archive {}: {objects}, {}{alive}{successor}", archive.id, HumanBytes(archive.bytes)))?;
         out.section(&TopicRow::table(&archive.topics))?;
         out.section(&DamageRow::table(&archive.damaged))?;
     }

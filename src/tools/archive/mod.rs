@@ -1,7 +1,7 @@
 //! `mqcontainer archive list`, `verify` and `restore`, which need no running broker.
 //!
 //! A *location* is a broker's directory in the bucket or, without a bucket, the directory `archive` of one store. It
-//! holds one archive for each commit log that has used it. `store::stored_archive` reads the format.
+//! holds one archive for each installation that has used it. `store::stored_archive` reads the format.
 //!
 //! `restore` decides what each store gets (`plan`) before it changes any, and then writes the stores under the marker
 //! with which `backup` keeps brokers out of an incomplete store. No command changes anything in a bucket.

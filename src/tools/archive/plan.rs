@@ -2,17 +2,18 @@
 //! archive and the options, so replicas that are restored on different machines get the same files.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::arguments::RestoreOptions;
 use super::location::Location;
+use crate::admin::Position;
 use crate::config::{Broker, StoreOptions};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use crate::protocol::ids::{Millis, PhysicalOffset, millis};
-use crate::protocol::retention::{RETENTION_MILLIS, RetentionAttributes, TopicRetention};
+use crate::protocol::retention::{RETENTION_BYTES, RETENTION_MILLIS, RetentionAttributes};
 use crate::store::stored_archive::{StoredArchive, StoredTopic};
 use crate::tools::backup::{Context, Error};
+use crate::tools::commands::Output;
 
 pub(super) struct Plan<'a> {
     pub(super) location: Location<'a>,
@@ -37,10 +38,30 @@ impl<'a> Plan<'a> {
         location: Location<'a>,
         options: &RestoreOptions,
         context: &Context<'_>,
+        out: &mut Output,
     ) -> Result<Option<Plan<'a>>, Error> {
         let contents = location.read(context.disk.as_ref())?;
+        let before = options.before.map(|before| match before.resolve(context.now) {
+            Ok(Position::Time(time)) => Ok(time),
+            _ => {
+                Err(Error::Refused("--before needs a time, such as 2026-03-01T14:30, or an age, such as 2h".to_owned()))
+            }
+        });
+        let before = before.transpose()?;
         let mut candidates = Vec::new();
-        for archive in contents.archives {
+        for mut archive in contents.archives {
+            if let Some(successor) = archive.superseded_by.filter(|_| options.id.is_none()) {
+                out.note(format_args!(
+                    "note: archive {} in {} is left out, because the related archive {successor} was in use after it; \
+                     to restore it instead, use --id",
+                    archive.id, location.address
+                ));
+                continue;
+            }
+            if options.include_removed {
+                archive.include_removed();
+            }
+            before.into_iter().for_each(|time| archive.end_before(time));
             let topics = archive.topics(&*location.objects).map_err(|error| location.unreadable(&error))?;
             if !topics.is_empty() || !archive.has_all_manifests() {
                 candidates.push(Candidate { archive, topics });
@@ -52,7 +73,7 @@ impl<'a> Plan<'a> {
         if !options.force {
             check_damage(&archive, &location)?;
         }
-        let topic_table = topic_table(&archive, &topics, options.retention);
+        let topic_table = topic_table(&archive, &topics, options);
         let unknown_objects = contents.unknown.len();
         Ok(Some(Plan {
             location,
@@ -82,7 +103,8 @@ impl<'a> Plan<'a> {
         let config = self.topic_table.topic_config_table.get(&*topic.name);
         let own = config.and_then(|config| RetentionAttributes::of(&config.attributes)).unwrap_or_default();
         let settings = broker.retention_settings().for_topic(&topic.name);
-        settings.age_limit(own).unwrap_or(topic.retention_millis.max(settings.log_millis))
+        let former = own.former.filter(|_| own.limits.millis.is_none()).map(|former| former.millis);
+        settings.age_limit(own).max(former).unwrap_or(topic.retention_millis.max(settings.log_millis))
     }
 }
 
@@ -124,14 +146,23 @@ fn check_damage(archive: &StoredArchive, location: &Location<'_>) -> Result<(), 
     )))
 }
 
-fn topic_table(archive: &StoredArchive, topics: &[StoredTopic], retention_min: Option<Duration>) -> TopicConfigTable {
+fn topic_table(archive: &StoredArchive, topics: &[StoredTopic], options: &RestoreOptions) -> TopicConfigTable {
     let queue_ends = archive.queue_ends();
     let to_entry = |topic: &StoredTopic| {
         let last_queue = queue_ends.get(&*topic.name).and_then(|ends| ends.keys().next_back().copied());
         let mut config = saved_config(topic).unwrap_or_else(|| guess_config(topic, last_queue.unwrap_or(0)));
+        let mut retention_min = options.retention.map(millis);
+        if options.include_removed {
+            // The saved settings may be the mistake that has removed the messages.
+            config.attributes.remove(RETENTION_BYTES);
+            config.read_queue_nums = config.read_queue_nums.max(last_queue.unwrap_or(0).saturating_add(1));
+            retention_min = retention_min.max(Some(topic.longest_retention_millis));
+        }
         if let Some(retention_min) = retention_min {
-            let own = TopicRetention::of(&config.attributes).millis.unwrap_or(topic.retention_millis);
-            config.attributes.insert(RETENTION_MILLIS.to_owned(), own.max(millis(retention_min)).to_string());
+            let saved = RetentionAttributes::of(&config.attributes).unwrap_or_default();
+            let former = saved.former.map_or(0, |former| former.millis);
+            let own = saved.limits.millis.unwrap_or(topic.retention_millis.max(former));
+            config.attributes.insert(RETENTION_MILLIS.to_owned(), own.max(retention_min).to_string());
         }
         (topic.name.to_string(), config)
     };

@@ -61,8 +61,8 @@ pub(super) fn run(
     if !options.dry_run {
         let addresses: Vec<&str> = plans.iter().map(|plan| plan.location.address.as_str()).collect();
         let action = format!(
-            "let the restored brokers write to {} and delete expired objects there, which is safe only if the original \
-             brokers are gone",
+            "let the restored brokers begin an archive of their own in {}, beside the original's objects, which they \
+             delete only once those have expired and no other broker has written there for a week",
             addresses.join(", ")
         );
         out.confirm(options.yes || context.bucket.is_none(), action)?;
@@ -92,7 +92,7 @@ fn make_plans<'a>(
     let mut plans = Vec::new();
     for location in location::of_configured(names, context)? {
         let note = format!("note: {} has no archive{which} with messages, so it is skipped", location.address);
-        match Plan::new(location, options, context)? {
+        match Plan::new(location, options, context, out)? {
             Some(plan) => plans.push(plan),
             None => out.note(note),
         }
@@ -147,6 +147,15 @@ fn warn_about_archive(plan: &Plan<'_>, context: &Context<'_>, out: &mut Output) 
         let objects = format::count(plan.unknown_objects, "unknown object");
         out.note(format_args!("note: {address} has {objects}, which will not be served"));
     }
+    for (topic, time) in plan.archive.recreated_topics() {
+        out.note(format_args!(
+            "warning: topic {topic} of {} was deleted and created again, and the messages of the deleted one are left out \
+             where the new one has reused their queue; to get them, add --include-removed --before with a time between the \
+             deletion and {}",
+            plan.location.broker,
+            format::time(time.0)
+        ));
+    }
     for topic in &plan.topics {
         let name = format!("topic {} of {}", topic.name, plan.location.broker);
         if saved_config(topic).is_none() {
@@ -160,7 +169,7 @@ fn warn_about_archive(plan: &Plan<'_>, context: &Context<'_>, out: &mut Output) 
         if let Some(retention) = retention.filter(is_expired) {
             let share = if topic.newest.0.saturating_add(retention) <= context.now.0 { "all" } else { "some" };
             out.note(format_args!(
-                "warning: {share} messages of {name} are older than its retention of {}, so the broker will delete them \
+                "warning: {share} messages of {name} are older than its retention of {}, so the broker will expire them \
                  right after its start; to keep them, restore with a longer --retention",
                 format::duration(retention)
             ));
@@ -183,15 +192,16 @@ fn install(
         store.set_aside = target.clear_for_archive(context.now)?.map(|dir| dir.display().to_string());
     }
     for Assignment { plan, target } in assignments.iter() {
-        write_store(&context.disk, plan, &target.broker.store)?;
+        write_store(&context.disk, plan, &target.broker.store, context.bucket.is_some())?;
     }
     assignments.iter().try_for_each(|assignment| assignment.target.complete())
 }
 
-fn write_store(disk: &Arc<dyn Disk>, plan: &Plan<'_>, store: &StoreOptions) -> Result<(), Error> {
+fn write_store(disk: &Arc<dyn Disk>, plan: &Plan<'_>, store: &StoreOptions, has_bucket: bool) -> Result<(), Error> {
     let archive_dir = store.root.join(ARCHIVE_DIR);
     let directory = ObjectDirectory::new(Arc::clone(disk), archive_dir.clone());
     plan.archive.attach(&directory).map_err(Error::io("write to", &archive_dir))?;
+    plan.archive.mark_store(disk.as_ref(), &store.root, has_bucket)?;
     let write = |path: &Path, content: &[u8]| disk.replace(path, content, None).map_err(Error::io("write", path));
     let config_dir = store.config_dir();
     disk.create_dir(&config_dir).map_err(Error::io("create", &config_dir))?;

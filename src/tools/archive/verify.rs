@@ -29,10 +29,12 @@ pub(super) fn run(
     context: &Context<'_>,
     out: &mut Output,
 ) -> Result<(), Error> {
+    // The successor of an archive deletes the objects that they share, which is no damage.
+    let is_selected = |archive: &StoredArchive| id.map_or(archive.superseded_by.is_none(), |id| id == archive.id);
     let mut verified = Vec::new();
     for location in location::of_all(names, context)? {
         let contents = location.read(context.disk.as_ref())?;
-        for archive in contents.archives.iter().filter(|archive| id.is_none_or(|id| id == archive.id)) {
+        for archive in contents.archives.iter().filter(|archive| is_selected(archive)) {
             verified.push(VerifiedArchive {
                 cluster: location.cluster.clone(),
                 broker: location.broker.clone(),

@@ -21,6 +21,7 @@ use crate::env::{Disk, create_private_dir, create_private_file};
 use crate::protocol::ids::PhysicalOffset;
 use crate::replication::epochs::Epochs;
 use crate::store;
+use crate::store::{ARCHIVE_MARKER_FILE, marker_has_messages};
 use crate::tools::progress::Progress;
 
 pub(super) struct Capture<'a> {
@@ -105,10 +106,20 @@ impl<'a> Capture<'a> {
         }
         let mut files = self.log.finish()?;
         let uses_bucket = self.broker.archive.bucket.is_some();
-        let lacks_history = (snapshot.archive.is_incomplete && !uses_bucket).then(|| {
-            "the replica has not yet received all archived messages from the others; back up another replica".to_owned()
-        });
+        let is_incomplete = snapshot.archive.is_incomplete;
         let archive_files = self.archive.finish(snapshot.archive)?;
+        let expects_archive = snapshot.files.get(ARCHIVE_MARKER_FILE).is_some_and(|marker| marker_has_messages(marker));
+        let lacks_history = if uses_bucket {
+            None
+        } else if expects_archive && archive_files.is_empty() {
+            Some("the store's directory archive is missing or empty; mount or restore it, and back up again".to_owned())
+        } else {
+            // A new replica that knows of no archive has only the file that marks it as incomplete.
+            (is_incomplete && archive_files.len() > 1).then(|| {
+                "the replica has not yet received all archived messages from the others; back up another replica"
+                    .to_owned()
+            })
+        };
         let archive_bytes = archive_files.iter().map(|file| file.bytes).sum();
         let bucket = bucket_url(self.broker).filter(|_| !archive_files.is_empty());
         files.extend(archive_files);

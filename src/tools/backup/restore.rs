@@ -117,9 +117,8 @@ fn warn_about_bucket(broker: &Broker, former_url: Option<&str>, out: &mut Output
              copy all objects there before the start"
         )),
         (_, Some(url)) => out.note(format_args!(
-            "warning: as a master, {name} will write to {url} and delete the objects there that its retention has \
-             expired; if the original broker still runs elsewhere, give this copy another url in [archive], and copy \
-             the objects there"
+            "note: {name} will read its history from {url}. Unless it rejoins its group, it begins an archive of its own \
+             there, and deletes none of the original's objects until the original has been silent for a week"
         )),
         (None, None) => {}
     }

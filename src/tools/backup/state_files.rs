@@ -7,7 +7,7 @@ use super::error::{Error, none_if_missing};
 use crate::config::{Broker, StoreOptions};
 use crate::env::Disk;
 use crate::replication::epochs::Epochs;
-use crate::store::{ARCHIVE_DIR, quarantine_on_own_disk};
+use crate::store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, quarantine_on_own_disk};
 
 pub(super) const LOG_DIR: &str = "commitlog";
 pub(super) const CONFIG_DIR: &str = "config";
@@ -20,7 +20,8 @@ pub(super) const REPLICA_ID: &str = "brokerIdentity";
 pub(super) const REPLICA_HISTORY: &str = "replicaHistory";
 
 /// The files in the root that describe the data, and are the same for every replica.
-pub(super) const DATA_FILES: [&str; 4] = ["checkpoint", "deletedTopics", QUEUE_ENDS, "lostMessages"];
+pub(super) const DATA_FILES: [&str; 5] =
+    ["checkpoint", "deletedTopics", QUEUE_ENDS, "lostMessages", ARCHIVE_MARKER_FILE];
 /// The files that describe a replica's place in its group. `identity.rs` decides which of them are restored.
 const GROUP_FILES: [&str; 5] = [SLAVES, RAFT_STATE, RAFT_PEERS, REPLICA_ID, REPLICA_HISTORY];
 

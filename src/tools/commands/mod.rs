@@ -21,7 +21,7 @@ mod help_files;
 mod input;
 mod message_json;
 mod output;
-mod position;
+pub(crate) mod position;
 mod read;
 mod retention;
 mod send;

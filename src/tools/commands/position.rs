@@ -35,7 +35,7 @@ const EXPECTED: &str = "expected first, last, now, an age such as 1h30m, a time 
 
 /// A position in a queue as given on the command line: its start or end, a time, or an age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PositionOption {
+pub(crate) enum PositionOption {
     Absolute(Position),
     Ago(Duration),
 }
@@ -61,7 +61,7 @@ impl PositionOption {
     }
 }
 
-pub(super) fn parse_position(text: &str) -> Result<PositionOption, String> {
+pub(crate) fn parse_position(text: &str) -> Result<PositionOption, String> {
     Ok(match text {
         "first" | "earliest" => PositionOption::Absolute(Position::First),
         "last" | "latest" => PositionOption::Absolute(Position::Last),

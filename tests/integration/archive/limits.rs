@@ -4,7 +4,8 @@ use super::*;
 
 with_both_backends!(purged_and_deleted_messages_leave_the_archive_and_never_return);
 async fn purged_and_deleted_messages_leave_the_archive_and_never_return(minio: Option<&Minio>) -> TestResult<()> {
-    let broker = Broker::start(&table(minio)).await?;
+    let archive = table(minio) + "delete_after = 0\n";
+    let broker = Broker::start(&archive).await?;
     // With the same retention, the topics share their objects.
     for topic in ["sized", "purged", "recreated"] {
         broker.shell.ok(&format!("topic create {topic} --queues 1 --retention 30d"));
@@ -29,7 +30,7 @@ async fn purged_and_deleted_messages_leave_the_archive_and_never_return(minio: O
     broker.expire_log().await;
     let dir = broker.running.stop().await;
     std::fs::remove_dir_all(dir.path().join("a/consumequeue"))?;
-    let broker = Broker::start_in(dir, broker.port, &table(minio)).await?;
+    let broker = Broker::start_in(dir, broker.port, &archive).await?;
 
     broker.until_min_offset("sized", 33).await;
     assert_eq!(broker.numbers("sized").await, range(33..40));

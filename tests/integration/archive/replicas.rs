@@ -53,7 +53,7 @@ async fn an_empty_broker_with_the_same_name_neither_serves_nor_deletes_the_old_a
     let Some(minio) = Minio::start()? else { return Ok(()) };
     let mut old_objects = BTreeMap::new();
     for first in [0, 100] {
-        let broker = Broker::start(&table(Some(&minio))).await?;
+        let broker = Broker::start(&(table(Some(&minio)) + "delete_after = 0\n")).await?;
         broker.shell.ok("topic create t --queues 1 --retention 30d");
         broker.send("t", first..first + 10).await;
         broker.expire_log().await;

@@ -3,7 +3,7 @@
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::metadata::Metadata;
-use crate::protocol::headers::operations::{ArchiveFields, HeldExpiryFields, RetentionSettings};
+use crate::protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields, HeldExpiryFields, RetentionSettings};
 use crate::protocol::topic_name;
 use crate::store::ArchiveStatus;
 
@@ -40,6 +40,14 @@ pub(super) fn archive_fields<'a>(context: &BrokerContext, status: &'a ArchiveSta
         dropped_files: saturating_i64(status.dropped_files),
         is_incomplete: status.is_incomplete,
         failure: status.failure.as_deref(),
+    }
+}
+
+pub(super) fn archive_safety_fields(status: &ArchiveStatus) -> ArchiveSafetyFields {
+    ArchiveSafetyFields {
+        is_missing: status.is_missing,
+        is_read_failure: status.is_read_failure,
+        has_second_master: status.has_second_master,
     }
 }
 

@@ -59,6 +59,7 @@ fn add_own_keys(core: &Core, table: &mut RuntimeInfoTable) {
     core.context.config.retention_settings().encode(&mut fields);
     if let Some(archive) = core.context.view.archive_status() {
         retention_info::archive_fields(&core.context, &archive).encode(&mut fields);
+        retention_info::archive_safety_fields(&archive).encode(&mut fields);
     }
     if let Some(held_expiry) = retention_info::held_expiry_fields(core) {
         held_expiry.encode(&mut fields);

@@ -27,7 +27,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRequest};
 use crate::protocol::headers::operations::{
-    ArchivedRetentionFields, PendingWorkFields, RetentionSettings, TopicHistoryFields,
+    ArchiveDeletionFields, ArchivedRetentionFields, PendingWorkFields, RetentionSettings, TopicHistoryFields,
 };
 use crate::protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
 use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
@@ -133,6 +133,7 @@ impl TopicStatsQuery {
         self.retention.encode(&mut response.ext);
         self.archived_retention.iter().for_each(|fields| fields.encode(&mut response.ext));
         history.encode(&mut response.ext);
+        ArchiveDeletionFields { delete_after_millis: view.archive_delete_after_millis() }.encode(&mut response.ext);
         Ok(response)
     }
 

@@ -199,7 +199,11 @@ fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
 /// Describes a failing, damaged or incomplete archive for the views that do not query the cluster. In the cluster's
 /// views, the corresponding error of `mqcontainer status` replaces this warning.
 fn archive_problem(archive: &ArchiveStatus) -> Option<String> {
-    if let Some(failure) = &archive.failure {
+    if let Some(cause) = archive.failure.as_ref().filter(|_| archive.is_missing) {
+        Some(format!("the archive is missing: {cause}"))
+    } else if let Some(failure) = archive.failure.as_ref().filter(|_| archive.is_read_failure) {
+        Some(format!("the archive is failing to serve messages: {failure}"))
+    } else if let Some(failure) = &archive.failure {
         Some(format!("the archive is failing, so the disk fills up: {failure}"))
     } else if archive.damaged_objects > 0 {
         Some("archived objects are missing or corrupt; \"mqcontainer archive verify\" lists them".to_owned())

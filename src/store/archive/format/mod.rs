@@ -6,9 +6,10 @@
 //! data/BASE/ARCHIVE-WRITER-RANDOM-1           ...
 //! data/BASE/ARCHIVE-WRITER-RANDOM-locator     finds the upload's messages by commit log offset or key
 //! state/ARCHIVE-GENERATION                    floors, deletions and the settings of the topics
+//! alive/ARCHIVE-WRITER                        in a bucket: a master's sign of life
 //! ```
 //!
-//! Numbers are big-endian, and checksums are CRC-32. Only the state is ever replaced.
+//! Numbers are big-endian, and checksums are CRC-32. Only states and signs of life are ever replaced.
 
 pub(super) mod entry;
 pub(super) mod locator;
@@ -17,6 +18,7 @@ pub(super) mod names;
 pub(super) mod state;
 #[cfg(test)]
 mod tests;
+pub(super) mod waits;
 
 use std::io;
 
@@ -56,7 +58,10 @@ pub fn exercise_archive_decoders(bytes: &[u8]) {
         }
     }
     drop(locator::matches_in_page(&sealed, 0));
-    drop(state::decode::<state::PublishedState>(&state::with_checksum_line(bytes)));
+    let json = state::with_checksum_line(bytes);
+    drop(state::decode::<state::PublishedState>(&json));
+    drop(state::decode::<state::ReplicaState>(&json));
+    let _sign = state::decode::<state::SignOfLife>(&json);
     if let Some(name) = str::from_utf8(bytes).ok().and_then(names::UploadName::from_manifest_path) {
         assert_eq!(name.manifest_path().as_bytes(), bytes);
     }

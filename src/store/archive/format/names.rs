@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 pub(crate) const MANIFESTS_DIR: &str = "manifests";
 pub(crate) const DATA_DIR: &str = "data";
 pub(crate) const STATE_DIR: &str = "state";
+pub(crate) const SIGNS_DIR: &str = "alive";
 
-/// The random identity that the replicas of one commit log share. A broker that starts again with an empty store reuses
-/// commit log offsets, and gets another id.
+/// The random identity of an *installation*: the replicas of one commit log. A broker that starts again with an empty
+/// store gets another id, and so does a copy that does not rejoin its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct ArchiveId(pub(crate) u64);
@@ -88,6 +89,11 @@ impl UploadName {
         UploadName::parse(path.strip_prefix(MANIFESTS_DIR)?.strip_prefix('/')?)
     }
 
+    /// Returns the upload of a manifest, a data object or a locator.
+    pub(crate) fn from_path(path: &str) -> Option<UploadName> {
+        UploadName::from_manifest_path(path).or_else(|| UploadName::from_data_path(path))
+    }
+
     /// Returns the upload of a data object or a locator, or of the temporary file from which one is renamed.
     pub(crate) fn from_data_path(path: &str) -> Option<UploadName> {
         let (base, rest) = path.strip_prefix(DATA_DIR)?.strip_prefix('/')?.split_once('/')?;
@@ -149,5 +155,24 @@ impl StateName {
     pub(crate) fn from_path(path: &str) -> Option<StateName> {
         let (archive, generation) = path.strip_prefix(STATE_DIR)?.strip_prefix('/')?.split_once('-')?;
         Some(StateName { generation: parse_hex(generation)?, archive: archive.parse().ok()? })
+    }
+}
+
+/// Names a sign of life. Each replica has its own, so that two masters of one installation notice each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SignName {
+    pub(crate) archive: ArchiveId,
+    /// See [`UploadName::writer`].
+    pub(crate) writer: u64,
+}
+
+impl SignName {
+    pub(crate) fn path(self) -> String {
+        format!("{SIGNS_DIR}/{}-{:016x}", self.archive, self.writer)
+    }
+
+    pub(crate) fn from_path(path: &str) -> Option<SignName> {
+        let (archive, writer) = path.strip_prefix(SIGNS_DIR)?.strip_prefix('/')?.split_once('-')?;
+        Some(SignName { archive: archive.parse().ok()?, writer: parse_hex(writer)? })
     }
 }

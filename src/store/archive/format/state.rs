@@ -6,9 +6,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::names::{ArchiveId, UploadName};
+use super::waits::Waits;
 
 /// The largest state that is read.
 pub(crate) const STATE_BYTES_MAX: u64 = 256 << 20;
+
+/// The number of other ids that an installation remembers as its own. The uploads of further ones count as inherited.
+const ALIASES_MAX: usize = 64;
 
 /// For each topic, the commit log offset below which its messages have expired, were purged or were deleted with it.
 pub(crate) type SavedFloors = BTreeMap<String, i64>;
@@ -24,6 +28,31 @@ pub(crate) struct PublishedState {
     pub(crate) included: BTreeSet<UploadName>,
     /// The settings of the topics that have archived messages. Only the broker interprets them.
     pub(crate) topics: BTreeMap<String, serde_json::Value>,
+    /// See [`ReplicaState::aliases`].
+    pub(crate) aliases: BTreeSet<ArchiveId>,
+    pub(crate) origin: Origin,
+}
+
+/// Where an installation that began as a copy comes from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Origin {
+    /// The installation that it was copied from, and all of that one's ancestors.
+    pub(crate) ancestors: BTreeSet<ArchiveId>,
+    /// The wall clock time at which it got its id.
+    pub(crate) started_at: i64,
+}
+
+/// The object that a master refreshes regularly. Brokers look only at whether it changes; the times are for the commands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct SignOfLife {
+    /// The wall clock time of the write.
+    pub(crate) written_at: i64,
+    /// The time until the next write.
+    pub(crate) interval_millis: i64,
+    /// Makes each write differ, even if the clock stands still.
+    pub(crate) random: u64,
 }
 
 impl PublishedState {
@@ -38,6 +67,15 @@ impl PublishedState {
 pub(crate) struct ReplicaState {
     /// Unknown until this replica has created the id or learned it from another.
     pub(crate) id: Option<ArchiveId>,
+    /// The id in the store's marker when `id` changed. A crash can leave the marker with it.
+    pub(crate) previous_id: Option<ArchiveId>,
+    /// Other ids under which replicas of this installation have written.
+    pub(crate) aliases: BTreeSet<ArchiveId>,
+    /// The end of the files that steps have released. It is absent if 0.1.1 wrote the file.
+    pub(crate) released_end: Option<i64>,
+    /// The uploads that this replica has begun and that have no manifest. They may have left objects.
+    pub(crate) unfinished: BTreeSet<UploadName>,
+    pub(crate) waits: Waits,
     /// Whether the uploads of this id have been listed at least once.
     pub(crate) is_listed: bool,
     /// Whether the last audit could not read a manifest. Reads must not skip its messages after a restart either.
@@ -48,6 +86,21 @@ pub(crate) struct ReplicaState {
     pub(crate) older_master_end: i64,
     /// See [`PublishedState::excluded`].
     pub(crate) excluded: BTreeSet<UploadName>,
+}
+
+impl ReplicaState {
+    /// Returns whether an id is that of this installation.
+    pub(crate) fn is_own(&self, id: ArchiveId) -> bool {
+        self.id == Some(id) || self.aliases.contains(&id)
+    }
+
+    pub(crate) fn add_aliases(&mut self, ids: impl IntoIterator<Item = ArchiveId>) {
+        for id in ids {
+            if self.aliases.len() < ALIASES_MAX {
+                self.aliases.insert(id);
+            }
+        }
+    }
 }
 
 /// Raises a topic's floor.

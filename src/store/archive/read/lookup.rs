@@ -74,8 +74,7 @@ impl View {
                 }
             }
         }
-        let knowledge = self.shared.archive.knowledge();
-        if knowledge.is_incomplete() || knowledge.corrupt_manifests > 0 { Err(incomplete()) } else { Ok(lookup) }
+        if self.shared.archive.knowledge().may_lack_uploads() { Err(incomplete()) } else { Ok(lookup) }
     }
 
     /// Like [`View::query_key`], but searches the archive if the log has no match. Tags are not indexed there, and the

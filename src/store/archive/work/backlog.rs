@@ -3,21 +3,32 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Release, Work};
-use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, millis};
 use crate::protocol::retention::TopicRetention;
-use crate::store::archive::catalog::RunRef;
+use crate::store::archive::catalog::{CATALOG_RUNS_MAX, RunRef};
 use crate::store::consume_queue::queue::Queue;
 use crate::store::consume_queue::search::{EntryReader, Search};
 use crate::store::{ConsumeQueueEntry, Error, ReadMode};
 
-/// The first commit log file that is due for archiving.
+/// The first commit log file that has messages which await archiving.
 pub(super) struct Backlog {
     pub(super) base: i64,
     /// The queues that have unarchived messages in it.
     pub(super) queues: Vec<Unarchived>,
+    /// Whether it should be uploaded now. The file that is still being written collects messages for a while.
+    pub(super) is_due: bool,
+    oldest_position: PhysicalOffset,
     oldest_time: Option<Millis>,
+}
+
+/// When a step first found a message at the head of the backlog.
+#[derive(Clone, Copy)]
+pub(super) struct FirstSeen {
+    position: PhysicalOffset,
+    at: Moment,
 }
 
 /// The first message of a queue that the catalog lacks.
@@ -26,6 +37,12 @@ pub(super) struct Unarchived {
     pub(super) retention: TopicRetention,
     pub(super) offset: i64,
     entry: ConsumeQueueEntry,
+}
+
+impl Backlog {
+    pub(super) fn oldest_position(&self) -> PhysicalOffset {
+        self.oldest_position
+    }
 }
 
 impl Work<'_> {
@@ -51,12 +68,24 @@ impl Work<'_> {
             }
         }
         let oldest = queues.iter().map(|queue| queue.entry).min_by_key(|entry| entry.physical_offset);
-        let end = oldest.map_or(due_end, |entry| PhysicalOffset(self.shared.log.file_start(entry.physical_offset)));
+        let end = oldest.map_or(due_end, |entry| entry.physical_offset);
         self.worker.covered = Release { end, policy_version: self.step.policy_version, ..self.worker.covered };
         let Some(oldest) = oldest else { return Ok(None) };
         queues.retain(|queue| queue.entry.physical_offset < self.shared.log.file_end(end));
         let oldest_time = self.view.entry_store_time(&oldest, ReadMode::Blocking).map_err(io::Error::other)?;
-        Ok(Some(Backlog { base: end.0, queues, oldest_time }))
+        let is_due = end < self.step.closed_end || self.is_open_file_due(end, oldest_time);
+        Ok(Some(Backlog { base: self.shared.log.file_start(end), queues, is_due, oldest_position: end, oldest_time }))
+    }
+
+    fn is_open_file_due(&mut self, oldest_position: PhysicalOffset, oldest_time: Option<Millis>) -> bool {
+        self.worker.oldest_unarchived.take_if(|seen| seen.position != oldest_position);
+        let first_seen = FirstSeen { position: oldest_position, at: self.step.now };
+        let waited_millis = self.step.now.since(self.worker.oldest_unarchived.get_or_insert(first_seen).at);
+        let age_millis = oldest_time.map_or(0, |time| self.step.wall_time.since(time));
+        let within = self.shared.options.archive_times.upload_within;
+        // Small uploads add many runs, and must leave room in the catalog for the uploads of full files.
+        self.archive.catalog().run_count < CATALOG_RUNS_MAX / 2
+            && has_waited_enough(waited_millis, age_millis, within, self.shared.settings().retention.clean_interval)
     }
 
     fn first_unarchived(
@@ -83,7 +112,31 @@ impl Work<'_> {
 
     pub(super) fn publish_backlog(&self, backlog: Option<&Backlog>) {
         let status = &mut self.archive.knowledge().status;
-        status.backlog_bytes = backlog.map_or(0, |backlog| (self.due_end().0 - backlog.base).unsigned_abs());
+        status.backlog_bytes = backlog.map_or(0, |backlog| (self.due_end() - backlog.oldest_position).unsigned_abs());
         status.oldest_unarchived_time = backlog.and_then(|backlog| backlog.oldest_time);
+    }
+}
+
+/// Returns whether a message must be uploaded now to arrive `within` its time. The wait of this run is immune to the
+/// clock, and the age covers restarts. A tenth of the time is left for the upload itself.
+fn has_waited_enough(waited_millis: i64, age_millis: i64, within: Duration, clean_interval: Duration) -> bool {
+    let limit = millis(within) / 10 * 9 - millis(clean_interval);
+    waited_millis >= limit || age_millis.saturating_abs() >= limit
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_uploaded_in_time_whatever_the_clock_says() {
+        const MINUTE: i64 = 60_000;
+        for (waited, age, expected) in
+            [(52, 52, false), (53, 53, true), (0, 53, true), (53, 0, true), (0, -53, true), (0, -1, false)]
+        {
+            let is_due =
+                has_waited_enough(waited * MINUTE, age * MINUTE, Duration::from_hours(1), Duration::from_mins(1));
+            assert_eq!(is_due, expected, "waited {waited} minutes at an age of {age}");
+        }
     }
 }

@@ -16,7 +16,7 @@ use crate::store::archive::ArchivePeer;
 use crate::store::archive::catalog::{Catalog, RunRef};
 use crate::store::archive::format::corrupt;
 use crate::store::archive::format::manifest::{Manifest, ObjectSummary, Run};
-use crate::store::archive::format::names::{Part, UploadName};
+use crate::store::archive::format::names::{ArchiveId, Part, UploadName};
 use crate::store::archive::format::state::SavedFloors;
 use crate::store::archive::peer::{PeerRequest, READ_BYTES_MAX, Request, Summary};
 use crate::store::archive::schedule::ArchiveRole;
@@ -46,13 +46,14 @@ impl Work<'_> {
             }
             self.result.peer_sync_unfinished_since = Some(self.step.now);
         }
-        failure.filter(|_| self.view.awaits_archive()).map_or(Ok(()), Err)
+        let is_waiting = self.archive.knowledge().awaited_end.is_some();
+        failure.filter(|_| is_waiting).map_or(Ok(()), Err)
     }
 
     /// Returns whether nothing more can be had from other replicas.
     fn sync_with(&mut self, peer: &dyn ArchivePeer) -> io::Result<bool> {
         let has_bucket = self.archive.backend.has_bucket();
-        let summary = match fetch_summary(peer, if has_bucket { 0 } else { self.log_start.0 }) {
+        let summary = match self.fetch_summary(peer) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 self.note_older_master();
                 Summary::default()
@@ -70,11 +71,11 @@ impl Work<'_> {
         self.archive.is_used.store(true, Ordering::Release);
         let mut knowledge = self.archive.knowledge();
         let awaited_end = knowledge.awaited_end;
-        if summary.id.is_some() && summary.id != knowledge.state.id {
-            knowledge.state.id = summary.id;
-            self.worker.is_audit_requested = true;
-        }
+        knowledge.expected_topics.extend(summary.topics);
         drop(knowledge);
+        if let Some(id) = summary.id {
+            self.join_installation(id);
+        }
         self.save_state()?;
         if has_bucket {
             if self.step.role == ArchiveRole::Following && summary.is_in_bucket {
@@ -89,6 +90,41 @@ impl Work<'_> {
             self.stop_awaiting_history();
         }
         Ok(is_complete)
+    }
+
+    /// Takes the id of a replica that has the same log. A copy that does so has rejoined its group.
+    fn join_installation(&mut self, id: ArchiveId) {
+        let mut knowledge = self.archive.knowledge();
+        let was_copy = std::mem::take(&mut knowledge.is_copy);
+        let former = knowledge.state.id.replace(id);
+        knowledge.state.add_aliases(former.filter(|former| !was_copy && *former != id));
+        knowledge.state.is_listed &= former.is_some() || !self.archive.backend.has_bucket();
+        self.worker.is_audit_requested |= was_copy || former != Some(id);
+        self.worker.id_confirmed_for = knowledge.awaited_end.filter(|end| *end <= self.log_start);
+    }
+
+    fn fetch_summary(&self, peer: &dyn ArchivePeer) -> io::Result<Summary> {
+        let below = if self.archive.backend.has_bucket() { 0 } else { self.log_start.0 };
+        let knowledge = self.archive.knowledge();
+        let mut ids = BTreeSet::new();
+        if self.step.role == ArchiveRole::Following && !knowledge.is_copy {
+            ids.extend(knowledge.state.aliases.iter().copied().chain(knowledge.state.id));
+        }
+        let is_incomplete = knowledge.is_incomplete();
+        drop(knowledge);
+        let fetch = |after: Option<UploadName>| {
+            let wants_topics = is_incomplete && after.is_none();
+            let request = Request::Summary { after, below, ids: ids.clone(), wants_topics };
+            from_json::<Summary>(&peer.call(&PeerRequest(request))?)
+        };
+        let mut summary = fetch(None)?;
+        while summary.has_more {
+            let page = fetch(summary.uploads.last().copied())?;
+            summary.has_more = page.has_more && page.uploads.last() > summary.uploads.last();
+            summary.uploads.extend(page.uploads);
+        }
+        summary.uploads.retain(|name| name.base < below);
+        Ok(summary)
     }
 
     /// Such a master uploads nothing, so this follower's files can become the last copy. Each step notes them anew.
@@ -204,18 +240,6 @@ fn covers(chain: &[RunRef], run: &Run, is_divided: bool) -> bool {
     let end =
         overlapping.fold(start, |end, own| if own.first_offset <= end { own.offsets().end.max(end) } else { end });
     end >= run.offsets().end
-}
-
-fn fetch_summary(peer: &dyn ArchivePeer, below: i64) -> io::Result<Summary> {
-    let fetch = |after| from_json::<Summary>(&peer.call(&PeerRequest(Request::Summary { after, below }))?);
-    let mut summary = fetch(None)?;
-    while summary.has_more {
-        let page = fetch(summary.uploads.last().copied())?;
-        summary.has_more = page.has_more && page.uploads.last() > summary.uploads.last();
-        summary.uploads.extend(page.uploads);
-    }
-    summary.uploads.retain(|name| name.base < below);
-    Ok(summary)
 }
 
 fn from_json<T: DeserializeOwned>(bytes: &Bytes) -> io::Result<T> {

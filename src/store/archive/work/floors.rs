@@ -1,21 +1,15 @@
-//! Saves the floors before the log loses their records, publishes them, and deletes the objects that they hide.
+//! Saves the floors before the log loses their records, and publishes them.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::io;
 
 use super::Work;
 use crate::env::{ObjectStore, is_disk_full};
 use crate::protocol::ids::PhysicalOffset;
-use crate::store::archive::format::manifest::Manifest;
-use crate::store::archive::format::names::{Part, StateName};
+use crate::store::ReadError;
+use crate::store::archive::format::names::StateName;
 use crate::store::archive::format::state::{self, PublishedState};
-use crate::store::archive::open::{INCOMPLETE_FILE, REPLICA_FILE};
-use crate::store::retention::reserve;
-use crate::store::{Error, ReadError};
 
-/// The number of deletions after which a step ends, so that an upload need not wait for a large purge.
-const DELETIONS_PER_STEP: usize = 256;
 /// The number of topics whose floors stay published after their uploads are deleted. The lowest floors leave first.
 const SPENT_FLOORS_MAX: usize = 10_000;
 
@@ -67,33 +61,14 @@ impl Work<'_> {
         }
     }
 
-    /// Writes the files `replica` and `incomplete` if they have changed.
-    pub(super) fn save_state(&mut self) -> io::Result<()> {
-        let knowledge = self.archive.knowledge();
-        let awaited_end = knowledge.awaited_end;
-        let changed = (self.worker.saved_state.as_ref() != Some(&knowledge.state)).then(|| knowledge.state.clone());
-        drop(knowledge);
-        let is_marker_saved = self.worker.saved_awaited_end == Some(awaited_end);
-        if let Some(end) = awaited_end.filter(|_| !is_marker_saved) {
-            self.write_even_on_full_disk(INCOMPLETE_FILE, end.to_string().into())?;
-        }
-        if let Some(changed) = changed {
-            self.write_even_on_full_disk(REPLICA_FILE, state::encode(&changed)?)?;
-            self.worker.saved_state = Some(changed);
-        }
-        if awaited_end.is_none() && !is_marker_saved {
-            self.archive.backend.directory.delete(INCOMPLETE_FILE)?;
-        }
-        self.worker.saved_awaited_end = Some(awaited_end);
-        Ok(())
-    }
-
-    /// Nothing is deleted before these small files are written, so they may use the reserve.
-    fn write_even_on_full_disk(&self, name: &str, content: Vec<u8>) -> io::Result<()> {
-        let content = bytes::Bytes::from(content);
-        let path = self.shared.options.store.root.join(crate::store::archive::ARCHIVE_DIR).join(name);
-        let write = || self.archive.backend.directory.put(name, content.clone()).map_err(Error::io("write", &path));
-        reserve::retry_with_reserve(self.disk, &self.shared.options.store.reserve(), write).map_err(io::Error::other)
+    /// Returns the floors of the topics that have hidden messages in the catalog, up to the end of those messages.
+    pub(super) fn hiding_floors(&self) -> state::SavedFloors {
+        let catalog = self.archive.catalog();
+        let floors = catalog.spans.iter().filter_map(|(topic, span)| {
+            let floor = self.shared.archive_floor(topic);
+            (span.start < floor).then(|| (topic.to_string(), floor.min(span.end).0))
+        });
+        floors.collect()
     }
 
     /// Makes the min offsets exact. A failure loses nothing, because reads check the floor themselves.
@@ -116,18 +91,20 @@ impl Work<'_> {
         if is_first && catalog.uploads.is_empty() && !is_about_to_upload {
             return Ok(());
         }
+        let known = catalog.uploads.keys().chain(&self.worker.unreadable).copied();
+        let knowledge = self.archive.knowledge();
         let mut current = PublishedState {
             floors: self.worker.spent_floors.clone(),
-            excluded: self.archive.knowledge().state.excluded.clone(),
-            included: catalog.uploads.keys().copied().filter(|upload| upload.archive != name.archive).collect(),
-            ..PublishedState::default()
+            excluded: knowledge.state.excluded.clone(),
+            included: known.filter(|upload| upload.archive != name.archive).collect(),
+            aliases: knowledge.state.aliases.clone(),
+            origin: self.worker.origin.clone(),
+            topics: Default::default(),
         };
-        for (topic, span) in &catalog.spans {
-            let floor = self.shared.archive_floor(topic);
-            if span.start < floor {
-                state::raise(&mut current.floors, topic, floor.min(span.end).0);
-            }
-            let definition = self.step.definitions.as_ref().filter(|_| floor < span.end).and_then(|get| get(topic));
+        drop(knowledge);
+        self.hiding_floors().iter().for_each(|(topic, floor)| state::raise(&mut current.floors, topic, *floor));
+        for (topic, _) in catalog.spans.iter().filter(|(topic, span)| self.shared.archive_floor(topic) < span.end) {
+            let definition = self.step.definitions.as_ref().and_then(|get| get(topic));
             current.topics.extend(definition.map(|definition| (topic.to_string(), definition)));
         }
         if self.worker.published_state.as_ref() == Some(&current) {
@@ -146,79 +123,4 @@ impl Work<'_> {
         }
         Ok(())
     }
-
-    /// Deletes the objects whose messages are all hidden. Files that are still in the log are left alone, because a
-    /// failover can undo a floor.
-    pub(super) fn delete_expired(&mut self) -> io::Result<()> {
-        let catalog = self.archive.catalog();
-        let floors = catalog.spans.keys().map(|topic| (&**topic, self.shared.archive_floor(topic)));
-        let floors: BTreeMap<_, _> = floors.filter(|(topic, floor)| catalog.spans[*topic].start < *floor).collect();
-        let Some(highest) = floors.values().max().copied() else { return Ok(()) };
-
-        let mut expired = Vec::new();
-        let mut count = 0;
-        let uploads = catalog.uploads.values().take_while(|manifest| manifest.end <= self.log_start);
-        for manifest in uploads.take_while(|manifest| manifest.name.base < highest.0) {
-            let live = manifest.live_parts(|topic| floors.get(topic).copied().unwrap_or_default());
-            let mut parts = manifest.parts();
-            parts.retain(|part| {
-                live.binary_search(part).is_err() && !self.worker.deleted.contains(&(manifest.name, *part))
-            });
-            if !parts.is_empty() || live.is_empty() {
-                count += parts.len() + 1;
-                expired.push(Expired { manifest, parts, is_whole: live.is_empty() });
-            }
-            if count >= DELETIONS_PER_STEP {
-                self.result.has_more = true;
-                break;
-            }
-        }
-        if expired.is_empty() {
-            return Ok(());
-        }
-        // A floor can have risen since the state was published.
-        self.save_floors(self.log_start)?;
-        self.keep_published(floors.iter().map(|(topic, floor)| (*topic, catalog.spans[*topic].end.min(*floor).0)));
-        self.publish_state(false)?;
-        let mut removed = Vec::new();
-        // A truncation can remove the floor by which the remaining uploads have expired.
-        let shared = self.shared;
-        let truncations = self.step.truncations;
-        let result = expired.iter().take_while(|_| shared.log.truncations() == truncations).try_for_each(|expired| {
-            self.delete_parts(expired)?;
-            removed.extend(expired.is_whole.then_some(expired.manifest.name));
-            Ok(())
-        });
-        self.change_catalog(Vec::new(), &removed);
-        result
-    }
-
-    /// Deletes the manifest last, so that a crash leaves no object that seems unknown.
-    fn delete_parts(&mut self, expired: &Expired<'_>) -> io::Result<()> {
-        let backend = &self.archive.backend;
-        let name = expired.manifest.name;
-        for part in &expired.parts {
-            if self.is_writer() {
-                backend.delete(&name.path_of(*part))?;
-            }
-            if backend.has_data_to_move {
-                backend.directory.delete(&name.path_of(*part))?;
-            }
-            self.worker.deleted.insert((name, *part));
-        }
-        if expired.is_whole && self.is_writer() {
-            backend.delete(&name.manifest_path())?;
-        }
-        if expired.is_whole && backend.has_bucket() {
-            backend.directory.delete(&name.manifest_path())?;
-        }
-        Ok(())
-    }
-}
-
-struct Expired<'a> {
-    manifest: &'a Manifest,
-    parts: Vec<Part>,
-    /// Whether nothing of the upload remains.
-    is_whole: bool,
 }

@@ -1,16 +1,25 @@
 //! The step: one bounded piece of the archive's background work, which blocks on the backend.
 //!
 //! 1. `copy` gets the id and older uploads from another replica.
-//! 2. `reconcile` compares the catalog with a listing of the backend.
+//! 2. `reconcile` compares the catalog with a listing of the backend, and `objects` checks the files that matter now.
 //! 3. `backlog` finds the first commit log file that the catalog does not cover. Earlier files are released.
-//! 4. `floors` saves and publishes the floors, and deletes the objects that they hide.
-//! 5. The writer uploads that first file (`upload`).
+//! 4. `floors` saves and publishes the floors, and `owners` sends a sign of life.
+//! 5. `delete` removes the objects that `expiry` gives up.
+//! 6. The writer uploads that first file (`upload`).
+//! 7. `audit` checks some more pages of a listing of all objects.
 //!
-//! The step keeps no record of its own progress on disk. After a failure or a crash, a listing shows what has happened.
+//! After a failure or a crash, a listing shows what has happened. `local_files` saves the rest.
 
+mod audit;
 mod backlog;
 mod copy;
+mod delete;
+mod expiry;
 mod floors;
+mod local_files;
+mod objects;
+mod owners;
+mod pace;
 mod reconcile;
 mod upload;
 
@@ -21,12 +30,14 @@ use std::sync::{Arc, PoisonError};
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
 use super::format::names::{Part, StateName, UploadName};
-use super::format::state::{PublishedState, ReplicaState, SavedFloors};
+use super::format::state::{Origin, PublishedState, SavedFloors};
+use super::format::waits::Waits;
+use super::marker::Marker;
 use super::open::has_anchor;
 use super::schedule::{ArchiveRole, Pressure, TopicDefinitions};
 use super::{Archive, ArchivePeer, ArchivePeers};
-use crate::env::{Disk, ObjectStore};
-use crate::protocol::ids::{Moment, PhysicalOffset, millis};
+use crate::env::Disk;
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, millis};
 use crate::store::View;
 use crate::store::shared::Shared;
 use backlog::Backlog;
@@ -39,10 +50,13 @@ const TROUBLED_AUDIT_INTERVALS: i64 = 30;
 /// The input of a step.
 pub(in crate::store) struct Step {
     pub(super) now: Moment,
+    pub(super) wall_time: Millis,
     pub(super) role: ArchiveRole,
     /// The replicas to compare the archive with, until one comparison succeeds.
     pub(super) peers: Option<PeersToAsk>,
     pub(super) definitions: Option<TopicDefinitions>,
+    /// The end of the records that are flushed and dispatched.
+    pub(super) confirmed_end: PhysicalOffset,
     /// The end of the files that are full, flushed and dispatched.
     pub(super) closed_end: PhysicalOffset,
     /// The end of the files that retention wants to delete.
@@ -83,23 +97,37 @@ pub(super) struct Worker {
     /// See [`UploadName::writer`].
     copy_id: u64,
     last_random: u64,
-    /// The contents of the files `replica` and `incomplete`, as far as this run has written them.
-    saved_state: Option<ReplicaState>,
-    saved_awaited_end: Option<Option<PhysicalOffset>>,
+    saved: local_files::Saved,
+    /// The current waits. Those in the replica's state are saved only now and then.
+    waits: Waits,
+    last_step_at: Option<Moment>,
+    /// The `awaited_end` at the time when another replica last reported the id.
+    id_confirmed_for: Option<PhysicalOffset>,
+    origin: Origin,
+    /// When this replica last sent a sign of life.
+    signed_at: Option<Moment>,
+    /// Whether this replica has been the master since it last looked for other writers.
+    has_observed_as_master: bool,
     /// The state that this replica writes as the writer, and its last content.
     own_state: Option<StateName>,
     published_state: Option<PublishedState>,
     /// The floors by which writers have deleted uploads. They stay published, because a replica that still lists those
     /// uploads may have lost the floors' records in a failover.
     spent_floors: SavedFloors,
-    /// When the last audit ended. Before the first one, the catalog proves nothing about the backend.
+    /// When the last audit had adopted the manifests. Before the first one, the catalog proves nothing about the backend.
     audited_at: Option<Moment>,
     is_audit_requested: bool,
+    audit: Option<audit::Audit>,
     was_writer: bool,
-    /// Whether the directory still has uploads that belong into the bucket.
-    has_data_left_to_move: bool,
-    /// The files whose upload has failed, and may have left objects.
-    failed_files: BTreeSet<i64>,
+    /// Whether the directory may still have uploads that belong into the bucket.
+    has_local_data: bool,
+    oldest_unarchived: Option<backlog::FirstSeen>,
+    /// The upload that a failed request has interrupted. The next attempt keeps its objects.
+    interrupted: Option<upload::Attempt>,
+    /// Uploads of the catalog whose manifest the backend may lack.
+    unlisted: BTreeSet<UploadName>,
+    /// The uploads whose manifest the last audit found corrupt.
+    unreadable: BTreeSet<UploadName>,
     /// Uploads of files in the log whose anchor the log lacks.
     mismatched: BTreeSet<UploadName>,
     /// Uploads of other replicas that add nothing to this replica's directory.
@@ -113,8 +141,10 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(copy_id: u64, seed: u64) -> Worker {
-        Worker { copy_id, last_random: seed, ..Worker::default() }
+    pub(super) fn new(copy_id: u64, seed: u64, marker: Marker, waits: Waits, has_local_data: bool) -> Worker {
+        let mut worker = Worker { copy_id, last_random: seed, waits, has_local_data, ..Worker::default() };
+        worker.saved.marker = marker;
+        worker
     }
 
     /// Returns a number that no other run of any replica uses, because each run starts from a random seed.
@@ -136,6 +166,8 @@ struct Work<'a> {
     log_start: PhysicalOffset,
     /// The master uploads no file before this offset any more. It is 0 unless this step has asked the master.
     master_log_start: PhysicalOffset,
+    /// Whether the step has moved an upload from the directory to the bucket. It moves only one.
+    has_moved_upload: bool,
     result: StepResult,
 }
 
@@ -154,18 +186,22 @@ impl Step {
             worker: &mut archive.worker.lock().unwrap_or_else(PoisonError::into_inner),
             log_start: shared.log.start(),
             master_log_start: PhysicalOffset(0),
+            has_moved_upload: false,
             result: StepResult::default(),
         };
-        // Another replica that cannot be reached must not stop this one from archiving.
-        let copied = work.sync_with_peers();
-        if archive.is_used() {
-            let outcome = work.maintain();
-            if outcome.is_ok() {
+        let outcome = work.check_directory().and_then(|()| {
+            // Another replica that cannot be reached must not stop this one from archiving.
+            let copied = work.sync_with_peers();
+            let maintained = if archive.is_used() { work.maintain() } else { work.remove_incomplete_file() };
+            work.result.has_more &= maintained.is_ok();
+            if maintained.is_ok() {
                 shared.repeat_failed_archive_reads(self.now);
             }
+            maintained.and(copied)
+        });
+        if archive.is_used() {
             archive.cache.free_if_idle(self.now, shared.settings().retention.clean_interval);
-            work.result.has_more &= outcome.is_ok();
-            work.report(outcome.and(copied));
+            work.report(outcome);
         }
         work.result
     }
@@ -176,23 +212,26 @@ impl Work<'_> {
         !self.archive.backend.has_bucket() || self.step.role == ArchiveRole::Master
     }
 
-    /// A bucket gets each file as soon as it is closed, so that it survives the site. A directory gets it only before
-    /// its deletion, so that the disk does not hold it twice.
+    /// A bucket gets each message soon, so that it survives the site. A directory gets it only before its file is deleted,
+    /// so that the disk does not hold it twice.
     fn due_end(&self) -> PhysicalOffset {
-        if self.archive.backend.has_bucket() { self.step.closed_end } else { self.step.wanted_end }
+        if self.archive.backend.has_bucket() { self.step.confirmed_end } else { self.step.wanted_end }
     }
 
     fn maintain(&mut self) -> io::Result<()> {
         self.revalidate_after_truncation()?;
+        self.advance_waits();
         self.save_state()?;
         self.result.checked_truncations = Some(self.step.truncations);
         let mut backlog = self.find_backlog()?;
-        let reached = self.reconcile_if_needed(backlog.is_some());
+        self.give_up_interrupted_upload_unless_for(backlog.as_ref());
+        let is_due = backlog.as_ref().is_some_and(|backlog| backlog.is_due);
+        let reached = self.reconcile_if_needed(is_due);
         let older_master_end = self.archive.knowledge().state.older_master_end;
-        if reached.is_ok() && backlog.as_ref().is_some_and(|backlog| backlog.base >= older_master_end) {
-            self.worker.covered.end = self.worker.covered.end.max(self.master_log_start.min(self.due_end()));
+        if reached.is_ok() && is_due && backlog.as_ref().is_some_and(|backlog| backlog.base >= older_master_end) {
+            self.worker.covered.end = self.worker.covered.end.max(self.master_log_start.min(self.step.closed_end));
         }
-        if backlog.is_some() || self.worker.covered.end < self.due_end() {
+        if is_due || self.worker.covered.end < backlog.as_ref().map_or(self.due_end(), Backlog::oldest_position) {
             backlog = self.find_backlog()?;
         }
         self.publish_backlog(backlog.as_ref());
@@ -203,16 +242,31 @@ impl Work<'_> {
         let has_failed = reached.is_err() || self.archive.knowledge().status.failure.is_some();
         let has_released_more = self.release(backlog.as_ref(), has_failed)?;
         reached?;
-        if self.worker.audited_at.is_none() {
+        if self.worker.is_audit_requested {
+            // The catalog is still being loaded.
+            self.result.has_more = true;
             return Ok(());
         }
+        if self.is_writer() && self.is_copy_on_bucket() {
+            return self.start_installation();
+        }
+        // A write that keeps failing must not stop the audit, which removes the leftovers from a full disk.
+        let changed = self.change_backend(backlog.filter(|backlog| backlog.is_due), has_released_more);
+        changed.and(self.continue_audit())
+    }
+
+    fn change_backend(&mut self, backlog: Option<Backlog>, has_released_more: bool) -> io::Result<()> {
         self.apply_floors();
         self.publish_state(backlog.is_some())?;
+        self.send_sign_of_life()?;
         self.delete_expired()?;
         let Some(backlog) = backlog.filter(|_| self.is_writer()) else { return Ok(()) };
-        // The release reaches the store only with the result, so it does not wait for an upload.
-        self.result.has_more |=
-            has_released_more || backlog.base >= self.result.release.end.0 && self.upload(&backlog)?;
+        if has_released_more {
+            // The release reaches the store only with the result, so it does not wait for an upload.
+            self.result.has_more = true;
+        } else if backlog.base >= self.result.release.end.0 {
+            self.result.has_more |= self.upload(&backlog)?;
+        }
         Ok(())
     }
 
@@ -232,6 +286,9 @@ impl Work<'_> {
         let mut knowledge = self.archive.knowledge();
         knowledge.state.floors.values_mut().for_each(|floor| *floor = self.log_start.0.min(*floor));
         self.worker.mismatched.clear();
+        self.worker.waits.forget_floors();
+        self.worker.interrupted = None;
+        self.worker.is_audit_requested |= self.worker.audit.take().is_some();
         self.worker.dropped_end = PhysicalOffset(0);
         self.worker.covered = Release { truncations: self.step.truncations, ..Release::default() };
         Ok(())
@@ -241,6 +298,7 @@ impl Work<'_> {
         let is_writer = self.is_writer();
         if std::mem::replace(&mut self.worker.was_writer, is_writer) != is_writer {
             self.worker.is_audit_requested = true;
+            self.worker.has_observed_as_master = false;
             // A writer also refuses corrupt manifests, but a follower must keep their files.
             self.worker.mismatched.clear();
         }
@@ -250,15 +308,17 @@ impl Work<'_> {
             || knowledge.corrupt_manifests > 0;
         let awaits_bucket = knowledge.awaited_end.is_some() && self.archive.backend.has_bucket();
         let is_audit_needed = self.worker.is_audit_requested || !knowledge.state.is_listed || awaits_bucket;
-        let is_failing = knowledge.status.failure.is_some() || self.archive.outage.reason().is_some();
+        let is_failing = knowledge.status.failure.is_some();
+        let has_leftovers = !knowledge.state.unfinished.is_empty() || !self.worker.unlisted.is_empty();
         drop(knowledge);
 
         let intervals = if is_troubled { TROUBLED_AUDIT_INTERVALS } else { AUDIT_INTERVALS };
         let interval = millis(self.shared.settings().retention.clean_interval).saturating_mul(intervals);
-        if is_audit_needed || self.worker.audited_at.is_none_or(|at| self.step.now.since(at) >= interval) {
+        let is_time = self.worker.audited_at.is_none_or(|at| self.step.now.since(at) >= interval);
+        if is_audit_needed || is_time && self.worker.audit.is_none() {
             self.worker.is_audit_requested = true;
-            self.audit()
-        } else if has_backlog || is_failing || self.step.wanted_end > self.log_start {
+            self.start_audit()
+        } else if has_backlog || is_failing || has_leftovers || self.step.wanted_end > self.log_start {
             self.refresh()
         } else {
             Ok(())
@@ -270,12 +330,7 @@ impl Work<'_> {
     fn release(&mut self, backlog: Option<&Backlog>, has_failed: bool) -> io::Result<bool> {
         let wanted_end = self.step.wanted_end;
         let mut end = backlog.map_or(wanted_end, |backlog| wanted_end.min(PhysicalOffset(backlog.base)));
-        if let Some(base) = self.worker.failed_files.first() {
-            end = end.min(PhysicalOffset(*base));
-        }
-        if self.worker.audited_at.is_none() && !self.is_idle() {
-            end = self.log_start;
-        }
+        end = end.min(self.first_unverified_file().unwrap_or(end));
         let is_urgent = self.step.pressure == Pressure::Full || self.step.pressure == Pressure::Low && has_failed;
         if end < wanted_end && is_urgent && self.shared.options.drops_unarchived_on_full_disk {
             self.note_dropped_files(end);
@@ -285,10 +340,32 @@ impl Work<'_> {
             self.worker.last_release = Release::default();
             return Ok(false);
         }
+        let mut knowledge = self.archive.knowledge();
+        knowledge.state.released_end = knowledge.state.released_end.max(Some(end.0));
+        drop(knowledge);
         self.save_floors(end)?;
         let release = Release { end, policy_version: self.step.policy_version, truncations: self.step.truncations };
         self.result.release = release;
         Ok(std::mem::replace(&mut self.worker.last_release, release) != release)
+    }
+
+    /// Returns the first file whose visible messages are in an upload that the backend is not known to have. Other files
+    /// need no backend, so that a lower retention frees the disk during an outage too.
+    fn first_unverified_file(&self) -> Option<PhysicalOffset> {
+        let is_audited = self.worker.audited_at.is_some();
+        let knowledge = self.archive.knowledge();
+        // A copy adopts its original's uploads up to the start of its log, which must not pass the point of the copy.
+        let needs_anchors =
+            knowledge.is_incomplete() && (!is_audited || knowledge.is_copy && self.archive.backend.has_bucket());
+        drop(knowledge);
+        if needs_anchors && !self.is_idle() {
+            return Some(self.log_start);
+        }
+        let catalog = self.archive.catalog();
+        let mut unverified =
+            catalog.uploads_from(self.log_start.0).filter(|it| !is_audited || self.worker.unlisted.contains(&it.name));
+        let first = unverified.find(|it| !it.live_parts(|topic| self.shared.archive_floor(topic)).is_empty());
+        first.map(|manifest| PhysicalOffset(manifest.name.base))
     }
 
     /// Notes that the catalog has the history from before the log, unless the log has started only during this step.
@@ -327,6 +404,7 @@ impl Work<'_> {
             }
         }
         self.worker.deleted.retain(|(name, _)| uploads.contains_key(name));
+        self.worker.unlisted.retain(|name| uploads.contains_key(name));
         let catalog = Arc::new(Catalog::new(uploads));
         self.archive.hidden_counts.retain_topics_of(&catalog);
         let mut knowledge = self.archive.knowledge();
@@ -336,28 +414,27 @@ impl Work<'_> {
         drop(knowledge);
     }
 
-    /// Keeps a manifest in the directory, from which the next start loads it. Without a bucket, it is there already.
-    fn keep_manifest(&self, manifest: &Manifest) -> io::Result<()> {
-        match self.archive.backend.has_bucket() {
-            true => self.archive.backend.directory.put(&manifest.name.manifest_path(), manifest.encode().into()),
-            false => Ok(()),
-        }
-    }
-
     fn report(&self, outcome: io::Result<()>) {
-        let catalog = self.archive.catalog();
-        let parts = catalog.uploads.values().flat_map(|manifest| {
-            let kept =
-                manifest.parts().into_iter().filter(|part| !self.worker.deleted.contains(&(manifest.name, *part)));
-            kept.filter_map(|part| manifest.summary_of(part))
-        });
-        let sizes: Vec<_> = parts.map(|summary| u64::from(summary.len)).collect();
+        let floors = self.hiding_floors();
+        let mut objects = 0;
+        let mut bytes = 0;
+        let mut hidden_bytes = 0;
+        for manifest in self.archive.catalog().uploads.values() {
+            let live = expiry::live_parts(manifest, &floors);
+            for part in manifest.parts().into_iter().filter(|it| !self.worker.deleted.contains(&(manifest.name, *it))) {
+                let len = manifest.summary_of(part).map_or(0, |summary| u64::from(summary.len));
+                objects += 1;
+                bytes += len;
+                hidden_bytes += if live.binary_search(&part).is_ok() { 0 } else { len };
+            }
+        }
         let failure = outcome.err().filter(|_| self.archive.backend.check_not_cancelled().is_ok());
         let failure = failure.map(|error| error.to_string());
 
         let mut knowledge = self.archive.knowledge();
-        knowledge.status.objects = sizes.len() as u64;
-        knowledge.status.bytes = sizes.iter().sum();
+        knowledge.status.objects = objects;
+        knowledge.status.bytes = bytes;
+        knowledge.status.hidden_bytes = hidden_bytes;
         let had_failed = std::mem::replace(&mut knowledge.status.failure, failure.clone()).is_some();
         drop(knowledge);
         let store = self.shared.options.store.root.display();

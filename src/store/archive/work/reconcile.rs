@@ -1,99 +1,111 @@
-//! Compares the catalog with listings of the backend. A *refresh* checks the files that are about to be uploaded or
-//! released, and an *audit* checks every object.
+//! Compares the catalog with a listing of the manifests and states. A *refresh* then checks the objects of the files that
+//! are about to be uploaded or released (`objects.rs`), and an *audit* goes on to check all of them (`audit.rs`).
 //!
-//! | The listing has | Its file is in the log | Its file has left the log |
-//! |---|---|---|
-//! | A manifest that the catalog lacks | Adopted if the log has its anchor | Adopted if it has the archive's id and is not excluded |
-//! | Too few objects for an upload | Dropped and archived again, unless the file is released | Reported as damaged |
-//! | Data without a manifest | Deleted if this replica wrote it | Reported as unknown |
+//! A manifest that the catalog lacks is adopted if the installation's id or its state claims it. While its file is in the
+//! log, the log must also have its anchor. Afterwards, it must not be excluded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
 use super::Work;
+use super::audit::Audit;
+use super::objects::Objects;
 use crate::env::{ObjectEntry, ObjectStore};
 use crate::store::archive::backend::{read_manifest, read_state};
 use crate::store::archive::format::is_damage;
 use crate::store::archive::format::manifest::Manifest;
-use crate::store::archive::format::names::{
-    ArchiveId, DATA_DIR, MANIFESTS_DIR, Part, STATE_DIR, StateName, UploadName, data_dir,
-};
+use crate::store::archive::format::names::{ArchiveId, MANIFESTS_DIR, STATE_DIR, StateName, UploadName, data_dir};
 use crate::store::archive::format::state::PublishedState;
-use crate::store::archive::inspect::is_file_of_replica;
-use crate::store::archive::open::{has_anchor, read_manifests};
+use crate::store::archive::marker::Marker;
+use crate::store::archive::open::{anchor_end, has_anchor, read_manifests};
 
 /// The number of older manifests that one step adopts.
 const ADOPTIONS_PER_STEP: usize = 1_024;
 
 /// The manifests in the backend.
 type Manifests = BTreeMap<UploadName, ObjectEntry>;
+/// The states in the backend.
+type States = BTreeMap<StateName, ObjectEntry>;
 
-/// The sizes of listed objects, by name.
+/// What a listing of the manifests has shown.
 #[derive(Default)]
-struct Objects {
-    in_backend: BTreeMap<String, u64>,
-    /// See `Backend::has_data_to_move`.
-    in_directory: BTreeMap<String, u64>,
+struct Listing {
+    manifests: BTreeSet<UploadName>,
+    /// The uploads that the catalog lacks and whose anchor is in the log.
+    matching: Vec<Arc<Manifest>>,
+    /// Whether the installation's id is certain, so that its uploads could be adopted.
+    has_id: bool,
+    /// Whether older uploads are left for the next step to adopt.
+    has_more: bool,
 }
 
 impl Work<'_> {
     pub(super) fn refresh(&mut self) -> io::Result<()> {
         let listing = self.list_and_adopt(false)?;
-        let catalog = self.archive.catalog();
-        let wanted = catalog.uploads_from(self.log_start.0).take_while(|manifest| manifest.end <= self.step.wanted_end);
-        let mut files = self.worker.failed_files.clone();
-        files.extend(wanted.chain(&listing.matching).map(|manifest| manifest.name.base));
-        let mut objects = Objects::default();
-        for base in &files {
-            self.list_objects(&data_dir(*base), &mut objects)?;
-        }
-        let uploads = files.iter().flat_map(|base| catalog.uploads_of(*base)).cloned().collect();
-        self.check_objects(uploads, &listing, &objects)?;
-        self.save_state()
+        self.check_current_files(&listing)
     }
 
-    pub(super) fn audit(&mut self) -> io::Result<()> {
+    pub(super) fn start_audit(&mut self) -> io::Result<()> {
+        self.worker.audit = None;
         let listing = self.list_and_adopt(true)?;
-        if !listing.is_complete {
-            self.keep_files_of_damaged_uploads(&listing);
+        let catalog = self.archive.catalog();
+        let in_log = catalog.uploads_from(self.log_start.0).map(|manifest| manifest.name);
+        self.worker.unlisted.extend(in_log.filter(|name| !listing.manifests.contains(name)));
+        self.check_current_files(&listing)?;
+        if listing.has_more {
             return Ok(());
         }
-        let mut objects = Objects::default();
-        self.list_objects("", &mut objects)?;
-        self.archive.knowledge().damaged_objects.clear();
-        self.worker.deleted.clear();
-        self.check_objects(self.archive.catalog().uploads.values().cloned().collect(), &listing, &objects)?;
-        self.report_unknown_objects(&objects, &listing);
-
-        let has_id = self.archive.knowledge().state.id.is_some();
-        if self.archive.backend.has_bucket() && has_id {
+        self.observe_other_writers()?;
+        if self.archive.backend.has_bucket() && listing.has_id {
             self.stop_awaiting_history();
         }
         let mut knowledge = self.archive.knowledge();
-        knowledge.state.excluded.retain(|name| listing.manifests.contains_key(name));
-        knowledge.state.is_listed = true;
+        knowledge.state.excluded.retain(|name| listing.manifests.contains(name));
+        knowledge.state.is_listed |= listing.has_id || knowledge.state.id.is_none();
         knowledge.state.has_corrupt_manifests = knowledge.corrupt_manifests > 0;
-        let is_complete = !knowledge.is_incomplete() && knowledge.corrupt_manifests == 0;
+        let is_complete = !knowledge.may_lack_uploads();
+        let uploads = knowledge.catalog.uploads.keys().copied().collect();
         drop(knowledge);
-        if is_complete {
+        if is_complete && listing.has_id {
             self.forget_needless_floors();
         }
         self.save_state()?;
         self.worker.mismatched.retain(|name| name.base >= self.log_start.0);
         self.worker.audited_at = Some(self.step.now);
-        self.worker.is_audit_requested = self.worker.has_data_left_to_move;
+        self.worker.is_audit_requested = false;
+        self.worker.audit = Some(Audit::new(listing.manifests, uploads));
         Ok(())
     }
 
-    fn list_objects(&self, dir: &str, objects: &mut Objects) -> io::Result<()> {
-        let sizes = |entries: Vec<ObjectEntry>| entries.into_iter().map(|entry| (entry.name, entry.len));
-        objects.in_backend.extend(sizes(self.archive.backend.list(dir)?));
-        if self.archive.backend.has_data_to_move {
-            let dir = if dir.is_empty() { DATA_DIR } else { dir };
-            objects.in_directory.extend(sizes(self.archive.backend.directory.list(dir)?));
+    /// Checks the objects of the files that retention wants, and of those that have a new or unfinished upload.
+    fn check_current_files(&mut self, listing: &Listing) -> io::Result<()> {
+        let catalog = self.archive.catalog();
+        let wanted = catalog.uploads_from(self.log_start.0).take_while(|manifest| manifest.end <= self.step.wanted_end);
+        let mut files: BTreeSet<i64> = wanted.chain(&listing.matching).map(|manifest| manifest.name.base).collect();
+        files.extend(self.archive.knowledge().state.unfinished.union(&self.worker.unlisted).map(|name| name.base));
+        let mut objects = Objects::default();
+        for base in &files {
+            objects.add_from_backend(self.archive.backend.list(&data_dir(*base))?);
+            self.list_local_objects(&data_dir(*base), &mut objects)?;
         }
-        Ok(())
+        let uploads: Vec<_> = files.iter().flat_map(|base| catalog.uploads_of(*base)).cloned().collect();
+        self.check_uploads(&uploads, &listing.manifests, &objects)?;
+        let mut added = Vec::new();
+        for manifest in &listing.matching {
+            if self.missing_parts(manifest, &objects).is_empty() {
+                self.keep_manifest(manifest)?;
+                added.push(Arc::clone(manifest));
+            } else if self.is_writer() {
+                self.archive.knowledge().state.excluded.insert(manifest.name);
+            }
+        }
+        self.change_catalog(added, &[]);
+        self.keep_files_of_damaged_uploads(listing);
+        self.delete_abandoned(objects.names_in_backend(), &listing.manifests)?;
+        let interrupted = self.worker.interrupted.as_ref().map(|upload| upload.name);
+        self.archive.knowledge().state.unfinished.retain(|name| Some(*name) == interrupted);
+        self.save_state()
     }
 
     /// Lists the manifests and states, settles the archive's id, and adopts the uploads from before the log.
@@ -103,35 +115,46 @@ impl Work<'_> {
         let manifests: Manifests =
             entries.filter_map(|entry| Some((UploadName::from_manifest_path(&entry.name)?, entry))).collect();
         let entries = backend.list(STATE_DIR)?.into_iter();
-        let states: BTreeMap<_, _> =
-            entries.filter_map(|entry| Some((StateName::from_path(&entry.name)?, entry))).collect();
+        let states: States = entries.filter_map(|entry| Some((StateName::from_path(&entry.name)?, entry))).collect();
 
-        let matching = self.find_matching(&manifests)?;
-        let is_empty = manifests.is_empty() && states.is_empty();
-        let mut listing = Listing { manifests, matching, is_empty, is_complete: true };
-        let Some(id) = self.settle_id(&listing)? else { return Ok(listing) };
+        let mut listing = Listing { manifests: manifests.keys().copied().collect(), ..Listing::default() };
+        let Some(id) = self.settle_id(&manifests, &states)? else { return Ok(listing) };
+        listing.has_id = true;
         // A log that has started anew may have replaced a diverged one. What that log said about the uploads before the
         // new start is void, and the published state decides instead.
         let mut knowledge = self.archive.knowledge();
         let restarted_at = knowledge.awaited_end.filter(|_| backend.has_bucket()).map_or(0, |end| end.0);
         knowledge.state.excluded.retain(|name| name.base >= restarted_at);
+        let state = knowledge.state.clone();
+        let catalog = Arc::clone(&knowledge.catalog);
+        // A copy takes from its original only what it needs to complete its catalog.
+        let takes_history = !(backend.has_bucket() && knowledge.is_copy) || knowledge.may_lack_uploads();
+        // A store that has only guessed its original archives its log itself, because the guess may be a copy of it.
+        let has_guessed = backend.has_bucket() && knowledge.is_copy && !state.is_listed && restarted_at == 0;
         drop(knowledge);
 
-        let catalog = self.archive.catalog();
-        let older = listing.manifests.range(..UploadName::first_of(self.log_start.0));
-        let mut older: Vec<_> = older.filter(|(name, _)| !catalog.uploads.contains_key(name)).collect();
-        let excluded = self.archive.knowledge().state.excluded.clone();
-        older.retain(|(name, _)| !excluded.contains(name) && (is_audit || name.archive == id));
+        let mut older: Vec<_> = manifests.range(..UploadName::first_of(self.log_start.0)).collect();
+        older.retain(|(name, _)| !catalog.uploads.contains_key(name) && !state.excluded.contains(name));
+        older.retain(|(name, _)| takes_history && (is_audit || name.archive == id));
+        let mut in_log = manifests.range(UploadName::first_of(self.log_start.0)..).map(|(name, _)| name);
+        let has_other_ids = in_log.any(|name| !state.is_own(name.archive) && !catalog.uploads.contains_key(name));
 
-        let published = self.merge_published_state(id, &states, is_audit, !older.is_empty())?;
+        let needs_state = is_audit || !older.is_empty() || has_other_ids || self.is_writer();
+        let published = if needs_state { self.read_published(id, &states, is_audit)? } else { None };
+        if let Some(published) = &published {
+            self.merge_published(published, takes_history);
+        }
+        let published = published.or_else(|| self.worker.published_state.clone()).unwrap_or_default();
+        // All uploads in the directory are this replica's, whatever their id.
+        let is_claimed =
+            |name: UploadName| !backend.has_bucket() || name.archive == id || published.included.contains(&name);
+        let may_match = |name: UploadName| !has_guessed && (is_claimed(name) || state.is_own(name.archive));
+        listing.matching = self.find_matching(&manifests, may_match)?;
+
         let diverged = published.excluded.range(..UploadName::first_of(restarted_at));
         self.drop_diverged(diverged.filter(|name| catalog.uploads.contains_key(name)).copied().collect());
-        // All uploads in the directory are this replica's, whatever their id.
-        older.retain(|(name, _)| {
-            !backend.has_bucket() && !published.excluded.contains(name) || published.has_upload(id, **name)
-        });
-        listing.is_complete =
-            self.adopt_older(older.into_iter().map(|(_, entry)| entry.clone()).collect(), is_audit)?;
+        older.retain(|(name, _)| is_claimed(**name) && !published.excluded.contains(name));
+        listing.has_more = !self.adopt_older(older.into_iter().map(|(_, entry)| entry.clone()).collect(), is_audit)?;
         Ok(listing)
     }
 
@@ -141,8 +164,13 @@ impl Work<'_> {
         self.archive.knowledge().state.excluded.extend(names);
     }
 
-    /// Returns the uploads that the catalog lacks and whose anchor is in the log.
-    fn find_matching(&mut self, manifests: &Manifests) -> io::Result<Vec<Arc<Manifest>>> {
+    /// Returns the claimed uploads that the catalog lacks and whose anchor is in the log. A copy has the same anchors as
+    /// its original, so an anchor alone does not show whose an upload is.
+    fn find_matching(
+        &mut self,
+        manifests: &Manifests,
+        is_claimed: impl Fn(UploadName) -> bool,
+    ) -> io::Result<Vec<Arc<Manifest>>> {
         let catalog = self.archive.catalog();
         let mut matching = Vec::new();
         let mut refused = Vec::new();
@@ -150,8 +178,8 @@ impl Work<'_> {
             if catalog.uploads.contains_key(name) {
                 continue;
             }
-            let is_closed = name.base + self.shared.log.segment_bytes() <= self.shared.log.written().0;
-            if is_closed && !self.worker.mismatched.contains(name) {
+            let written = self.shared.log.written();
+            if is_claimed(*name) && name.base < written.0 && !self.worker.mismatched.contains(name) {
                 match read_manifest(&self.archive.backend, entry) {
                     Ok(manifest) if has_anchor(self.shared, &manifest)? => {
                         matching.push(Arc::new(manifest));
@@ -159,6 +187,7 @@ impl Work<'_> {
                     }
                     // The log of a new replica can start during this step, and then has no anchor before its start.
                     Ok(_) if name.base < self.shared.log.start().0 => continue,
+                    Ok(manifest) if anchor_end(&manifest) > written && !self.is_writer() => continue,
                     Err(error) if !is_damage(&error) => return Err(error),
                     // Only the writer can archive the file again. A follower waits for that or for a repair.
                     Err(_) if !self.is_writer() => continue,
@@ -166,7 +195,7 @@ impl Work<'_> {
                 };
             }
             // A follower may just be behind, but the writer's log has all that it will ever get from others.
-            if is_closed || self.is_writer() {
+            if self.is_writer() || self.worker.mismatched.contains(name) {
                 refused.push(*name);
             }
         }
@@ -174,37 +203,62 @@ impl Work<'_> {
         Ok(matching)
     }
 
-    /// Returns the archive's id. A replica that has none takes it from an upload of its log, or else creates it.
-    fn settle_id(&mut self, listing: &Listing) -> io::Result<Option<ArchiveId>> {
-        if listing.is_empty && self.archive.backend.has_bucket() {
+    /// Returns the id whose uploads this replica may adopt, if it is certain of one.
+    fn settle_id(&mut self, manifests: &Manifests, states: &States) -> io::Result<Option<ArchiveId>> {
+        let has_bucket = self.archive.backend.has_bucket();
+        let expects_uploads = !self.archive.knowledge().expected_topics.is_empty();
+        if has_bucket && manifests.is_empty() && states.is_empty() && !expects_uploads {
             self.stop_awaiting_history();
         }
-        let new_id = ArchiveId(self.worker.next_random());
-        let mut knowledge = self.archive.knowledge();
-        if knowledge.state.id.is_none() {
-            // An archive in the bucket may be this group's. Only another replica can tell.
-            let may_create =
-                self.is_writer() && (knowledge.awaited_end.is_none() || !self.archive.backend.has_bucket());
-            let found = listing.matching.last().map(|manifest| manifest.name.archive);
-            knowledge.state.id = found.or(may_create.then_some(new_id));
-            self.worker.is_audit_requested |= found.is_some();
+        let has_id = self.archive.knowledge().state.id.is_some();
+        if !has_id && self.is_writer() {
+            self.choose_id(manifests)?;
         }
-        let id = knowledge.state.id;
-        drop(knowledge);
-        self.save_state()?;
-        Ok(id)
+        let knowledge = self.archive.knowledge();
+        // The master may have started a new installation, which the log of a follower does not show.
+        let is_unconfirmed =
+            knowledge.is_copy || knowledge.awaited_end.is_some_and(|end| Some(end) != self.worker.id_confirmed_for);
+        let Some(id) = knowledge.state.id.filter(|_| self.is_writer() || !is_unconfirmed) else { return Ok(None) };
+        let is_present =
+            states.keys().any(|name| name.archive == id) || manifests.keys().any(|name| name.archive == id);
+        if has_bucket && expects_uploads && knowledge.is_incomplete() && !is_present {
+            return Err(io::Error::other(format!(
+                "the bucket does not have the archive {id}, in which this store has messages; correct url in [archive], \
+                 or restore the objects. To go on without those messages, stop the broker and remove {}",
+                Marker::path(&self.shared.options.store.root).display()
+            )));
+        }
+        Ok(Some(id))
     }
 
-    /// Merges the newest published state, unless this replica wrote it. The writer then takes the next generation.
-    fn merge_published_state(
-        &mut self,
-        id: ArchiveId,
-        states: &BTreeMap<StateName, ObjectEntry>,
-        is_audit: bool,
-        has_uploads_to_adopt: bool,
-    ) -> io::Result<PublishedState> {
+    /// Gives a writer its first id. If the bucket has an upload of this log, its installation may be this replica's, or
+    /// a copy of it. The writer then counts as a copy of that installation if it needs its older uploads.
+    fn choose_id(&mut self, manifests: &Manifests) -> io::Result<()> {
+        let has_bucket = self.archive.backend.has_bucket();
+        let found = self.find_matching(manifests, |_| true)?.last().map(|manifest| manifest.name.archive);
+        let new_id = ArchiveId(self.worker.next_random());
+        let has_older =
+            |id: &ArchiveId| manifests.keys().any(|name| name.archive == *id && name.base < self.log_start.0);
+        let mut knowledge = self.archive.knowledge();
+        // An archive in the bucket may be this group's. Only another replica can tell.
+        let is_awaiting = knowledge.awaited_end.is_some() && has_bucket;
+        let found = found.filter(|id| !has_bucket || is_awaiting || has_older(id));
+        knowledge.state.id = found.or((!is_awaiting).then_some(new_id));
+        if found.is_some() {
+            knowledge.is_copy = has_bucket;
+            knowledge.state.is_listed &= !has_bucket;
+            self.worker.is_audit_requested = true;
+        }
+        drop(knowledge);
+        self.save_state()
+    }
+
+    /// Returns the newest published state, or `None` if this replica wrote it. The writer then takes the next generation.
+    fn read_published(&mut self, id: ArchiveId, states: &States, is_audit: bool) -> io::Result<Option<PublishedState>> {
         let backend = &self.archive.backend;
         let mut own: Vec<_> = states.iter().filter(|(name, _)| name.archive == id || !backend.has_bucket()).collect();
+        // A directory that was copied from a bucket can also have the states of other installations.
+        own.sort_by_key(|(name, _)| name.archive == id);
         let newest = own.pop();
         let own_state = self.worker.own_state.filter(|name| name.archive == id);
         // Two masters can choose the same name around a failover, so an audit also compares the content.
@@ -214,36 +268,46 @@ impl Work<'_> {
             && own_state == Some(*name)
             && (!is_audit || read_state(backend, entry).is_ok_and(|state| state == *written))
         {
-            own.iter().try_for_each(|(_, older)| backend.delete(&older.name))?;
-            return Ok(written.clone());
+            own.iter()
+                .take_while(|_| self.may_still_delete())
+                .try_for_each(|(_, older)| backend.delete(&older.name))?;
+            return Ok(None);
         }
-        let mut published = PublishedState::default();
-        if let Some((_, entry)) = newest.filter(|_| is_audit || has_uploads_to_adopt || self.is_writer()) {
-            match read_state(backend, entry) {
-                Ok(state) => published = state,
-                // A writer that has followed the archive knows enough to replace it.
-                Err(error) if error.kind() == io::ErrorKind::InvalidData && self.is_writer() && self.is_complete() => {
-                    tracing::error!(%error, "the archive's state is corrupt, so this replica replaces it with its own");
-                }
-                Err(error) => return Err(error),
+        let is_complete = !self.archive.knowledge().is_incomplete();
+        let published = match newest.map(|(_, entry)| read_state(backend, entry)) {
+            // A writer that has followed the archive knows enough to replace it.
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData && self.is_writer() && is_complete => {
+                tracing::error!(%error, "the archive's state is corrupt, so this replica writes its own");
+                None
             }
-        }
-        self.merge_floors(&published.floors);
-        if self.is_writer() {
-            self.keep_published(published.floors.iter().map(|(topic, position)| (topic.as_str(), *position)));
-        }
-        let catalog = self.archive.catalog();
-        let excluded = published.excluded.iter().filter(|name| !catalog.uploads.contains_key(name));
-        self.archive.knowledge().state.excluded.extend(excluded);
+            read => read.transpose()?,
+        };
         let generation = newest.map_or(0, |(name, _)| name.generation.saturating_add(1));
         let generation = generation.max(own_state.map_or(0, |name| name.generation));
-        self.worker.own_state = self.is_writer().then_some(StateName { generation, archive: id });
+        let may_publish = self.is_writer() && !self.is_copy_on_bucket();
+        self.worker.own_state = may_publish.then_some(StateName { generation, archive: id });
         self.worker.published_state = None;
-        Ok(published)
+        Ok(Some(
+            published.unwrap_or_else(|| PublishedState { origin: self.worker.origin.clone(), ..Default::default() }),
+        ))
     }
 
-    fn is_complete(&self) -> bool {
-        !self.archive.knowledge().is_incomplete()
+    fn merge_published(&mut self, published: &PublishedState, takes_floors: bool) {
+        if takes_floors {
+            self.merge_floors(&published.floors);
+        }
+        if takes_floors && self.is_writer() {
+            self.keep_published(published.floors.iter().map(|(topic, position)| (topic.as_str(), *position)));
+        }
+        self.worker.origin = published.origin.clone();
+        let mut knowledge = self.archive.knowledge();
+        let catalog = Arc::clone(&knowledge.catalog);
+        knowledge.state.excluded.extend(published.excluded.iter().filter(|name| !catalog.uploads.contains_key(name)));
+        if knowledge.is_copy {
+            self.worker.origin.ancestors.extend(&published.aliases);
+        } else {
+            knowledge.state.add_aliases(published.aliases.iter().copied());
+        }
     }
 
     /// Adopts uploads whose files have left the log. Returns whether it has got to all of them.
@@ -251,10 +315,10 @@ impl Work<'_> {
         // Their floors must be on disk first.
         self.save_state()?;
         let mut adopted = Vec::new();
-        let mut corrupt = Vec::new();
+        let mut corrupt = BTreeMap::new();
         while !entries.is_empty() && adopted.len() < ADOPTIONS_PER_STEP {
             let batch = entries.split_off(entries.len().saturating_sub(ADOPTIONS_PER_STEP));
-            for result in read_manifests(self.disk, &self.archive.backend, &batch) {
+            for (entry, result) in batch.iter().zip(read_manifests(self.disk, &self.archive.backend, &batch)) {
                 match result {
                     Ok(manifest) => {
                         self.archive.backend.check_not_cancelled()?;
@@ -263,7 +327,9 @@ impl Work<'_> {
                     }
                     // The master has just deleted it.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) if is_damage(&error) => corrupt.push(error),
+                    Err(error) if is_damage(&error) => {
+                        corrupt.extend(UploadName::from_path(&entry.name).map(|name| (name, error)))
+                    }
                     Err(error) => return Err(error),
                 }
             }
@@ -272,7 +338,8 @@ impl Work<'_> {
         self.result.has_more |= !entries.is_empty();
         if is_audit && entries.is_empty() {
             self.archive.knowledge().corrupt_manifests = corrupt.len();
-            for error in corrupt {
+            self.worker.unreadable = corrupt.keys().copied().collect();
+            for error in corrupt.into_values() {
                 tracing::error!(%error, "a manifest of the archive cannot be read, so consumers wait where its messages \
                     may be; restore it, or delete it to give them up");
             }
@@ -280,166 +347,15 @@ impl Work<'_> {
         Ok(entries.is_empty())
     }
 
-    /// Checks that `uploads` and the matching uploads have their objects, and deletes abandoned objects.
-    fn check_objects(&mut self, uploads: Vec<Arc<Manifest>>, listing: &Listing, objects: &Objects) -> io::Result<()> {
-        let mut added = Vec::new();
-        let mut removed = Vec::new();
-        self.worker.has_data_left_to_move = false;
-        for manifest in &listing.matching {
-            if self.missing_parts(manifest, objects).is_empty() {
-                self.keep_manifest(manifest)?;
-                added.push(Arc::clone(manifest));
-            } else if self.is_writer() {
-                self.archive.knowledge().state.excluded.insert(manifest.name);
-            }
-        }
-        // A released file can be deleted at any moment, so its upload must stay even if it is damaged.
-        let kept_from = self.shared.log.start().max(self.worker.last_release.end).0;
-        let mut has_moved = false;
-        for manifest in &uploads {
-            let name = manifest.name;
-            let missing = self.missing_parts(manifest, objects);
-            let is_local = manifest.parts().iter().any(|part| objects.in_directory.contains_key(&name.path_of(*part)));
-            let is_listed = listing.manifests.contains_key(&name);
-            let may_publish = self.is_writer() || name.writer == self.worker.copy_id && name.base >= self.log_start.0;
-            if name.base >= kept_from && (!missing.is_empty() || !is_listed && !is_local && !may_publish) {
-                removed.push(name);
-                continue;
-            }
-            for part in &missing {
-                let error = io::Error::new(io::ErrorKind::NotFound, format!("{} is missing", name.path_of(*part)));
-                self.archive.report_damage(name.path_of(*part), &error);
-            }
-            if is_local && self.is_writer() {
-                match std::mem::replace(&mut has_moved, true) {
-                    false => self.move_to_bucket(manifest, objects)?,
-                    true => self.worker.has_data_left_to_move = true,
-                }
-            } else if !is_listed && !is_local && may_publish && has_objects(manifest, &objects.in_backend) {
-                self.archive.backend.put(&name.manifest_path(), manifest.encode().into())?;
-            }
-        }
-        self.result.has_more |= self.worker.has_data_left_to_move;
-        self.change_catalog(added, &removed);
-        self.keep_files_of_damaged_uploads(listing);
-        for name in removed {
-            tracing::warn!(upload = %name, "an upload has lost objects, but its file is still in the commit log; the \
-                master archives the file again");
-            if self.is_writer() {
-                self.archive.knowledge().state.excluded.insert(name);
-            }
-            if self.archive.backend.has_bucket() {
-                self.archive.backend.directory.delete(&name.manifest_path())?;
-            }
-        }
-        self.delete_abandoned(listing, objects)
-    }
-
     /// A follower's file may be the last copy of the messages of an upload that it cannot adopt.
     fn keep_files_of_damaged_uploads(&mut self, listing: &Listing) {
-        let catalog = self.archive.catalog();
-        let mut names = listing.manifests.range(UploadName::first_of(self.log_start.0)..).map(|(name, _)| name);
-        let damaged = names.find(|name| !catalog.uploads.contains_key(name) && !self.worker.mismatched.contains(name));
+        let knowledge = self.archive.knowledge();
+        let is_unadopted = |name: &&UploadName| {
+            !knowledge.catalog.uploads.contains_key(name)
+                && !self.worker.mismatched.contains(name)
+                && (knowledge.state.is_own(name.archive) || !knowledge.state.excluded.contains(name))
+        };
+        let damaged = listing.manifests.range(UploadName::first_of(self.log_start.0)..).find(is_unadopted);
         self.master_log_start.0 = self.master_log_start.0.min(damaged.map_or(i64::MAX, |name| name.base));
     }
-
-    /// Returns the objects that an upload needs and lacks, and notes those that were rightly deleted.
-    fn missing_parts(&mut self, manifest: &Manifest, objects: &Objects) -> Vec<Part> {
-        let exists = |part: &Part| {
-            let len = manifest.summary_of(*part).map(|summary| u64::from(summary.len));
-            let path = manifest.name.path_of(*part);
-            [&objects.in_backend, &objects.in_directory].iter().any(|sizes| sizes.get(&path).copied() == len)
-        };
-        let mut absent = manifest.parts();
-        absent.retain(|part| !exists(part));
-        if absent.is_empty() {
-            return absent;
-        }
-        let live = manifest.live_parts(|topic| self.shared.archive_floor(topic));
-        let is_gone =
-            |part: &&Part| !live.contains(part) && !objects.in_backend.contains_key(&manifest.name.path_of(**part));
-        self.worker.deleted.extend(absent.iter().filter(is_gone).map(|part| (manifest.name, *part)));
-        absent.retain(|part| live.contains(part));
-        absent
-    }
-
-    /// Moves an upload from the time before the bucket was configured.
-    fn move_to_bucket(&self, manifest: &Manifest, objects: &Objects) -> io::Result<()> {
-        let backend = &self.archive.backend;
-        let paths = manifest.parts().into_iter().map(|part| manifest.name.path_of(part));
-        let local: Vec<_> = paths.filter_map(|path| objects.in_directory.get_key_value(&path)).collect();
-        for (path, len) in &local {
-            backend.put(path, backend.directory.get(path, 0..**len)?)?;
-        }
-        backend.put(&manifest.name.manifest_path(), manifest.encode().into())?;
-        local.iter().try_for_each(|(path, _)| backend.directory.delete(path))
-    }
-
-    /// Returns whether this replica wrote an object, gave its upload up, and still has the messages in its log.
-    fn is_abandoned(&self, path: &str, listing: &Listing) -> Option<UploadName> {
-        UploadName::from_data_path(path).filter(|name| {
-            name.writer == self.worker.copy_id
-                && name.base >= self.log_start.0
-                && !listing.manifests.contains_key(name)
-                && !self.archive.catalog().uploads.contains_key(name)
-        })
-    }
-
-    fn delete_abandoned(&mut self, listing: &Listing, objects: &Objects) -> io::Result<()> {
-        let backend = &self.archive.backend;
-        for path in objects.in_backend.keys() {
-            if let Some(name) = self.is_abandoned(path, listing) {
-                backend.directory.delete(&name.manifest_path())?;
-                backend.delete(path)?;
-            }
-        }
-        self.worker.failed_files.clear();
-        Ok(())
-    }
-
-    /// Only the writer counts, because others would see its running upload.
-    fn report_unknown_objects(&self, objects: &Objects, listing: &Listing) {
-        let backend = &self.archive.backend;
-        let catalog = self.archive.catalog();
-        let knowledge = self.archive.knowledge();
-        let id = knowledge.state.id;
-        let is_counting = self.is_writer() && knowledge.awaited_end.is_none();
-        drop(knowledge);
-        let mut unknown = BTreeSet::new();
-        for path in objects.in_backend.keys().filter(|_| is_counting) {
-            let upload = UploadName::from_manifest_path(path).or_else(|| UploadName::from_data_path(path));
-            let is_known = upload.is_some_and(|name| catalog.uploads.contains_key(&name))
-                || StateName::from_path(path).is_some_and(|name| Some(name.archive) == id || !backend.has_bucket())
-                || !backend.has_bucket() && is_file_of_replica(path);
-            if !is_known && self.is_abandoned(path, listing).is_none() {
-                unknown.insert(path);
-            }
-        }
-        let count = unknown.len() as u64;
-        let previous = std::mem::replace(&mut self.archive.knowledge().status.unknown_objects, count);
-        if let Some(first) = unknown.first().filter(|_| count > previous) {
-            tracing::warn!(
-                count,
-                first,
-                "the archive has objects that do not belong to this commit log; they are \
-                neither served nor deleted. mqcontainer archive list shows them"
-            );
-        }
-    }
-}
-
-/// An upload that has expired has none left. Its manifest must not return, because the floors that hid it may be gone.
-fn has_objects(manifest: &Manifest, sizes: &BTreeMap<String, u64>) -> bool {
-    manifest.parts().iter().any(|part| sizes.contains_key(&manifest.name.path_of(*part)))
-}
-
-/// What a listing of the manifests has shown.
-struct Listing {
-    manifests: Manifests,
-    /// The uploads that the catalog lacks and whose anchor is in the log.
-    matching: Vec<Arc<Manifest>>,
-    /// Whether there is neither a manifest nor a state.
-    is_empty: bool,
-    /// Whether all older uploads are adopted.
-    is_complete: bool,
 }

@@ -1,10 +1,12 @@
 //! Writes one upload. It reads queue after queue through the consume queues, and holds one object in memory.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use super::Work;
 use super::backlog::{Backlog, Unarchived};
+use super::pace::Pace;
 use crate::env::ObjectStore;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::java_hash;
@@ -15,6 +17,7 @@ use crate::store::archive::format::entry::{ENTRY_BYTES, Entry};
 use crate::store::archive::format::locator::{self, LocatorBuilder};
 use crate::store::archive::format::manifest::{Anchor, ArchivedTopic, Manifest, ObjectSummary, RUNS_MAX, Run};
 use crate::store::archive::format::names::{Part, UploadName};
+use crate::store::archive::schedule::Pressure;
 use crate::store::{ReadMode, ScanEntry, ScanLimit};
 
 /// The size of a data object, unless one message is larger. It needs no multipart upload, whose parts a crash would
@@ -24,45 +27,119 @@ const OBJECT_BYTES_MAX: usize = 16 << 20;
 /// An upload ends when its locator has this many pairs (16 MiB). The rest of the file goes into the next one.
 const LOCATOR_PAIRS_MAX: usize = 2 << 20;
 
-const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 1_024, bytes: 1 << 20 };
+const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 1_024, bytes: 256 << 10 };
+
+/// What has been sent under one upload's name. A repeated attempt builds the same objects again, and sends only those that
+/// the backend has not confirmed.
+pub(super) struct Attempt {
+    pub(super) name: UploadName,
+    /// The upload has the messages before this offset, even if the log has grown since.
+    messages_end: PhysicalOffset,
+    sent: BTreeMap<Part, SentObject>,
+    /// Whether an object would now differ, as after a purge. No name is used for two contents, so the attempt is void.
+    is_outdated: bool,
+}
+
+struct SentObject {
+    summary: ObjectSummary,
+    is_confirmed: bool,
+}
+
+impl Attempt {
+    fn send(&mut self, objects: &dyn ObjectStore, part: Part, content: Vec<u8>) -> io::Result<ObjectSummary> {
+        let summary = ObjectSummary::of(&content);
+        let sent = self.sent.entry(part).or_insert(SentObject { summary, is_confirmed: false });
+        if sent.summary != summary {
+            return Err(self.mark_outdated());
+        }
+        if !sent.is_confirmed {
+            objects.put(&self.name.path_of(part), content.into())?;
+            sent.is_confirmed = true;
+        }
+        Ok(summary)
+    }
+
+    fn mark_outdated(&mut self) -> io::Error {
+        self.is_outdated = true;
+        io::Error::other("the messages have changed since the upload began")
+    }
+}
 
 impl Work<'_> {
-    /// Returns whether there was anything to upload. A floor or a deletion may have hidden all messages meanwhile.
+    /// The objects of an upload that is given up are deleted by the next listing.
+    pub(super) fn give_up_interrupted_upload_unless_for(&mut self, backlog: Option<&Backlog>) {
+        let id = self.archive.knowledge().state.id.filter(|_| self.is_writer());
+        let base = backlog.map(|backlog| backlog.base);
+        self.worker.interrupted.take_if(|upload| Some(upload.name.archive) != id || Some(upload.name.base) != base);
+    }
+
+    /// Returns whether the next step should follow at once. A floor or a deletion may have hidden all messages meanwhile.
     pub(super) fn upload(&mut self, backlog: &Backlog) -> io::Result<bool> {
         self.check_space()?;
+        self.give_up_interrupted_upload_unless_for(Some(backlog));
+        let mut attempt = match self.worker.interrupted.take() {
+            Some(attempt) => attempt,
+            None => self.begin_attempt(backlog.base)?,
+        };
+        let name = attempt.name;
+        let manifest = match self.write_objects(backlog, &mut attempt) {
+            Ok(manifest) => manifest,
+            Err(_) if attempt.is_outdated => return Ok(true),
+            Err(error) => {
+                // A directory fails when its disk is full, which the objects must not keep so.
+                self.worker.interrupted = self.archive.backend.has_bucket().then_some(attempt);
+                return Err(error);
+            }
+        };
+        let has_uploaded = manifest.is_some();
+        if let Some(manifest) = manifest {
+            self.write_manifest(manifest)?;
+        }
+        self.archive.knowledge().state.unfinished.remove(&name);
+        Ok(has_uploaded)
+    }
+
+    fn begin_attempt(&mut self, base: i64) -> io::Result<Attempt> {
         let id = self.archive.knowledge().state.id;
         let archive = id.ok_or_else(|| io::Error::other("no other replica has reported the id of the archive yet"))?;
-        let name =
-            UploadName { base: backlog.base, archive, writer: self.worker.copy_id, random: self.worker.next_random() };
-        let end = self.shared.log.file_end(PhysicalOffset(backlog.base));
-        self.worker.failed_files.insert(backlog.base);
+        let name = UploadName { base, archive, writer: self.worker.copy_id, random: self.worker.next_random() };
+        self.archive.knowledge().state.unfinished.insert(name);
+        self.save_state()?;
+        let messages_end = self.shared.log.file_end(PhysicalOffset(base)).min(self.step.confirmed_end);
+        Ok(Attempt { name, messages_end, sent: BTreeMap::new(), is_outdated: false })
+    }
 
-        let mut writer = UploadWriter::new(&self.archive.backend, name, end);
+    fn write_objects(&self, backlog: &Backlog, attempt: &mut Attempt) -> io::Result<Option<Manifest>> {
+        let file_end = self.shared.log.file_end(PhysicalOffset(backlog.base));
+        let mut writer = UploadWriter::new(&self.archive.backend, attempt, file_end);
+        let mut pace = Pace::new(self.shared.log.written());
         let mut queues: Vec<_> = backlog.queues.iter().collect();
         queues.sort_by_key(|queue| expiry_class(queue));
         for class in queues.chunk_by(|a, b| expiry_class(a) == expiry_class(b)) {
-            class.iter().try_for_each(|queue| self.write_queue(queue, &mut writer))?;
+            class.iter().try_for_each(|queue| self.write_queue(queue, &mut writer, &mut pace))?;
             writer.finish_object()?;
         }
-        let manifest = writer.finish()?;
-        let has_uploaded = manifest.is_some();
-        if let Some(manifest) = manifest {
-            if self.shared.log.truncations() != self.step.truncations || self.shared.log.start().0 > backlog.base {
-                return Err(io::Error::other("the commit log has changed during an upload"));
-            }
-            // A request that fails can still arrive. From here on, the upload is therefore completed, never abandoned.
-            let content = manifest.encode().into();
-            if self.archive.backend.has_bucket() {
-                self.keep_manifest(&manifest)?;
-                self.change_catalog(vec![Arc::new(manifest)], &[]);
-                self.archive.backend.put(&name.manifest_path(), content)?;
-            } else {
-                self.archive.backend.put(&name.manifest_path(), content)?;
-                self.change_catalog(vec![Arc::new(manifest)], &[]);
-            }
+        writer.finish()
+    }
+
+    fn write_manifest(&mut self, manifest: Manifest) -> io::Result<()> {
+        let name = manifest.name;
+        if self.shared.log.truncations() != self.step.truncations || self.shared.log.start().0 > name.base {
+            return Err(io::Error::other("the commit log has changed during an upload"));
         }
-        self.worker.failed_files.remove(&backlog.base);
-        Ok(has_uploaded)
+        // A request that fails can still arrive. From here on, the upload is therefore completed, never abandoned.
+        let content = manifest.encode().into();
+        if self.archive.backend.has_bucket() {
+            self.keep_manifest(&manifest)?;
+            self.change_catalog(vec![Arc::new(manifest)], &[]);
+            self.worker.unlisted.insert(name);
+            self.archive.backend.put(&name.manifest_path(), content)?;
+            self.worker.unlisted.remove(&name);
+        } else {
+            self.archive.backend.put(&name.manifest_path(), content)?;
+            self.change_catalog(vec![Arc::new(manifest)], &[]);
+        }
+        Ok(())
     }
 
     fn check_space(&self) -> io::Result<()> {
@@ -85,7 +162,7 @@ impl Work<'_> {
         Ok(())
     }
 
-    fn write_queue(&self, unarchived: &Unarchived, writer: &mut UploadWriter<'_>) -> io::Result<()> {
+    fn write_queue(&self, unarchived: &Unarchived, writer: &mut UploadWriter<'_>, pace: &mut Pace) -> io::Result<()> {
         let queue = &unarchived.queue;
         let topic = ArchivedTopic {
             name: Arc::clone(&queue.topic),
@@ -100,13 +177,24 @@ impl Work<'_> {
                 break;
             }
             from = scan.next;
-            for message in &scan.entries {
-                if message.physical_offset >= writer.manifest.end || writer.is_full() {
-                    return Ok(());
+            let mut bytes = 0;
+            let mut is_at_end = false;
+            for message in scan.entries.iter() {
+                is_at_end = message.physical_offset >= writer.attempt.messages_end || writer.is_full();
+                if is_at_end {
+                    break;
                 }
                 if !message.is_blank {
                     writer.add(&topic, queue.id, message)?;
+                    bytes += message.record.as_ref().map_or(0, |record| record.len());
                 }
+            }
+            let pause = pace.pause_after(bytes, self.shared.log.written());
+            if let Some(pause) = pause.filter(|_| self.step.pressure == Pressure::None) {
+                self.disk.pause(pause);
+            }
+            if is_at_end {
+                break;
             }
         }
         Ok(())
@@ -120,6 +208,7 @@ fn expiry_class(unarchived: &Unarchived) -> (Option<i64>, Option<&str>) {
 
 struct UploadWriter<'a> {
     objects: &'a dyn ObjectStore,
+    attempt: &'a mut Attempt,
     manifest: Manifest,
     /// The finished runs of the current object.
     object: Vec<u8>,
@@ -132,7 +221,8 @@ struct UploadWriter<'a> {
 }
 
 impl<'a> UploadWriter<'a> {
-    fn new(objects: &'a dyn ObjectStore, name: UploadName, end: PhysicalOffset) -> UploadWriter<'a> {
+    fn new(objects: &'a dyn ObjectStore, attempt: &'a mut Attempt, end: PhysicalOffset) -> UploadWriter<'a> {
+        let name = attempt.name;
         let manifest = Manifest {
             name,
             end,
@@ -145,6 +235,7 @@ impl<'a> UploadWriter<'a> {
         };
         UploadWriter {
             objects,
+            attempt,
             manifest,
             object: Vec::new(),
             run: None,
@@ -235,22 +326,25 @@ impl<'a> UploadWriter<'a> {
             return Ok(());
         }
         let part = Part::Data(to_u32(self.manifest.objects.len())?);
-        self.manifest.objects.push(ObjectSummary::of(&self.object));
-        self.objects.put(&self.manifest.name.path_of(part), std::mem::take(&mut self.object).into())
+        let summary = self.attempt.send(self.objects, part, std::mem::take(&mut self.object))?;
+        self.manifest.objects.push(summary);
+        Ok(())
     }
 
     /// Writes the locator. Returns `None` if the upload has no message.
     fn finish(self) -> io::Result<Option<Manifest>> {
-        let UploadWriter { objects, mut manifest, locator, records, .. } = self;
+        let UploadWriter { objects, attempt, mut manifest, locator, records, .. } = self;
         drop(records);
+        if attempt.sent.contains_key(&Part::Data(to_u32(manifest.objects.len())?)) {
+            return Err(attempt.mark_outdated());
+        }
         if manifest.runs.is_empty() {
             return Ok(None);
         }
         let locator = locator.finish();
-        manifest.locator = ObjectSummary::of(&locator.bytes);
+        manifest.locator = attempt.send(objects, Part::Locator, locator.bytes)?;
         manifest.locator_keys = locator.first_keys;
         manifest.runs.shrink_to_fit();
-        objects.put(&manifest.name.path_of(Part::Locator), locator.bytes.into())?;
         Ok(Some(manifest))
     }
 }
