@@ -18,7 +18,7 @@ use crate::protocol::body::topic::{TopicConfig, TopicConfigTable, TopicList, Top
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::DeleteTopicRequest;
-use crate::protocol::headers::operations::{ArchivedRetentionFields, TopicHistoryFields};
+use crate::protocol::headers::operations::{ArchiveDeletionFields, ArchivedRetentionFields, TopicHistoryFields};
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
 use crate::protocol::topic_name;
 
@@ -73,6 +73,8 @@ pub struct TopicOnBroker {
     pub archived_retention_millis: Option<i64>,
     /// The queues, sorted by id.
     pub queues: Vec<QueueRange>,
+    #[serde(skip)]
+    pub(super) archive_delete_after_millis: i64,
     #[serde(skip)]
     pub(super) retention_rules: Option<RetentionRules>,
 }
@@ -338,6 +340,9 @@ impl AdminClient {
             retention: retention_rules.map(|rules| rules.retention(&config.attributes)),
             retention_rules,
             archived_bytes: history.archived_bytes,
+            archive_delete_after_millis: ArchiveDeletionFields::decode(&response.ext)
+                .unwrap_or_default()
+                .delete_after_millis,
             oldest_stored_at: history.oldest_store_time.map(|time| time.0),
             archived_retention_millis: ArchivedRetentionFields::decode(&response.ext).ok().map(|fields| fields.millis),
             attributes: config.attributes,

@@ -11,10 +11,11 @@ use super::plan::{Plan, Step};
 use crate::admin::client::{CONCURRENT_CALLS_MAX, command, concurrently, try_concurrently};
 use crate::admin::topics::{MESSAGE_TYPE, attribute_changes};
 use crate::admin::users::user_command;
-use crate::admin::{AdminClient, Applied, Broker, Change, Error, Partial, TopicSettings, UserSettings};
+use crate::admin::{AdminClient, Applied, Broker, Change, Error, Partial, Removal, TopicSettings, UserSettings};
 use crate::protocol::body::access::AclInfo;
 use crate::protocol::body::assignment::SetMessageRequestMode;
 use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest};
@@ -61,8 +62,11 @@ impl AdminClient {
             let other_risk = step.risk.take().map(|risk| format!(", and {risk}")).unwrap_or_default();
             let keeps_archive = current.former_retention_with(&new.attributes).is_some();
             let exception = if keeps_archive { " but spares those already archived" } else { "" };
+            let removal = Removal::of([&current]);
+            let finality = removal.finality();
+            let bytes = removal.when_bytes_leave();
             step.risk = Some(format!(
-                "lowers the retention, which removes the older messages for good ({messages} now){exception}{other_risk}"
+                "lowers the retention, which removes the older messages{finality} ({messages} now){exception}{bytes}{other_risk}"
             ));
         }
         Ok(())
@@ -83,10 +87,12 @@ impl AdminClient {
             }
             _ => return Ok(()),
         };
-        let queues = self.queue_ranges(&step.broker, &key.name).await?;
-        let affected = queues.iter().filter(|range| affected_queues.contains(&range.queue));
+        let config = TopicConfig { topic_name: key.name.clone(), ..TopicConfig::default() };
+        let topic = self.describe_topic_on(&step.broker, config).await?;
+        let affected = topic.queues.iter().filter(|range| affected_queues.contains(&range.queue));
         let messages: i64 = affected.map(|range| range.messages()).sum();
-        step.risk = step.risk.take().map(|risk| format!("{risk} ({messages} stored)"));
+        let bytes = Removal::of(desired.is_none().then_some(&topic)).when_bytes_leave();
+        step.risk = step.risk.take().map(|risk| format!("{risk} ({messages} stored){bytes}"));
         Ok(())
     }
 

@@ -8,8 +8,8 @@ use super::position::{PositionOption, parse_position};
 use super::values::ScopeOptions;
 use super::{Error, Output, format};
 use crate::admin::{
-    AdminClient, Partial, Position, Purged, Retention, RetentionSource, Scope, TopicOnBroker, lite_retention_warning,
-    parse_max_size, parse_retention,
+    AdminClient, Partial, Position, Purged, Removal, Retention, RetentionSource, Scope, TopicOnBroker,
+    lite_retention_warning, parse_max_size, parse_retention,
 };
 use crate::protocol::ids::Millis;
 use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
@@ -122,7 +122,11 @@ pub(super) async fn purge(arguments: Purge, admin: &AdminClient, out: &mut Outpu
         let messages = format::count(preview.value.iter().map(|purged| purged.messages).sum::<i64>(), "message");
         let which =
             before.map_or("everything".to_owned(), |time| format!("what was stored before {}", format::time(time.0)));
-        out.confirm(yes, format_args!("remove {which} from topic {topic} for good, now {at_least}{messages}"))?;
+        // Without this query, the question assumes the worst.
+        let removal = admin.topic(&topic).await.map(|topic| Removal::of(&topic.value.brokers)).unwrap_or_default();
+        let finality = removal.finality();
+        let bytes = removal.when_bytes_leave();
+        out.confirm(yes, format_args!("remove {which} from topic {topic}{finality}, now {at_least}{messages}{bytes}"))?;
     }
     print("Removed", &topic, admin.purge_topic(&topic, before, &scope).await?, out)
 }

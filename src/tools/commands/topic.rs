@@ -13,7 +13,8 @@ use super::retention::{self, RetentionOptions};
 use super::values::{ScopeOptions, parse_pair};
 use super::{Error, Output, format};
 use crate::admin::{
-    AdminClient, Applied, Change, MESSAGE_TYPE, Partial, PendingWork, Scope, Topic, TopicOnBroker, TopicSettings,
+    AdminClient, Applied, Change, MESSAGE_TYPE, Partial, PendingWork, Removal, Scope, Topic, TopicOnBroker,
+    TopicSettings,
 };
 use crate::protocol::retention::{FORMER_RETENTION, RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS, TopicRetention};
 use crate::protocol::sys_flag::perm;
@@ -163,7 +164,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             let Partial { value: current, errors } = admin.topic(&topic).await?;
             let at_least = if errors.is_empty() { "" } else { "at least " };
             let content = [vec![format::count(current.messages, "message")], pending_work(&current)].concat();
-            out.confirm(yes, format_args!("delete topic {topic} with {at_least}{}", content.join(", ")))?;
+            let bytes = Removal::of(&current.brokers).when_bytes_leave();
+            out.confirm(yes, format_args!("delete topic {topic} with {at_least}{}{bytes}", content.join(", ")))?;
             print_applied(&format!("topic {topic}"), admin.delete_topic(&topic).await?, out)
         }
     }
@@ -248,7 +250,10 @@ async fn update(
             .push(format!("hide {} in the removed queues from consumers", format::count(hidden_messages, "message")));
     }
     if let Some(messages) = expiring_messages {
-        effects.push(format!("lower the retention and remove {} for good", format::count::<i64>(messages, "message")));
+        let messages = format::count::<i64>(messages, "message");
+        let removal = Removal::of(&current.value.brokers);
+        let bytes = removal.when_bytes_leave();
+        effects.push(format!("lower the retention and remove {messages}{}{bytes}", removal.finality()));
     }
     // Removing an age can lower the retention too, because a default may then apply.
     let may_lower_retention = TopicRetention::of(&settings.attributes).is_limited()
