@@ -4,7 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// Each of these must occur in the full set of seeds.
-const SITUATIONS: [&str; 31] = [
+const SITUATIONS: [&str; 37] = [
+    "restarts with a wrong clock",
+    "copies on the same bucket",
+    "stores moved",
+    "starts without the archive's disk",
+    "deletions after a grace period",
+    "uploads from a file that is not full",
     "messages pulled from a directory",
     "messages pulled from a bucket",
     "archived messages looked up",

@@ -26,6 +26,8 @@ impl World {
             50..62 if self.members[member].has_matching_log() => self.check_random_reads(member),
             62..74 if self.rng.percent(self.scenario.fault_percent) => self.inject_fault(member),
             74..100 if self.leader.is_none() => self.elect(),
+            74..78 if self.scenario.has_mistakes => self.make_mistake(member),
+            78..84 => self.run_copy(),
             _ => {}
         }
         let member = self.rng.index(self.members.len());
@@ -107,9 +109,7 @@ impl World {
     }
 
     pub fn restart_gracefully(&mut self, member: usize) {
-        let now = self.clocks();
-        self.members[member].stop(now);
-        self.crash(member, Crash::Process);
+        self.stop_gracefully(member);
         self.start(member);
         self.coverage.record("graceful restarts");
     }

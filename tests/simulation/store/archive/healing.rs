@@ -14,6 +14,7 @@ use super::world::{EXPIRING_DISK_USAGE, FILE_BYTES, FILE_RESERVED_MILLIS, Simula
 use crate::store::world::path;
 
 pub const CLEANING_INTERVAL_MILLIS: i64 = 10_000;
+pub const WEEK_MILLIS: i64 = 7 * 86_400_000;
 const AUDIT_INTERVAL_MILLIS: i64 = 360 * CLEANING_INTERVAL_MILLIS;
 /// The number of cleaning intervals within which the expired files must be gone.
 const INTERVALS_MAX: usize = 12;
@@ -70,18 +71,32 @@ impl Simulation {
         }
     }
 
+    /// Lets the waits before a deletion end. Each begins with the step after an observation, and they can follow one
+    /// another.
+    pub fn await_deletions(&self) {
+        for _ in 0..6 {
+            self.pass(WEEK_MILLIS);
+        }
+    }
+
     pub fn heal_and_check(&self, foreign: &ForeignObjects) {
         self.world().end_faults();
+        let mut foreign = foreign.clone();
+        foreign.extend(self.world().stop_copy());
+        let foreign = &foreign;
         self.expire_files();
         self.audit();
+        self.await_deletions();
         self.world().check_at_rest(foreign);
         let changes = self.world().network.state().change_count;
         assert!(self.pass(CLEANING_INTERVAL_MILLIS) <= 1, "an idle member repeats its step");
         assert_eq!(self.world().network.state().change_count, changes, "an idle group changes the bucket");
 
         TOPICS.into_iter().for_each(|topic| self.world().purge(topic));
-        self.pass(CLEANING_INTERVAL_MILLIS);
-        self.pass(CLEANING_INTERVAL_MILLIS);
+        // An upload from the file that is being written stays as long as that file.
+        (0..FILE_BYTES / 2_000).for_each(|_| self.world().fill_log(2_000));
+        self.expire_files();
+        self.await_deletions();
         let world = self.world();
         for (index, member) in world.members.iter().enumerate() {
             let objects = member.view().archive_status().map_or(0, |status| status.objects);
@@ -104,9 +119,15 @@ impl World {
         }
         drop(network);
         for member in 0..self.members.len() {
+            self.mount_archive(member);
             self.members[member].disk.set_used_ratio(Some(EXPIRING_DISK_USAGE));
             if self.members[member].process.is_none() {
                 self.start(member);
+            }
+        }
+        for member in 0..self.members.len() {
+            if self.members[member].clock_error != 0 {
+                self.restart_with_clock_error(member, 0);
             }
         }
         if self.leader.is_none() {
@@ -202,11 +223,15 @@ impl World {
         for topic in TOPICS {
             let floor = self.history.floor(topic, log_end);
             let highest_floor = self.history.highest_floor(topic);
-            let is_visible = |it: &&Message| it.topic == topic && (floor..log_start).contains(&it.position);
+            // A bucket also has the messages of the file that is being written.
+            let end = if self.uses_bucket { log_end } else { log_start };
+            let is_visible = |it: &&Message| it.topic == topic && (floor..end).contains(&it.position);
             let visible: Vec<_> = self.history.messages.iter().filter(is_visible).collect();
             let required = visible.iter().filter(|it| it.must_be_archived && it.position >= highest_floor).count();
             let stored = stored.iter().flatten().find(|stored| *stored.name == *topic);
             let count = stored.map_or(0, |stored| stored.messages as usize);
+            let has_newest = visible.last().is_some_and(|it| it.position >= log_start) && count == visible.len();
+            self.coverage.record_if(has_newest, "uploads from a file that is not full");
             let expected = required..=visible.len();
             assert!(expected.contains(&count), "the backend has {count} messages of {topic} instead of {expected:?}");
             if let Some(stored) = stored {

@@ -26,10 +26,18 @@ struct Floor {
     is_deletion: bool,
 }
 
+/// A floor or a deletion with its time. No failover removes it.
+struct Hiding {
+    topic: &'static str,
+    below: PhysicalOffset,
+    at: i64,
+}
+
 #[derive(Default)]
 pub struct History {
     pub messages: Vec<Message>,
     floors: Vec<Floor>,
+    hidings: Vec<Hiding>,
     /// For each topic, the highest floor that a failover has removed. The former leader may have deleted the objects
     /// below it, so those messages may or may not be served.
     lost_floors: BTreeMap<&'static str, PhysicalOffset>,
@@ -38,6 +46,15 @@ pub struct History {
 impl History {
     pub fn add_floor(&mut self, topic: &'static str, hides_below: PhysicalOffset, record_position: PhysicalOffset) {
         self.floors.push(Floor { topic, hides_below, record_position, is_deletion: false });
+    }
+
+    pub fn note_hiding(&mut self, topic: &'static str, below: PhysicalOffset, at: i64) {
+        self.hidings.push(Hiding { topic, below, at });
+    }
+
+    /// Returns when a message was first hidden.
+    pub fn hidden_at(&self, message: &Message) -> Option<i64> {
+        self.hidings.iter().find(|it| it.topic == message.topic && message.position < it.below).map(|it| it.at)
     }
 
     pub fn add_deletion(&mut self, topic: &'static str, position: PhysicalOffset) {

@@ -7,7 +7,7 @@ use mqcontainer::protocol::ids::{Now, PhysicalOffset};
 use mqcontainer::store::{ARCHIVE_DIR, Event, Job, JobDone, Store, View};
 
 use super::network::Connection;
-use crate::disk::SimDisk;
+use crate::disk::{FileSnapshot, SimDisk};
 use crate::store::world::path;
 
 /// The number of rounds of jobs after which a store is assumed to be in an endless loop.
@@ -31,6 +31,12 @@ pub struct Member {
     pub lags_until: i64,
     /// The time before which the member's step neither starts nor reports its result.
     pub step_waits_until: i64,
+    /// By how much the member's wall clock is wrong.
+    pub clock_error: i64,
+    /// By how much its monotonic clock has jumped, which only a bug lets it do.
+    pub steady_error: i64,
+    /// The contents of the archive's disk while that is not mounted.
+    pub unmounted_archive: Option<FileSnapshot>,
 }
 
 pub struct Process {
@@ -66,7 +72,14 @@ impl Member {
             down_until: 0,
             lags_until: 0,
             step_waits_until: 0,
+            clock_error: 0,
+            steady_error: 0,
+            unmounted_archive: None,
         }
+    }
+
+    pub fn local_time(&self, now: Now) -> Now {
+        Now { wall: now.wall.plus(self.clock_error), steady: now.steady.plus(self.steady_error) }
     }
 
     pub fn process(&mut self) -> &mut Process {
@@ -105,6 +118,7 @@ impl Member {
     /// Dispatches, and collects the jobs that are due.
     pub fn poll(&mut self, now: Now) {
         self.disk.set_now(now.wall.0);
+        let now = self.local_time(now);
         let diverges_at = self.diverges_at;
         let process = self.process();
         // A replica that has deleted the point of divergence must be wiped, which the simulation does separately.
@@ -129,6 +143,7 @@ impl Member {
     pub fn complete(&mut self, done: JobDone, now: Now) {
         let diverges_at = self.diverges_at;
         self.store().retain_from(diverges_at);
+        let now = self.local_time(now);
         for event in self.store().complete(done, now.wall) {
             if let Event::Truncated(end) = event {
                 self.diverges_at.take_if(|position| end <= *position);
@@ -166,7 +181,8 @@ impl Member {
         }
         self.finish_jobs(now);
         assert!(self.store().is_drained(), "the store must drain");
-        let job = self.store().create_final_job(now);
+        let local_time = self.local_time(now);
+        let job = self.store().create_final_job(local_time);
         self.complete(job.run(&self.disk.clone()), now);
     }
 }

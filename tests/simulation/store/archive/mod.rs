@@ -4,6 +4,8 @@
 //! seed -> scenario (members, backend, frequency of faults)
 //!   world.rs     sends, floors, deletions, replication and elections
 //!   faults.rs    the random choice of the next action or fault
+//!   mistakes.rs  wrong clocks, copies on the same bucket, moved stores and missing directories
+//!   bugs.rs      injected bugs, which the checks must notice
 //!   member.rs    one store and its jobs
 //!   network.rs   the bucket and the requests between replicas
 //!   history.rs   the model: what each replica must and must not serve
@@ -16,13 +18,16 @@
 //!
 //! The stores run as in Controller mode, where a failover can truncate dispatched and archived messages.
 
+mod bugs;
 pub mod coverage;
 mod faults;
 mod healing;
 mod history;
 mod member;
+mod mistakes;
 pub mod network;
 mod reads;
+mod rules;
 mod seeds;
 mod stories;
 mod world;

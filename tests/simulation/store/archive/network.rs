@@ -6,11 +6,14 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use mqcontainer::env::{ObjectEntry, ObjectStore};
+use mqcontainer::env::{ObjectEntry, ObjectPage, ObjectStore};
 use mqcontainer::store::{ArchivePeer, ArchivePeers, PeerRequest, ReadMode, View};
 
 use super::coverage::Coverage;
 use crate::support::rng::SeededRng;
+
+/// Small enough that an audit takes several steps.
+const PAGE_ENTRIES: usize = 3;
 
 pub struct Network {
     state: Mutex<State>,
@@ -26,14 +29,20 @@ pub struct State {
     late_changes: Vec<Change>,
     /// Outcomes for the next changes of the objects whose names start with the key.
     pub scripted_outcomes: BTreeMap<&'static str, Outcome>,
+    /// The next change of an object whose name ends with this fails.
+    pub failing_put_suffix: Option<&'static str>,
     /// The next request to another replica that contains this text fails.
     pub failing_peer_request: Option<&'static str>,
     /// Whether replicas respond like a release without an archive.
     pub has_older_peers: bool,
     pub failure_percent: u64,
     pub is_bucket_down: bool,
-    /// The number of puts and deletes that were requested.
+    /// The number of puts and deletes that were requested, apart from those of signs of life.
     pub change_count: u64,
+    /// The names of the objects that were written, in order.
+    pub written: Vec<String>,
+    /// The requested deletions of data objects that have a manifest, until the world has checked them.
+    pub deletions: Vec<Deletion>,
     /// The view of each running member.
     pub views: BTreeMap<usize, View>,
     pub leader: Option<usize>,
@@ -54,6 +63,13 @@ pub struct Object {
 pub enum Damage {
     Missing,
     FlippedBit { at: usize },
+}
+
+pub struct Deletion {
+    pub name: String,
+    pub content: Bytes,
+    /// The id of the deleter's disk.
+    pub deleter: u64,
 }
 
 /// A put, or without an object a delete.
@@ -77,11 +93,14 @@ impl Network {
             objects: BTreeMap::new(),
             late_changes: Vec::new(),
             scripted_outcomes: BTreeMap::new(),
+            failing_put_suffix: None,
             failing_peer_request: None,
             has_older_peers: false,
             failure_percent: 0,
             is_bucket_down: false,
             change_count: 0,
+            written: Vec::new(),
+            deletions: Vec::new(),
             views: BTreeMap::new(),
             leader: None,
         };
@@ -127,6 +146,7 @@ pub fn manifest_of(object: &str) -> Option<String> {
 impl State {
     fn apply(&mut self, change: Change, coverage: &Coverage) {
         if let Some(object) = change.object {
+            self.written.push(change.name.clone());
             self.objects.insert(change.name, object);
         } else if self.objects.remove(&change.name).is_some() {
             let is_abandoned = manifest_of(&change.name).is_some_and(|name| !self.objects.contains_key(&name));
@@ -142,7 +162,7 @@ impl State {
         let scripted = self.scripted_outcomes.extract_if(.., |prefix, _| name.starts_with(prefix)).next();
         if let Some((_, outcome)) = scripted {
             outcome
-        } else if self.is_bucket_down {
+        } else if self.is_bucket_down || self.failing_put_suffix.take_if(|suffix| name.ends_with(*suffix)).is_some() {
             Outcome::FailsBeforeEffect
         } else if self.fails() || self.fails() {
             [Outcome::FailsBeforeEffect, Outcome::FailsAfterEffect, Outcome::TakesEffectLate][self.rng.index(3)]
@@ -201,7 +221,13 @@ impl Connection {
         self.request(|| {
             let coverage = &self.network.coverage;
             let mut state = self.network.state();
-            state.change_count += 1;
+            state.change_count += u64::from(!name.starts_with("alive/"));
+            let has_manifest = manifest_of(name).is_some_and(|manifest| state.objects.contains_key(&manifest));
+            if let Some(object) = state.objects.get(name).filter(|_| has_manifest && change.object.is_none()) {
+                let deletion =
+                    Deletion { name: name.to_owned(), content: object.content.clone(), deleter: self.disk_id };
+                state.deletions.push(deletion);
+            }
             let outcome = state.outcome_of_change(name);
             trace(|| format!("  n{} {verb} {name}: {outcome:?} {:?}", self.member, state_text.unwrap_or_default()));
             coverage.record_if(outcome == Outcome::FailsBeforeEffect, "requests failed before their effect");
@@ -245,6 +271,14 @@ impl ObjectStore for Connection {
             let present = below.filter(|(_, object)| object.damage != Some(Damage::Missing));
             Ok(present.map(|(name, it)| ObjectEntry { name: name.clone(), len: it.content.len() as u64 }).collect())
         })
+    }
+
+    fn list_page(&self, dir: &str, after: &str) -> io::Result<ObjectPage> {
+        let mut entries = self.list(dir)?;
+        entries.retain(|entry| *entry.name > *after);
+        let next = entries.get(PAGE_ENTRIES).map(|_| entries[PAGE_ENTRIES - 1].name.clone());
+        entries.truncate(PAGE_ENTRIES);
+        Ok(ObjectPage { entries, next })
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {

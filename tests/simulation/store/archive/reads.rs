@@ -156,6 +156,7 @@ impl World {
         // A new replica learns from another that an archive exists, and faults can delay that.
         let may_be_unaware = !view.uses_archive() && self.actions_left > 0;
         let may_lack_archive = (status.is_incomplete || status.damaged_objects > 0 || may_be_unaware)
+            && !status.is_missing
             && !self.policy.0.contains_key(topic);
         TopicReader { history: &self.history, view, member, topic, floor, highest_floor, may_lack_archive }
     }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::healing::ForeignObjects;
 use super::network::Object;
@@ -12,7 +13,7 @@ use crate::support::rng::SeededRng;
 const SEEDS: u64 = 100;
 const ACTIONS: u64 = 600;
 
-fn scenario(rng: &mut SeededRng) -> Scenario {
+fn scenario(rng: &mut SeededRng, bug: Option<Bug>) -> Scenario {
     let starts_with_bucket = rng.percent(50);
     Scenario {
         members: [1, 2, 2, 3, 3][rng.index(5)],
@@ -22,6 +23,9 @@ fn scenario(rng: &mut SeededRng) -> Scenario {
         failure_percent: [0, 1, 4, 10][rng.index(4)],
         slow_percent: [0, 3, 10][rng.index(3)],
         fault_percent: [20, 50, 100][rng.index(3)],
+        delete_after_millis: [0, 120_000][rng.index(2)],
+        has_mistakes: rng.percent(60),
+        bug,
     }
 }
 
@@ -37,9 +41,9 @@ fn foreign_objects(seed: u64) -> ForeignObjects {
     objects.into_iter().map(|(name, object)| (name, object.content)).chain([stray]).collect()
 }
 
-fn run(seed: u64, coverage: &Coverage) {
+pub fn run(seed: u64, bug: Option<Bug>, coverage: &Coverage) {
     let mut rng = SeededRng::new(seed);
-    let scenario = scenario(&mut rng);
+    let scenario = scenario(&mut rng, bug);
     let foreign =
         if scenario.starts_with_bucket && rng.percent(30) { foreign_objects(seed) } else { Default::default() };
     let simulation = Simulation::new(rng.next(), scenario, coverage);
@@ -65,7 +69,7 @@ fn run(seed: u64, coverage: &Coverage) {
 #[test]
 fn archive_seeds_of_stores() {
     let coverage = Coverage::default();
-    let count = runner::run_panicking_seeds(SEEDS, |seed| run(seed, &coverage));
+    let count = runner::run_panicking_seeds(SEEDS, |seed| run(seed, None, &coverage));
     println!("{coverage:?}");
     if count >= SEEDS {
         coverage.assert_complete();

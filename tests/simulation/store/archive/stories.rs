@@ -11,8 +11,8 @@ use super::reads::Walk;
 use super::world::{EXPIRING_DISK_USAGE, FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation};
 use crate::disk::Crash;
 
-const LEADER: usize = 0;
-const FOLLOWER: usize = 1;
+pub const LEADER: usize = 0;
+pub const FOLLOWER: usize = 1;
 
 fn pair(has_bucket: bool) -> Simulation {
     Simulation::new(
@@ -23,7 +23,7 @@ fn pair(has_bucket: bool) -> Simulation {
 }
 
 /// Fills a few files with messages of the topics `a` and `b`.
-fn fill_files(simulation: &Simulation) {
+pub fn fill_files(simulation: &Simulation) {
     let mut world = simulation.world();
     (0..8).for_each(|_| ["a", "b"].into_iter().for_each(|topic| world.send(topic, 0, 1_500)));
     world.flush_leader();

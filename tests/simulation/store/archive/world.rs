@@ -14,12 +14,14 @@ use mqcontainer::store::{
     NewMessage, Options, Progress, ReadMode, Store, TopicFloor, TopicRetention,
 };
 
+use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::history::{History, Message};
 use super::member::{Member, Process, Step};
+use super::mistakes::StoreCopy;
 use super::network::{Connection, Network, trace};
 use crate::disk::{Crash, SimDisk};
-use crate::store::world::{LOG_FILE_BYTES, message, options};
+use crate::store::world::{LOG_FILE_BYTES, message, options, path};
 use crate::support::rng::SeededRng;
 
 pub const TOPICS: [&str; 3] = ["a", "b", "c"];
@@ -28,6 +30,8 @@ pub const FILE_BYTES: i64 = LOG_FILE_BYTES as i64;
 pub const FILE_RESERVED_MILLIS: i64 = 60_000;
 /// A disk usage at which expired files are deleted at any hour.
 pub const EXPIRING_DISK_USAGE: f64 = 0.8;
+/// Short enough for many uploads from files that are not full.
+pub const UPLOAD_WITHIN: Duration = Duration::from_secs(50);
 pub const LONG_RETENTION: TopicRetention = TopicRetention { millis: Some(86_400_000), bytes: None };
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,6 +47,10 @@ pub struct Scenario {
     pub slow_percent: u64,
     /// The share of the chosen faults that are injected.
     pub fault_percent: u64,
+    pub delete_after_millis: i64,
+    /// Whether the faults include an operator's mistakes.
+    pub has_mistakes: bool,
+    pub bug: Option<Bug>,
 }
 
 /// The archived topics.
@@ -81,6 +89,8 @@ pub struct World {
     pub outage_ends_at: i64,
     /// Runs once, during the next request of a step.
     pub scripted_action: Option<fn(&mut World)>,
+    /// A copy of a member's store that runs beside the group.
+    pub copy: Option<StoreCopy>,
     pub coverage: Coverage,
 }
 
@@ -117,6 +127,7 @@ impl Simulation {
                 actions_left: 0,
                 outage_ends_at: 0,
                 scripted_action: None,
+                copy: None,
                 coverage: coverage.clone(),
                 rng,
             })
@@ -152,7 +163,9 @@ impl Simulation {
             return world.crash_at_random(member);
         }
         let done = job.run(&disk);
-        self.world().members[member].process().step = Step::Done(done);
+        let mut world = self.world();
+        world.members[member].process().step = Step::Done(done);
+        world.check_deletions();
     }
 }
 
@@ -172,10 +185,8 @@ impl World {
         trace(|| format!("{:>7} {}", self.now - 1_700_000_000_000, line()));
     }
 
-    pub fn start(&mut self, index: usize) {
-        let now = self.clocks();
-        let member = &mut self.members[index];
-        let connection = Connection::new(&self.network, index, member.disk_id);
+    /// Returns the options of a store that reaches the bucket through `connection`.
+    pub fn options(&mut self, connection: &Connection) -> Options {
         let bucket = self.uses_bucket.then(|| Arc::new(connection.clone()) as Arc<dyn ObjectStore>);
         let owner = StoreOwner { cluster: "c".to_owned(), broker: "b".to_owned(), member: None };
         let mut options = Options {
@@ -186,6 +197,20 @@ impl World {
             ..options(FlushDiskType::Async)
         };
         options.store.retention.file_reserved = Duration::from_millis(FILE_RESERVED_MILLIS.unsigned_abs());
+        let delete_after_millis = if self.has_bug(Bug::DeleteAtOnce) { 0 } else { self.scenario.delete_after_millis };
+        options.archive_times.delete_after = Duration::from_millis(delete_after_millis.unsigned_abs());
+        options.archive_times.upload_within = UPLOAD_WITHIN;
+        options
+    }
+
+    pub fn start(&mut self, index: usize) {
+        let now = self.members[index].local_time(self.clocks());
+        let connection = Connection::new(&self.network, index, self.members[index].disk_id);
+        let options = self.options(&connection);
+        if self.has_bug(Bug::ForgetAwaitedHistory) {
+            self.members[index].disk.delete_durably(&path("archive/incomplete"));
+        }
+        let member = &mut self.members[index];
         member.disk.set_now(self.now);
         member.disk.set_used_ratio(Some(EXPIRING_DISK_USAGE));
         let mut store = Store::open(options, Arc::new(member.disk.clone()), now, &Progress::default()).unwrap();
@@ -370,8 +395,14 @@ impl World {
         });
     }
 
+    /// Appends a message of a topic that is never archived.
+    pub fn fill_log(&mut self, body_bytes: usize) {
+        self.append(message("filler", 0, &vec![b'x'; body_bytes], ""));
+    }
+
     pub fn append_floor(&mut self, topic: &'static str, position: PhysicalOffset) {
         let appended = self.append(message(TOPIC_FLOORS, 0, TopicFloor { topic, position }.to_string().as_bytes(), ""));
+        self.history.note_hiding(topic, position, self.now);
         self.history.add_floor(topic, position, appended.physical_offsets[0]);
         self.trace(|| format!("the floor of {topic} is {position}, recorded at {}", appended.physical_offsets[0]));
     }
@@ -387,6 +418,7 @@ impl World {
         let archived_bytes = self.members[self.leader.unwrap()].view().archived_bytes(topic);
         self.coverage.record_if(archived_bytes > 0, "archived topics deleted");
         let position = self.append(message(TOPIC_TOMBSTONES, 0, topic.as_bytes(), "")).physical_offsets[0];
+        self.history.note_hiding(topic, position, self.now);
         self.history.add_deletion(topic, position);
         self.trace(|| format!("{topic} is deleted at {position}"));
         self.stable_end = self.flush_leader();
