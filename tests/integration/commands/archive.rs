@@ -16,11 +16,11 @@ use crate::support::shell::{Exited, Shell, run_with_config};
 use crate::support::{DEADLINE, NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port, member_tables};
 
 /// The directory of broker `a` in the bucket.
-const BUCKET_DIR: &str = "DefaultCluster/a";
+pub(super) const BUCKET_DIR: &str = "DefaultCluster/a";
 
 /// The brokers of a site, all of which are named `a`.
 #[derive(Clone, Copy)]
-enum Layout {
+pub(super) enum Layout {
     Lone,
     MasterAndSlave,
     Dledger,
@@ -28,10 +28,10 @@ enum Layout {
 }
 
 /// One container whose brokers delete each commit log file as soon as it is closed. Its data is in `disk`.
-struct Site {
+pub(super) struct Site {
     dir: TempDir,
     config: PathBuf,
-    shell: Shell,
+    pub(super) shell: Shell,
     broker_count: usize,
 }
 
@@ -62,7 +62,7 @@ impl Layout {
 }
 
 impl Site {
-    fn new(layout: Layout, minio: Option<&Minio>) -> TestResult<Site> {
+    pub(super) fn new(layout: Layout, minio: Option<&Minio>) -> TestResult<Site> {
         let dir = tempfile::tempdir()?;
         let disk = dir.path().join("disk");
         let hours: Vec<String> = (0..24).map(|hour| format!("{hour:02}")).collect();
@@ -81,7 +81,7 @@ impl Site {
     }
 
     /// Returns a stopped site whose archive has the messages "1" to "3" of the topic `t`, each in its own upload.
-    fn with_three_uploads(minio: Option<&Minio>) -> TestResult<Site> {
+    pub(super) fn with_three_uploads(minio: Option<&Minio>) -> TestResult<Site> {
         let site = Site::new(Layout::Lone, minio)?;
         let process = site.start()?;
         site.create_topic("t");
@@ -93,46 +93,50 @@ impl Site {
         Ok(site)
     }
 
-    fn start(&self) -> TestResult<Process> {
+    pub(super) fn launch(&self) -> TestResult<Process> {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         command.args(["--log", "error", "-c"]).arg(&self.config).current_dir(self.dir.path());
-        let process = Process::start_until_banner(&mut command)?.0;
+        Ok(Process::start_until_banner(&mut command)?.0)
+    }
+
+    pub(super) fn start(&self) -> TestResult<Process> {
+        let process = self.launch()?;
         self.shell.ok(&format!("status --wait 60s --brokers {}", self.broker_count));
         Ok(process)
     }
 
-    fn run(&self, line: &str) -> Exited {
+    pub(super) fn run(&self, line: &str) -> Exited {
         run_with_config(&self.config, line)
     }
 
-    fn json(&self, line: &str) -> Value {
+    pub(super) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(&format!("{line} --json")).ok()).unwrap()
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    fn edit_config(&self, old: &str, new: &str) -> TestResult<()> {
+    pub(super) fn edit_config(&self, old: &str, new: &str) -> TestResult<()> {
         Ok(fs::write(&self.config, fs::read_to_string(&self.config)?.replace(old, new))?)
     }
 
-    fn lose_disk(&self) -> TestResult<()> {
+    pub(super) fn lose_disk(&self) -> TestResult<()> {
         Ok(fs::remove_dir_all(self.path("disk"))?)
     }
 
-    fn create_topic(&self, name: &str) {
+    pub(super) fn create_topic(&self, name: &str) {
         self.shell.ok(&format!("topic create {name} --queues 1 --retention 30d"));
     }
 
     /// Fills more than one commit log file with messages that are not archived.
-    fn close_log_file(&self) {
+    pub(super) fn close_log_file(&self) {
         self.shell.ok(&format!("send bulk {} --count 5", "x".repeat(60_000)));
     }
 
     /// Closes commit log files until the newest archive has exactly these numbers of messages.
     #[track_caller]
-    fn await_archive(&self, expected: &[(&str, u64)]) {
+    pub(super) fn await_archive(&self, expected: &[(&str, u64)]) {
         let expected: BTreeMap<&str, u64> = expected.iter().copied().collect();
         let started = Instant::now();
         loop {
@@ -150,13 +154,13 @@ impl Site {
     }
 
     /// Returns the messages of a topic as "offset:body".
-    fn read(&self, topic: &str) -> Vec<String> {
+    pub(super) fn read(&self, topic: &str) -> Vec<String> {
         let describe = |message: &Value| format!("{}:{}", message["offset"], message["body"].as_str().unwrap());
         self.shell.json_lines(&format!("read {topic}")).iter().map(describe).collect()
     }
 
     /// Starts the brokers, and returns the messages of the topic `t`.
-    fn messages(&self) -> TestResult<Vec<String>> {
+    pub(super) fn messages(&self) -> TestResult<Vec<String>> {
         let process = self.start()?;
         let messages = self.read("t");
         process.stop()?;
@@ -200,7 +204,7 @@ impl Site {
 }
 
 /// Returns the names of the objects below `dir` that end with `suffix`, oldest first.
-fn names(objects: &dyn ObjectStore, dir: &str, suffix: &str) -> Vec<String> {
+pub(super) fn names(objects: &dyn ObjectStore, dir: &str, suffix: &str) -> Vec<String> {
     objects.list(dir).unwrap().into_iter().map(|entry| entry.name).filter(|name| name.ends_with(suffix)).collect()
 }
 
@@ -227,7 +231,7 @@ fn recover_from_bucket(layout: Layout, selection: &str) -> TestResult<()> {
     site.assert_history_continues();
     process.stop()?;
 
-    // The restored broker has continued the same archive.
+    // The restored broker's archive has superseded that of the lost site.
     let listing = site.json("archive list");
     assert_eq!(listing["brokers"][0]["archives"].as_array().unwrap().len(), 1, "{listing:#}");
     site.run("archive verify").ok();
@@ -455,7 +459,7 @@ fn a_backup_refers_to_the_bucket_and_a_restore_says_what_that_requires() -> Test
     site.lose_disk()?;
     fs::write(site.path("local.toml"), fs::read_to_string(&site.config)?.replace(&minio.toml(), ""))?;
     run_with_config(&site.path("local.toml"), "restore saved --dry-run").expect(INCOMPLETE, "has no bucket");
-    site.run("restore saved").expect(0, "if the original broker still runs");
+    site.run("restore saved").expect(0, "deletes none of the original's objects");
     assert_eq!(site.messages()?, ["0:1", "1:2", "2:3"]);
 
     site.edit_config("brokerName = \"a\"", "brokerName = \"b\"")?;

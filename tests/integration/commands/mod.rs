@@ -1,6 +1,7 @@
 //! Tests of the shell commands. They run the real binary against a container in the test process.
 
 mod archive;
+mod archive_mistakes;
 mod backup;
 mod brokers;
 mod conventions;

@@ -1,0 +1,206 @@
+//! The manual's procedures for mistakes with an archive: undoing a removal, a drill beside the original, and a disk that is
+//! not mounted.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use super::archive::{BUCKET_DIR, Layout, Site, names};
+use super::{FAILED, INCOMPLETE, UNHEALTHY};
+use crate::support::archive::log_files;
+use crate::support::minio::Minio;
+use crate::support::{DEADLINE, TestResult};
+
+const HISTORY: [&str; 3] = ["0:1", "1:2", "2:3"];
+
+#[track_caller]
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !is_done() {
+        assert!(started.elapsed() < DEADLINE, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+impl Site {
+    fn close_log_file_and_await_its_deletion(&self) {
+        self.close_log_file();
+        let store = self.path("disk/a-0");
+        wait_until("the closed files are deleted", || log_files(&store).len() == 1);
+    }
+
+    /// Returns a stopped, separate broker whose store has what `archive restore` needs of this site.
+    fn recovery_site(&self, minio: Option<&Minio>) -> TestResult<Site> {
+        let recovery = Site::new(Layout::Lone, minio)?;
+        if minio.is_none() {
+            fs::create_dir_all(recovery.path("disk/a-0"))?;
+            let mut copy = std::process::Command::new("cp");
+            assert!(
+                copy.arg("-a").arg(self.path("disk/a-0/archive")).arg(recovery.path("disk/a-0")).status()?.success()
+            );
+        }
+        Ok(recovery)
+    }
+}
+
+/// Follows "Undo a purge, an expiry or a deletion".
+fn undo(mistake: &str, minio: Option<&Minio>) -> TestResult<()> {
+    let site = Site::with_three_uploads(minio)?;
+    let process = site.start()?;
+    site.shell.run(mistake).expect(FAILED, "the archived bytes leave after 72h");
+    site.shell.ok(&format!("{mistake} --yes"));
+    site.await_archive(&[]);
+    site.close_log_file_and_await_its_deletion();
+
+    let recovery = site.recovery_site(minio)?;
+    recovery.run("archive restore --yes").expect(FAILED, "nothing to restore");
+    recovery.run("archive restore --include-removed --yes").ok();
+    let recovery_process = recovery.start()?;
+    assert_eq!(recovery.read("t"), HISTORY);
+
+    match mistake {
+        "topic delete t" => site.create_topic("t"),
+        _ => drop(site.shell.ok("topic update t --retention 30d")),
+    }
+    let lines = recovery.shell.ok("read t --json");
+    site.shell.run_with_input("send t --from-json", lines.as_bytes()).ok();
+    let bodies: Vec<_> = site.read("t").iter().map(|message| message[2..].to_owned()).collect();
+    assert_eq!(bodies, ["1", "2", "3"]);
+    recovery_process.stop()?;
+    process.stop()?;
+    site.run("archive verify").ok();
+    Ok(())
+}
+
+#[test]
+fn a_purge_is_undone_from_the_bucket() -> TestResult<()> {
+    let Some(minio) = Minio::start()? else { return Ok(()) };
+    undo("topic purge t", Some(&minio))
+}
+
+#[test]
+fn a_lowered_retention_is_undone_from_the_bucket() -> TestResult<()> {
+    let Some(minio) = Minio::start()? else { return Ok(()) };
+    undo("topic update t --retention 1s", Some(&minio))
+}
+
+#[test]
+fn a_deletion_is_undone_from_a_copy_of_the_directory() -> TestResult<()> {
+    undo("topic delete t", None)
+}
+
+#[test]
+fn a_deleted_topic_is_recovered_although_its_name_is_in_use_again() -> TestResult<()> {
+    let Some(minio) = Minio::start()? else { return Ok(()) };
+    let site = Site::with_three_uploads(Some(&minio))?;
+    let process = site.start()?;
+    site.shell.ok("topic delete t --yes");
+    // The option has a resolution of one second.
+    let second = || chrono::Local::now().format("%Y-%m-%dT%H:%M:%S").to_string();
+    let deleted_at = second();
+    wait_until("the next second", || second() != deleted_at);
+    let before = second();
+    site.create_topic("t");
+    site.shell.ok("send t new");
+    site.await_archive(&[("t", 1)]);
+    process.stop()?;
+
+    let recovery = site.recovery_site(Some(&minio))?;
+    recovery.run("archive restore --include-removed --dry-run").expect(0, "was deleted and created again");
+    recovery.run(&format!("archive restore --include-removed --before {before} --yes")).ok();
+    assert_eq!(recovery.messages()?, HISTORY);
+    Ok(())
+}
+
+#[test]
+fn a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> TestResult<()> {
+    let Some(minio) = Minio::start()? else { return Ok(()) };
+    let site = Site::with_three_uploads(Some(&minio))?;
+    site.edit_config("[archive]\n", "[archive]\ndelete_after = 0\n")?;
+    site.run("backup saved").ok();
+    let objects = minio.objects(BUCKET_DIR)?;
+    let data = names(&*objects, "data", "");
+    for method in ["restore", "archive restore", "cp"] {
+        let copy = Site::new(Layout::Lone, Some(&minio))?;
+        copy.edit_config("[archive]\n", "[archive]\ndelete_after = 0\n")?;
+        match method {
+            "restore" => drop(copy.run(&format!("restore {}", site.path("saved").display())).ok()),
+            "archive restore" => drop(copy.run("archive restore --yes").ok()),
+            _ => assert!(
+                std::process::Command::new("cp")
+                    .arg("-a")
+                    .args([site.path("disk"), copy.path("disk")])
+                    .status()?
+                    .success()
+            ),
+        }
+        let original = site.start()?;
+        let process = copy.start()?;
+        assert_eq!(copy.read("t"), HISTORY, "{method}");
+        copy.shell.ok("topic delete t --yes");
+        // The copy has deleted whatever it will by the time that it has uploaded a later file.
+        copy.create_topic("own");
+        copy.shell.ok("send own 1");
+        let manifests = names(&*objects, "manifests", "").len();
+        copy.close_log_file_and_await_its_deletion();
+        assert!(names(&*objects, "manifests", "").len() > manifests);
+        process.stop()?;
+        let stored = names(&*objects, "data", "");
+        assert!(data.iter().all(|name| stored.contains(name)), "{method}");
+        wait_until("the copy counts as ended", || {
+            site.json("archive list --broker a")["brokers"][0]["archives"].as_array().unwrap().len() == 1
+        });
+        original.stop()?;
+        assert_eq!(site.messages()?, HISTORY, "{method}");
+    }
+    site.lose_disk()?;
+    site.run("archive restore --yes").expect(0, "is left out");
+    assert_eq!(site.messages()?, HISTORY);
+    Ok(())
+}
+
+#[test]
+fn a_disk_that_is_not_mounted_is_an_outage_with_a_way_out() -> TestResult<()> {
+    let site = Site::with_three_uploads(None)?;
+    let process = site.start()?;
+    site.close_log_file_and_await_its_deletion();
+    process.stop()?;
+    fs::rename(site.path("disk/a-0/archive"), site.path("unmounted"))?;
+    site.run("backup saved").expect(INCOMPLETE, "is missing or empty");
+
+    let process = site.launch()?;
+    wait_until("status names the cause", || site.shell.run("status").stdout.contains("is missing or empty"));
+    let status = site.shell.run("status").expect(UNHEALTHY, "");
+    assert!(status.contains("mount or restore the right directory") && status.contains("archiveMarker"), "{status}");
+    assert_ne!(site.shell.run("read t").code, 0);
+    site.shell.ok("send t 4");
+    process.stop()?;
+    assert!(!site.path("disk/a-0/archive").exists());
+
+    fs::rename(site.path("unmounted"), site.path("disk/a-0/archive"))?;
+    assert_eq!(site.messages()?, ["0:1", "1:2", "2:3", "3:4"]);
+
+    fs::remove_dir_all(site.path("disk/a-0/archive"))?;
+    fs::remove_file(site.path("disk/a-0/archiveMarker"))?;
+    assert_eq!(site.messages()?, ["3:4"]);
+    Ok(())
+}
+
+#[test]
+fn a_site_is_recovered_with_the_messages_of_a_file_that_was_not_full() -> TestResult<()> {
+    let Some(minio) = Minio::start()? else { return Ok(()) };
+    let site = Site::new(Layout::Lone, Some(&minio))?;
+    site.edit_config("[archive]\n", "[archive]\nupload_within = \"1s\"\n")?;
+    let process = site.start()?;
+    site.create_topic("t");
+    for count in 1..=3 {
+        site.shell.ok(&format!("send t {count}"));
+        wait_until("the message is uploaded", || {
+            site.json("archive list --broker a")["brokers"][0]["archives"][0]["topics"][0]["messages"] == count
+        });
+    }
+    process.kill()?;
+    site.lose_disk()?;
+    site.run("archive restore --yes").ok();
+    assert_eq!(site.messages()?, HISTORY);
+    Ok(())
+}
