@@ -503,7 +503,15 @@ impl StoredArchive {
     /// The write fails.
     pub fn mark_store(&self, disk: &dyn Disk, root: &Path, is_in_bucket: bool) -> Result<(), crate::store::Error> {
         let topics = self.catalog.topics.keys().map(ToString::to_string).collect();
-        Marker { id: Some(self.id), released_end: 0, topics, is_in_bucket, is_copy: true }.write(disk, root)
+        Marker {
+            id: Some(self.id),
+            topics,
+            is_in_bucket,
+            was_found_in_bucket: is_in_bucket,
+            is_copy: true,
+            ..Marker::default()
+        }
+        .write(disk, root)
     }
 }
 

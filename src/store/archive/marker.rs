@@ -30,6 +30,8 @@ pub(super) struct Marker {
     pub(super) topics: BTreeSet<String>,
     /// Whether the bucket has everything, so that the directory can be rebuilt from it.
     pub(super) is_in_bucket: bool,
+    /// Whether a listing of the bucket has shown the archive. A bucket without it is then the wrong one.
+    pub(super) was_found_in_bucket: bool,
     /// See `Knowledge::is_copy`.
     pub(super) is_copy: bool,
 }

@@ -109,6 +109,8 @@ struct Knowledge {
     is_asking_master: bool,
     /// Topics that are known to have archived messages, while the catalog is incomplete.
     expected_topics: BTreeSet<String>,
+    /// The id that a listing of the bucket has last shown to be there.
+    found_in_bucket: Option<ArchiveId>,
     /// Set if the directory was not the store's archive at startup. Nothing is then read from it or written to it.
     missing: Option<marker::Missing>,
     /// Whether the store is a copy whose id may still be in use by the original. That ends when a master tells it the id
@@ -144,12 +146,17 @@ impl Knowledge {
         self.catalog.topics.keys().map(ToString::to_string).chain(self.expected_topics.iter().cloned()).collect()
     }
 
+    fn was_found_in_bucket(&self) -> bool {
+        self.found_in_bucket.is_some() && self.found_in_bucket == self.state.id
+    }
+
     fn to_marker(&self, is_in_bucket: bool) -> marker::Marker {
         marker::Marker {
             id: self.state.id,
             released_end: self.state.released_end.unwrap_or(0),
             topics: self.archived_topics(),
             is_in_bucket,
+            was_found_in_bucket: self.was_found_in_bucket(),
             is_copy: self.is_copy,
         }
     }

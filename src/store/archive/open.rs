@@ -103,6 +103,8 @@ fn read_knowledge(shared: &Shared, disk: &dyn Disk, marker: Marker, knowledge: &
         }
         None => Found::Objects(object_ids.iter().copied().collect()),
     };
+    // A directory that once had a marker and has lost it may have been copied from any store.
+    let may_be_of_other_store = marker.id.is_none() && matches!(found, Found::Replica { released_end: Some(_), .. });
     let verdict = marker.judge(&found, archive.backend.has_bucket());
     let id = marker.id.or(object_ids.last().copied());
     match (verdict, saved) {
@@ -126,7 +128,8 @@ fn read_knowledge(shared: &Shared, disk: &dyn Disk, marker: Marker, knowledge: &
     }
     knowledge.state.released_end = Some(knowledge.state.released_end.unwrap_or(0).max(marker.released_end));
     knowledge.expected_topics = marker.topics;
-    knowledge.is_copy = marker.is_copy && knowledge.state.id.is_some();
+    knowledge.found_in_bucket = marker.id.filter(|_| marker.was_found_in_bucket && archive.backend.has_bucket());
+    knowledge.is_copy = (marker.is_copy || may_be_of_other_store) && knowledge.state.id.is_some();
     if knowledge.is_copy {
         // These are the original's, as are its ids.
         knowledge.state.aliases = BTreeSet::new();

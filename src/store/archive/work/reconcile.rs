@@ -214,14 +214,19 @@ impl Work<'_> {
         if !has_id && self.is_writer() {
             self.choose_id(manifests)?;
         }
-        let knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge();
         // The master may have started a new installation, which the log of a follower does not show.
         let is_unconfirmed =
             knowledge.is_copy || knowledge.awaited_end.is_some_and(|end| Some(end) != self.worker.id_confirmed_for);
         let Some(id) = knowledge.state.id.filter(|_| self.is_writer() || !is_unconfirmed) else { return Ok(None) };
         let is_present =
             states.keys().any(|name| name.archive == id) || manifests.keys().any(|name| name.archive == id);
-        if has_bucket && expects_uploads && knowledge.is_incomplete() && !is_present {
+        let has_uploads = expects_uploads || !knowledge.catalog.uploads.is_empty();
+        let is_expected =
+            has_uploads && knowledge.was_found_in_bucket() || expects_uploads && knowledge.is_incomplete();
+        if has_bucket && is_present {
+            knowledge.found_in_bucket = Some(id);
+        } else if has_bucket && is_expected {
             return Err(io::Error::other(format!(
                 "the bucket does not have the archive {id}, in which this store has messages; correct url in [archive], \
                  or restore the objects. To go on without those messages, stop the broker and remove {}",

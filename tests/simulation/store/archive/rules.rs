@@ -2,7 +2,7 @@
 
 use mqcontainer::env::{Disk, ObjectStore};
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::{ARCHIVE_DIR, ArchiveRole, ArchiveStatus, TopicRetention};
+use mqcontainer::store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveRole, ArchiveStatus, TopicRetention};
 
 use super::coverage::Coverage;
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects, WEEK_MILLIS};
@@ -10,7 +10,7 @@ use super::mistakes::YEAR_MILLIS;
 use super::network::{Connection, Damage, Object, Outcome};
 use super::reads::Walk;
 use super::stories::{FOLLOWER, LEADER, fill_files};
-use super::world::{FILE_RESERVED_MILLIS, LONG_RETENTION, Policy, Scenario, Simulation, UPLOAD_WITHIN, World};
+use super::world::{FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation, UPLOAD_WITHIN, World};
 use crate::disk::Crash;
 use crate::store::world::{message, path};
 
@@ -363,10 +363,30 @@ fn a_lost_local_directory_is_rebuilt_from_the_bucket_but_not_from_an_empty_one()
 }
 
 #[test]
+fn a_bucket_without_the_archive_gets_no_uploads_until_the_operator_accepts_it() {
+    let simulation = group_with_history(BUCKET);
+    simulation.world().network.state().objects.clear();
+    simulation.restart_leader(|world| world.restart_gracefully(LEADER));
+    fill_files(&simulation);
+    simulation.repeat(3, FILE_RESERVED_MILLIS + 1);
+    assert!(simulation.status(LEADER).failure.unwrap().contains("correct url"));
+    assert_eq!(simulation.names(""), [""; 0]);
+
+    simulation.restart_leader(|world| {
+        world.stop_gracefully(LEADER);
+        world.members[LEADER].disk.delete_durably(&path(ARCHIVE_MARKER_FILE));
+        world.start(LEADER);
+    });
+    simulation.purge_all();
+    simulation.expire_files();
+    assert_eq!(simulation.status(LEADER).failure, None);
+}
+
+#[test]
 fn a_new_replica_that_knows_no_archived_topic_yet_awaits_the_history_across_a_crash() {
     let simulation = group_with_history(Scenario { members: 2, ..DIRECTORY });
     let mut world = simulation.world();
-    let policy = std::mem::replace(&mut world.policy, Policy::default());
+    let policy = std::mem::take(&mut world.policy);
     world.wipe(FOLLOWER, false);
     world.replicate(FOLLOWER);
     assert!(world.members[FOLLOWER].view().awaits_archive());
