@@ -32,6 +32,9 @@ pub(super) struct Marker {
     pub(super) is_in_bucket: bool,
     /// Whether a listing of the bucket has shown the archive. A bucket without it is then the wrong one.
     pub(super) was_found_in_bucket: bool,
+    /// This and `origin` are also in the archive's state, from which 0.1.1 drops them.
+    pub(super) aliases: BTreeSet<ArchiveId>,
+    pub(super) origin: state::Origin,
     /// See `Knowledge::is_copy`.
     pub(super) is_copy: bool,
 }

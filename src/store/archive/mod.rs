@@ -109,6 +109,7 @@ struct Knowledge {
     is_asking_master: bool,
     /// Topics that are known to have archived messages, while the catalog is incomplete.
     expected_topics: BTreeSet<String>,
+    origin: format::state::Origin,
     /// The id that a listing of the bucket has last shown to be there.
     found_in_bucket: Option<ArchiveId>,
     /// Set if the directory was not the store's archive at startup. Nothing is then read from it or written to it.
@@ -157,6 +158,8 @@ impl Knowledge {
             topics: self.archived_topics(),
             is_in_bucket,
             was_found_in_bucket: self.was_found_in_bucket(),
+            aliases: self.state.aliases.clone(),
+            origin: self.origin.clone(),
             is_copy: self.is_copy,
         }
     }

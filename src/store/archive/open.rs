@@ -128,6 +128,8 @@ fn read_knowledge(shared: &Shared, disk: &dyn Disk, marker: Marker, knowledge: &
     }
     knowledge.state.released_end = Some(knowledge.state.released_end.unwrap_or(0).max(marker.released_end));
     knowledge.expected_topics = marker.topics;
+    knowledge.state.add_aliases(marker.aliases);
+    knowledge.origin = marker.origin;
     knowledge.found_in_bucket = marker.id.filter(|_| marker.was_found_in_bucket && archive.backend.has_bucket());
     knowledge.is_copy = (marker.is_copy || may_be_of_other_store) && knowledge.state.id.is_some();
     if knowledge.is_copy {

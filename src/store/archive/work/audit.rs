@@ -99,9 +99,10 @@ impl Work<'_> {
             return;
         }
         let catalog = knowledge.catalog.clone();
+        let mut related_ids = knowledge.origin.ancestors.clone();
         drop(knowledge);
-        let own_ids = self.owners().own_ids;
-        let is_related = |id| !has_bucket || own_ids.contains(&id) || self.worker.origin.ancestors.contains(&id);
+        related_ids.extend(self.owners().own_ids);
+        let is_related = |id| !has_bucket || related_ids.contains(&id);
         let is_known = |path: &str| match UploadName::from_path(path) {
             Some(name) => {
                 catalog.uploads.contains_key(&name)

@@ -98,6 +98,9 @@ impl Work<'_> {
         let was_copy = std::mem::take(&mut knowledge.is_copy);
         let former = knowledge.state.id.replace(id);
         knowledge.state.add_aliases(former.filter(|former| !was_copy && *former != id));
+        if former != Some(id) {
+            knowledge.origin = Default::default();
+        }
         knowledge.state.is_listed &= former.is_some() || !self.archive.backend.has_bucket();
         self.worker.is_audit_requested |= was_copy || former != Some(id);
         self.worker.id_confirmed_for = knowledge.awaited_end.filter(|end| *end <= self.log_start);

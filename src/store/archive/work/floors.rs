@@ -98,7 +98,7 @@ impl Work<'_> {
             excluded: knowledge.state.excluded.clone(),
             included: known.filter(|upload| upload.archive != name.archive).collect(),
             aliases: knowledge.state.aliases.clone(),
-            origin: self.worker.origin.clone(),
+            origin: knowledge.origin.clone(),
             topics: Default::default(),
         };
         drop(knowledge);

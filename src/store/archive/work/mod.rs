@@ -30,7 +30,7 @@ use std::sync::{Arc, PoisonError};
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
 use super::format::names::{Part, StateName, UploadName};
-use super::format::state::{Origin, PublishedState, SavedFloors};
+use super::format::state::{PublishedState, SavedFloors};
 use super::format::waits::Waits;
 use super::marker::Marker;
 use super::open::has_anchor;
@@ -103,7 +103,6 @@ pub(super) struct Worker {
     last_step_at: Option<Moment>,
     /// The `awaited_end` at the time when another replica last reported the id.
     id_confirmed_for: Option<PhysicalOffset>,
-    origin: Origin,
     /// When this replica last sent a sign of life.
     signed_at: Option<Moment>,
     /// Whether this replica has been the master since it last looked for other writers.

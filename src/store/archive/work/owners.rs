@@ -39,9 +39,11 @@ impl Work<'_> {
     /// written before the id is used or told to anyone.
     pub(super) fn start_installation(&mut self) -> io::Result<()> {
         let id = ArchiveId(self.worker.next_random());
-        let original = self.archive.knowledge().state.id;
-        self.worker.origin.ancestors.extend(original);
-        self.worker.origin.started_at = self.step.wall_time.0;
+        let mut knowledge = self.archive.knowledge();
+        let original = knowledge.state.id;
+        knowledge.origin.ancestors.extend(original);
+        knowledge.origin.started_at = self.step.wall_time.0;
+        drop(knowledge);
         self.worker.own_state = Some(StateName { generation: 0, archive: id });
         self.worker.published_state = None;
         self.publish_state(true).inspect_err(|_| self.worker.own_state = None)?;

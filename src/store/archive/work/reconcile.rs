@@ -292,9 +292,7 @@ impl Work<'_> {
         let may_publish = self.is_writer() && !self.is_copy_on_bucket();
         self.worker.own_state = may_publish.then_some(StateName { generation, archive: id });
         self.worker.published_state = None;
-        Ok(Some(
-            published.unwrap_or_else(|| PublishedState { origin: self.worker.origin.clone(), ..Default::default() }),
-        ))
+        Ok(Some(published.unwrap_or_default()))
     }
 
     fn merge_published(&mut self, published: &PublishedState, takes_floors: bool) {
@@ -304,12 +302,14 @@ impl Work<'_> {
         if takes_floors && self.is_writer() {
             self.keep_published(published.floors.iter().map(|(topic, position)| (topic.as_str(), *position)));
         }
-        self.worker.origin = published.origin.clone();
         let mut knowledge = self.archive.knowledge();
+        if !published.origin.ancestors.is_empty() {
+            knowledge.origin = published.origin.clone();
+        }
         let catalog = Arc::clone(&knowledge.catalog);
         knowledge.state.excluded.extend(published.excluded.iter().filter(|name| !catalog.uploads.contains_key(name)));
         if knowledge.is_copy {
-            self.worker.origin.ancestors.extend(&published.aliases);
+            knowledge.origin.ancestors.extend(&published.aliases);
         } else {
             knowledge.state.add_aliases(published.aliases.iter().copied());
         }

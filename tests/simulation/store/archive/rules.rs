@@ -254,6 +254,22 @@ fn a_moved_replica_that_rejoins_its_group_need_not_wait_a_week() {
 }
 
 #[test]
+fn an_installation_remembers_its_origin_after_the_previous_release_has_rewritten_its_state() {
+    let simulation = group_with_history(BUCKET);
+    simulation.restart_leader(|world| world.move_store(LEADER));
+    simulation.repeat(3, CLEANING_INTERVAL_MILLIS);
+    let network = simulation.world().network.clone();
+    for (_, state) in network.state().objects.iter_mut().filter(|(name, _)| name.starts_with("state/")) {
+        let mut json: serde_json::Value = serde_json::from_slice(&state.content[9..]).unwrap();
+        json.as_object_mut().unwrap().retain(|key, _| key != "origin" && key != "aliases");
+        state.content = format!("{:08x}\n{json}", crc32fast::hash(json.to_string().as_bytes())).into();
+    }
+    simulation.restart_leader(|world| world.restart_gracefully(LEADER));
+    simulation.audit();
+    assert_eq!(simulation.status(LEADER).unknown_objects, 0);
+}
+
+#[test]
 fn a_master_stops_deleting_the_moment_that_it_loses_its_role() {
     let simulation = group_with_history(BUCKET);
     let objects = simulation.names("data");
