@@ -29,7 +29,7 @@ use std::sync::{Arc, PoisonError};
 
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
-use super::format::names::{Part, StateName, UploadName};
+use super::format::names::{ArchiveId, Part, StateName, UploadName};
 use super::format::state::{PublishedState, SavedFloors};
 use super::format::waits::Waits;
 use super::marker::Marker;
@@ -105,8 +105,8 @@ pub(super) struct Worker {
     id_confirmed_for: Option<PhysicalOffset>,
     /// When this replica last sent a sign of life.
     signed_at: Option<Moment>,
-    /// Whether this replica has been the master since it last looked for other writers.
-    has_observed_as_master: bool,
+    /// The installation's ids at the last look for other writers, if this replica has been the master since.
+    observed_as_master_of: Option<BTreeSet<ArchiveId>>,
     /// The state that this replica writes as the writer, and its last content.
     own_state: Option<StateName>,
     published_state: Option<PublishedState>,
@@ -297,7 +297,7 @@ impl Work<'_> {
         let is_writer = self.is_writer();
         if std::mem::replace(&mut self.worker.was_writer, is_writer) != is_writer {
             self.worker.is_audit_requested = true;
-            self.worker.has_observed_as_master = false;
+            self.worker.observed_as_master_of = None;
             // A writer also refuses corrupt manifests, but a follower must keep their files.
             self.worker.mismatched.clear();
         }

@@ -125,7 +125,7 @@ impl Work<'_> {
         let signs_of_replicas: Vec<String> = of_replicas.keys().filter(is_of_replica).cloned().collect();
         let has_changed = self.worker.waits.replicas.observe(of_replicas);
         self.worker.waits.strangers.observe(of_strangers);
-        self.report_second_master(has_changed);
+        self.report_second_master(has_changed, own_ids);
         self.save_state()?;
         if self.is_writer() && !self.is_copy_on_bucket() && !self.may_be_replaced() && self.may_still_delete() {
             signs_of_replicas.iter().try_for_each(|path| self.archive.backend.delete(path))?;
@@ -160,10 +160,11 @@ impl Work<'_> {
         Ok(newest.values().map(|name| (name.manifest_path(), 0)).collect())
     }
 
-    /// What a master finds at its first look may be from its predecessor.
-    fn report_second_master(&mut self, has_changed: bool) {
+    /// What a master finds at its first look under an id may be from its predecessor.
+    fn report_second_master(&mut self, has_changed: bool, own_ids: BTreeSet<ArchiveId>) {
         let is_master = self.is_writer() && !self.is_copy_on_bucket();
-        let was_master = std::mem::replace(&mut self.worker.has_observed_as_master, is_master);
+        let was_master = self.worker.observed_as_master_of.as_ref() == Some(&own_ids);
+        self.worker.observed_as_master_of = is_master.then_some(own_ids);
         let is_possible = is_master && self.may_be_replaced();
         let status = &mut self.archive.knowledge().status;
         let was_reported = status.has_second_master;

@@ -246,7 +246,10 @@ fn a_moved_replica_that_rejoins_its_group_need_not_wait_a_week() {
         simulation.repeat(3, CLEANING_INTERVAL_MILLIS);
         simulation.world().promote(moved);
         simulation.purge_all();
-        simulation.repeat(25, CLEANING_INTERVAL_MILLIS);
+        for _ in 0..25 {
+            simulation.pass(CLEANING_INTERVAL_MILLIS);
+            assert!(!simulation.status(moved).has_second_master);
+        }
         assert_eq!(simulation.names("data"), [""; 0], "n{moved} was moved");
         simulation.audit();
         assert_eq!(simulation.status(moved).unknown_objects, 0);
