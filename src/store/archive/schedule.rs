@@ -138,6 +138,10 @@ impl Store {
         if !self.shared.archive.is_used() {
             return false;
         }
+        if self.shared.archive.backend.has_bucket() {
+            // Only flushed messages are uploaded, and a small write can otherwise wait for longer than `upload_within`.
+            self.flush.request_sync();
+        }
         self.archive.wanted_end =
             PhysicalOffset(to_delete.last().map_or(0, |base| base + self.shared.log.segment_bytes()));
         self.archive.pressure = pressure;
