@@ -63,7 +63,7 @@ impl Health {
         if archive.unknown_objects > 0 {
             self.warnings.push(format!(
                 "the archive {backend} of {broker} has {}, which the broker never deletes; run \"mqcontainer archive \
-                 list\", and remove what is left of a drill or does not belong there",
+                 list\" to see whose they are and whether they can be deleted",
                 count(archive.unknown_objects, "unknown object")
             ));
         }

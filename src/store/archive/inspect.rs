@@ -290,6 +290,18 @@ impl StoredArchive {
         self.newest_sign.map(|sign| Millis(sign.written_at))
     }
 
+    /// Returns the installations that this one was copied from, directly or not.
+    #[must_use]
+    pub fn ancestors(&self) -> &BTreeSet<ArchiveId> {
+        &self.state.origin.ancestors
+    }
+
+    /// Returns whether this archive has uploads that were written under another's id.
+    #[must_use]
+    pub fn uses_objects_of(&self, id: ArchiveId) -> bool {
+        id != self.id && self.state.included.iter().any(|name| name.archive == id)
+    }
+
     /// Makes the purged, expired and deleted messages visible again, as far as their objects still exist.
     pub fn include_removed(&mut self) {
         self.state.floors = self.deleted_below.clone();

@@ -33,6 +33,12 @@ struct ArchiveRow {
     /// When a master last reported that it uses the archive.
     last_alive: Option<i64>,
     superseded_by: Option<ArchiveId>,
+    /// The archives that it was copied or restored from, directly or not.
+    copy_of: Vec<ArchiveId>,
+    /// The other archives that read objects with its id.
+    needed_by: Vec<ArchiveId>,
+    /// Whether it is a copy that its original has outlived, and no other archive needs it.
+    is_removable: bool,
     objects: u64,
     bytes: u64,
     topics: Vec<TopicRow>,
@@ -108,7 +114,13 @@ fn read(location: &Location<'_>, context: &Context<'_>) -> Result<BrokerRow, Err
     let contents = location.read(context.disk.as_ref())?;
     let to_row = |archive: &StoredArchive| {
         let topics = archive.topics(&*location.objects).map_err(|error| location.unreadable(&error))?;
+        let users = contents.archives.iter().filter(|other| other.uses_objects_of(archive.id));
+        let needed_by: Vec<ArchiveId> = users.map(|other| other.id).collect();
+        let is_ended_copy = archive.superseded_by.is_some_and(|id| archive.ancestors().contains(&id));
         Ok(ArchiveRow {
+            copy_of: archive.ancestors().iter().copied().collect(),
+            is_removable: is_ended_copy && needed_by.is_empty(),
+            needed_by,
             id: archive.id,
             last_alive: archive.last_sign_of_life().map(|time| time.0),
             superseded_by: archive.superseded_by,
@@ -141,6 +153,7 @@ fn print(row: &BrokerRow, out: &mut Output) -> Result<(), Error> {
         let successor = archive.superseded_by.map(|id| format!(", superseded by {id}")).unwrap_or_default();
         out.line("")?;
         out.line(format!("Archive {}: {objects}, {}{alive}{successor}", archive.id, HumanBytes(archive.bytes)))?;
+        describe_relations(archive).into_iter().try_for_each(|line| out.line(line))?;
         out.section(&TopicRow::table(&archive.topics))?;
         out.section(&DamageRow::table(&archive.damaged))?;
     }
@@ -157,4 +170,20 @@ fn print(row: &BrokerRow, out: &mut Output) -> Result<(), Error> {
         0 => Ok(()),
         rest => out.line(format!("  and {rest} more")),
     }
+}
+
+/// Says where an archive comes from, and whether its objects may be deleted.
+fn describe_relations(archive: &ArchiveRow) -> Vec<String> {
+    let join = |ids: &[ArchiveId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let mut lines = Vec::new();
+    if !archive.copy_of.is_empty() {
+        lines.push(format!("It began as a copy of {}.", join(&archive.copy_of)));
+    }
+    if !archive.needed_by.is_empty() {
+        lines.push(format!("Do not delete its objects: {} also uses them.", join(&archive.needed_by)));
+    }
+    if archive.is_removable {
+        lines.push("The copy has ended, and no other archive uses its objects. You can delete them.".to_owned());
+    }
+    lines
 }

@@ -149,12 +149,20 @@ fn a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> 
         wait_until("the copy counts as ended", || {
             site.json("archive list --broker a")["brokers"][0]["archives"].as_array().unwrap().len() == 1
         });
+        let listing = site.json("archive list --broker a")["brokers"][0].take();
+        let ended = listing["superseded_archives"].as_array().unwrap();
+        assert!(ended.iter().all(|archive| archive["is_removable"] == true), "{listing:#}");
+        assert_eq!(listing["archives"][0]["is_removable"], false);
         original.stop()?;
         assert_eq!(site.messages()?, HISTORY, "{method}");
     }
     site.lose_disk()?;
     site.run("archive restore --yes").expect(0, "is left out");
     assert_eq!(site.messages()?, HISTORY);
+    let listing = site.json("archive list --broker a")["brokers"][0].take();
+    let mut archives = ["archives", "superseded_archives"].into_iter().flat_map(|key| listing[key].as_array().unwrap());
+    let lost = archives.find(|archive| archive["copy_of"] == serde_json::json!([])).unwrap();
+    assert!(lost["is_removable"] == false && lost["needed_by"].as_array().unwrap().len() == 4, "{listing:#}");
     Ok(())
 }
 
