@@ -13,7 +13,7 @@ use super::error::{Error, SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::keys::Section;
 use super::memory_limit::scale_default_cache;
-use super::raw::RawTable;
+use super::raw::{RawEntry, RawTable, RawValue};
 use super::resolve::{Diagnostics, resolve};
 use super::values::Values;
 use crate::env::{AccessKey, BucketCredentials, BucketOptions, InstanceCredentials};
@@ -52,6 +52,7 @@ pub(super) fn build(
         }
         None
     };
+    warn_delete_after_without_unit(table, &mut diagnostics.warnings);
     let times =
         ArchiveTimes { delete_after: values.duration("delete_after"), upload_within: values.duration("upload_within") };
     let options = ArchiveOptions {
@@ -62,6 +63,23 @@ pub(super) fn build(
         cache_bytes: if values.is_set("cache_size") { values.number("cache_size") } else { default_cache_bytes },
     };
     Some(ArchiveTable { options, times })
+}
+
+/// `fileReservedTime = 72` means hours, so an operator may expect the same here.
+fn warn_delete_after_without_unit(table: &RawTable, warnings: &mut Warnings) {
+    let seconds = |entry: &RawEntry| match &entry.value {
+        RawValue::Int(number) => Some(*number),
+        RawValue::Text(text) => text.trim().parse().ok(),
+        _ => None,
+    };
+    let entry = table.entries.iter().rfind(|entry| entry.key == "delete_after");
+    if let Some(entry) = entry.filter(|entry| seconds(entry) > Some(0)) {
+        warnings.push(
+            &entry.location,
+            "delete_after",
+            "a plain number means seconds; add a unit, as in \"72h\" or \"3d\"",
+        );
+    }
 }
 
 /// Warns if `retention` changes nothing, as when a number of hours was written without its unit.

@@ -167,6 +167,21 @@ fn a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> 
 }
 
 #[test]
+fn a_grace_period_without_a_unit_gets_a_warning() -> TestResult<()> {
+    for (value, is_doubtful) in [("72", true), ("\"72\"", true), ("0", false), ("\"72s\"", false)] {
+        let site = Site::new(Layout::Lone, None)?;
+        site.edit_config("[[broker]]", &format!("[archive]\ndelete_after = {value}\n[[broker]]"))?;
+        let checked = site.run("check");
+        assert_eq!(
+            (checked.code, checked.stderr.contains("a plain number means seconds")),
+            (0, is_doubtful),
+            "{checked:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn a_disk_that_is_not_mounted_is_an_outage_with_a_way_out() -> TestResult<()> {
     let site = Site::with_three_uploads(None)?;
     let process = site.start()?;
