@@ -242,6 +242,7 @@ impl BrokerStatus {
         match (progress.upstream, progress.lag_bytes()) {
             (UpstreamStatus::Unreachable, _) => format!("its {source_role} {source} is unreachable"),
             _ if progress.has_caught_up => String::new(),
+            _ if progress.awaits_archive => "but lacks its archive; mqcontainer status says why".to_owned(),
             (_, Some(lag_bytes)) if progress.is_linked => {
                 format!("but lacks {lag_bytes} bytes of what its {source_role} {source} has")
             }

@@ -99,7 +99,8 @@ fn make_plans<'a>(
     }
     if plans.is_empty() {
         return Err(Error::Refused(
-            "there is nothing to restore; check brokerClusterName and brokerName against mqcontainer archive list"
+            "there is nothing to restore; check brokerClusterName, brokerName and the options against mqcontainer archive \
+             list"
                 .to_owned(),
         ));
     }

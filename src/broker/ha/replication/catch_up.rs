@@ -38,6 +38,8 @@ pub struct CatchUpStatus {
     pub is_linked: bool,
     /// Whether the replica has caught up.
     pub has_caught_up: bool,
+    /// Whether it has the log, and has not caught up only because it lacks its archive.
+    pub awaits_archive: bool,
 }
 
 impl CatchUpStatus {
@@ -87,7 +89,13 @@ impl CatchUp {
             let lag = upstream_end - end;
             self.has_caught_up = lag <= 0 || self.has_caught_up && lag <= max_gap;
         }
-        CatchUpStatus { end, upstream: self.upstream, is_linked, has_caught_up: self.has_caught_up }
+        CatchUpStatus {
+            end,
+            upstream: self.upstream,
+            is_linked,
+            has_caught_up: self.has_caught_up,
+            awaits_archive: false,
+        }
     }
 }
 

@@ -247,7 +247,8 @@ impl HaState {
         };
         let mut status = self.catch_up.update(local_end, is_linked, context.config.replication.max_gap_not_in_sync);
         // An operator who replaces one replica after another waits for this, and must not lose the archive.
-        status.has_caught_up &= !context.view.awaits_archive();
+        status.awaits_archive = status.has_caught_up && context.view.awaits_archive();
+        status.has_caught_up &= !status.awaits_archive;
         Some(status)
     }
 }
