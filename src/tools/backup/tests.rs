@@ -328,7 +328,18 @@ fn the_backup_of_a_replica_that_lacks_archived_messages_has_a_warning() {
     let store = Fixture::new();
     store.append(FILE_BYTES, "first");
     store.write_to_archive("incomplete", "4096");
+    store.write_to_archive("replica", "floors");
     let saved = whole_attempt(&mut store.capture());
     assert!(saved.summary.warnings[0].contains("not yet received all archived messages"));
+    assert_eq!(store.saved_file(&saved, "archive/incomplete"), b"4096");
+}
+
+#[test]
+fn the_backup_of_a_new_replica_that_knows_of_no_archive_keeps_the_mark_without_a_warning() {
+    let store = Fixture::new();
+    store.append(FILE_BYTES, "first");
+    store.write_to_archive("incomplete", "4096");
+    let saved = whole_attempt(&mut store.capture());
+    assert_eq!(saved.summary.warnings, [""; 0]);
     assert_eq!(store.saved_file(&saved, "archive/incomplete"), b"4096");
 }
