@@ -25,6 +25,15 @@ use crate::store::archive::schedule::ArchiveRole;
 const UPLOADS_PER_STEP: usize = 256;
 const BYTES_PER_STEP: u64 = 256 << 20;
 
+/// The result of an attempt to copy an upload.
+enum Outcome {
+    Copied(Arc<Manifest>),
+    /// This replica has all of its visible messages.
+    Redundant,
+    /// The peer no longer has it. Only the next summary shows whether it has expired, or the peer has lost its archive.
+    Gone,
+}
+
 impl Work<'_> {
     /// Fails only if this replica is waiting for its history. Otherwise a master that is down is not the archive's fault.
     pub(super) fn sync_with_peers(&mut self) -> io::Result<()> {
@@ -139,7 +148,7 @@ impl Work<'_> {
         }
     }
 
-    /// Returns whether it has got to all of the uploads.
+    /// Returns whether it has got to all of the uploads, and the peer still had them.
     fn copy_uploads(&mut self, peer: &dyn ArchivePeer, names: Vec<UploadName>) -> io::Result<bool> {
         let catalog = self.archive.catalog();
         let mut names: BTreeSet<_> = names.into_iter().collect();
@@ -148,10 +157,15 @@ impl Work<'_> {
         let mut copied = Vec::new();
         let written_before = self.archive.backend.counters().written_bytes;
         let mut result = Ok(());
+        let mut has_found_all = true;
         for _ in 0..UPLOADS_PER_STEP {
             // The newest come first, because they are the most likely to be read.
             let Some(name) = names.pop_last() else { break };
-            result = self.copy_upload(peer, name, &catalog).map(|manifest| copied.extend(manifest));
+            result = self.copy_upload(peer, name, &catalog).map(|outcome| match outcome {
+                Outcome::Copied(manifest) => copied.push(manifest),
+                Outcome::Redundant => drop(self.worker.redundant.insert(name)),
+                Outcome::Gone => has_found_all = false,
+            });
             if result.is_err() || self.archive.backend.counters().written_bytes - written_before >= BYTES_PER_STEP {
                 break;
             }
@@ -159,37 +173,35 @@ impl Work<'_> {
         self.change_catalog(copied, &[]);
         result?;
         self.result.has_more |= !names.is_empty();
-        Ok(names.is_empty())
+        Ok(names.is_empty() && has_found_all)
     }
 
-    fn copy_upload(
-        &mut self,
-        peer: &dyn ArchivePeer,
-        upload: UploadName,
-        catalog: &Catalog,
-    ) -> io::Result<Option<Arc<Manifest>>> {
+    fn copy_upload(&mut self, peer: &dyn ArchivePeer, upload: UploadName, catalog: &Catalog) -> io::Result<Outcome> {
         let content = peer.call(&PeerRequest(Request::Manifest { upload }))?;
         if content.is_empty() {
-            return Ok(None);
+            return Ok(Outcome::Gone);
         }
         let manifest = Manifest::decode(&content).filter(|manifest| manifest.name == upload);
         let manifest = manifest.ok_or_else(|| corrupt(upload.manifest_path()))?;
-        if !self.has_all_messages_of(&manifest, catalog) && self.merge_floors_of(peer, upload)? {
-            let live = manifest.live_parts(|topic| self.shared.archive_floor(topic));
-            if !self.has_all_messages_of(&manifest, catalog) {
-                let copied = live.iter().try_for_each(|part| self.copy_part(peer, &manifest, *part));
-                // The peer may have deleted objects meanwhile, after raising a floor.
-                let is_still_there = copied.and_then(|()| self.merge_floors_of(peer, upload));
-                if matches!(is_still_there, Ok(true)) {
-                    self.archive.backend.put(&upload.manifest_path(), content)?;
-                    return Ok(Some(Arc::new(manifest)));
-                }
-                live.iter().try_for_each(|part| self.archive.backend.delete(&upload.path_of(*part)))?;
-                is_still_there?;
-            }
+        if self.has_all_messages_of(&manifest, catalog) {
+            return Ok(Outcome::Redundant);
         }
-        self.worker.redundant.insert(upload);
-        Ok(None)
+        if !self.merge_floors_of(peer, upload)? {
+            return Ok(Outcome::Gone);
+        }
+        let live = manifest.live_parts(|topic| self.shared.archive_floor(topic));
+        if self.has_all_messages_of(&manifest, catalog) {
+            return Ok(Outcome::Redundant);
+        }
+        let copied = live.iter().try_for_each(|part| self.copy_part(peer, &manifest, *part));
+        // The peer may have deleted objects meanwhile, after raising a floor.
+        let is_still_there = copied.and_then(|()| self.merge_floors_of(peer, upload));
+        if matches!(is_still_there, Ok(true)) {
+            self.archive.backend.put(&upload.manifest_path(), content)?;
+            return Ok(Outcome::Copied(Arc::new(manifest)));
+        }
+        live.iter().try_for_each(|part| self.archive.backend.delete(&upload.path_of(*part)))?;
+        is_still_there.map(|_| Outcome::Gone)
     }
 
     /// Returns whether the peer still has the upload.
