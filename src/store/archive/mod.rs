@@ -130,6 +130,11 @@ impl Knowledge {
         self.awaited_end.is_some() || !self.state.is_listed
     }
 
+    /// Returns whether the catalog is incomplete, and a listing of the backend has to complete it.
+    fn awaits_listing(&self, has_bucket: bool) -> bool {
+        !self.state.is_listed || has_bucket && self.awaited_end.is_some()
+    }
+
     fn may_lack_uploads(&self) -> bool {
         self.is_incomplete() || self.corrupt_manifests > 0
     }

@@ -305,8 +305,8 @@ impl Work<'_> {
         let is_troubled = knowledge.status.unknown_objects > 0
             || !knowledge.damaged_objects.is_empty()
             || knowledge.corrupt_manifests > 0;
-        let awaits_bucket = knowledge.awaited_end.is_some() && self.archive.backend.has_bucket();
-        let is_audit_needed = self.worker.is_audit_requested || !knowledge.state.is_listed || awaits_bucket;
+        let is_audit_needed =
+            self.worker.is_audit_requested || knowledge.awaits_listing(self.archive.backend.has_bucket());
         let is_failing = knowledge.status.failure.is_some();
         let has_leftovers = !knowledge.state.unfinished.is_empty() || !self.worker.unlisted.is_empty();
         drop(knowledge);

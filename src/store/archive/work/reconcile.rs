@@ -65,6 +65,7 @@ impl Work<'_> {
         knowledge.state.is_listed |= listing.has_id || knowledge.state.id.is_none();
         knowledge.state.has_corrupt_manifests = knowledge.corrupt_manifests > 0;
         let is_complete = !knowledge.may_lack_uploads();
+        let is_repeated = knowledge.awaits_listing(self.archive.backend.has_bucket());
         let uploads = knowledge.catalog.uploads.keys().copied().collect();
         drop(knowledge);
         if is_complete && listing.has_id {
@@ -74,7 +75,8 @@ impl Work<'_> {
         self.worker.mismatched.retain(|name| name.base >= self.log_start.0);
         self.worker.audited_at = Some(self.step.now);
         self.worker.is_audit_requested = false;
-        self.worker.audit = Some(Audit::new(listing.manifests, uploads));
+        // An audit that every step starts anew would never end, and would keep asking for the next step.
+        self.worker.audit = (!is_repeated).then(|| Audit::new(listing.manifests, uploads));
         Ok(())
     }
 
