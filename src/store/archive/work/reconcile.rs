@@ -12,6 +12,7 @@ use super::Work;
 use super::audit::Audit;
 use super::objects::Objects;
 use crate::env::{ObjectEntry, ObjectStore};
+use crate::store::archive::ARCHIVE_DIR;
 use crate::store::archive::backend::{read_manifest, read_state};
 use crate::store::archive::format::is_damage;
 use crate::store::archive::format::manifest::Manifest;
@@ -60,8 +61,8 @@ impl Work<'_> {
         if self.archive.backend.has_bucket() && listing.has_id {
             self.stop_awaiting_history();
         }
+        self.forget_needless_exclusions(&listing);
         let mut knowledge = self.archive.knowledge();
-        knowledge.state.excluded.retain(|name| listing.manifests.contains(name));
         knowledge.state.is_listed |= listing.has_id || knowledge.state.id.is_none();
         knowledge.state.has_corrupt_manifests = knowledge.corrupt_manifests > 0;
         let is_complete = !knowledge.may_lack_uploads();
@@ -78,6 +79,14 @@ impl Work<'_> {
         // An audit that every step starts anew would never end, and would keep asking for the next step.
         self.worker.audit = (!is_repeated).then(|| Audit::new(listing.manifests, uploads));
         Ok(())
+    }
+
+    /// An exclusion stays while the directory has the manifest, which the next start would otherwise load.
+    fn forget_needless_exclusions(&self, listing: &Listing) {
+        let dir = self.shared.options.store.root.join(ARCHIVE_DIR);
+        let mut excluded = self.archive.knowledge().state.excluded.clone();
+        excluded.retain(|name| listing.manifests.contains(name) || self.disk.exists(&dir.join(name.manifest_path())));
+        self.archive.knowledge().state.excluded = excluded;
     }
 
     /// Checks the objects of the files that retention wants, and of those that have a new or unfinished upload.
