@@ -125,6 +125,8 @@ pub(super) struct Worker {
     interrupted: Option<upload::Attempt>,
     /// Uploads of the catalog whose manifest the backend may lack.
     unlisted: BTreeSet<UploadName>,
+    /// The uploads that were moved to the bucket since the last audit listed the manifests.
+    moved: BTreeSet<UploadName>,
     /// The uploads whose manifest the last audit found corrupt.
     unreadable: BTreeSet<UploadName>,
     /// Uploads of files in the log whose anchor the log lacks.

@@ -67,7 +67,7 @@ impl Work<'_> {
             let name = manifest.name;
             let missing = self.missing_parts(manifest, objects);
             let is_local = objects.has_local_data_of(manifest);
-            let is_listed = listed.contains(&name);
+            let is_listed = listed.contains(&name) || self.worker.moved.contains(&name);
             let may_publish = may_write && self.may_publish(name);
             if name.base >= kept_from && (!missing.is_empty() || !is_listed && !is_local && !may_publish) {
                 removed.push(name);
@@ -79,6 +79,7 @@ impl Work<'_> {
             }
             if is_local && may_write && self.is_writer() && !std::mem::replace(&mut self.has_moved_upload, true) {
                 self.move_to_bucket(manifest, objects)?;
+                self.worker.moved.insert(name);
             } else if !is_listed && !is_local && may_publish && objects.has_any_of(manifest) {
                 self.archive.backend.put(&name.manifest_path(), manifest.encode().into())?;
             }

@@ -49,6 +49,7 @@ impl Work<'_> {
 
     pub(super) fn start_audit(&mut self) -> io::Result<()> {
         self.worker.audit = None;
+        self.worker.moved.clear();
         let listing = self.list_and_adopt(true)?;
         let catalog = self.archive.catalog();
         let in_log = catalog.uploads_from(self.log_start.0).map(|manifest| manifest.name);
