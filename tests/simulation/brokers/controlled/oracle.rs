@@ -265,8 +265,10 @@ impl World {
                 // A master that was suspended may open its epoch after a later epoch has begun. It is fenced (accepts
                 // no writes) in that case, so it needs only the messages up to its own epoch.
                 for message in self.surviving_messages(group).filter(|message| message.epoch <= status.epoch.0) {
+                    // The archive's test compares the messages of expired files itself.
+                    let has_expired = self.archive.is_some() && message.physical_offset < view.log_range().0;
                     assert!(
-                        message.is_stored_in(&view),
+                        has_expired || message.is_stored_in(&view),
                         "master {broker} lacks the message at {}, kept by {:?}",
                         message.physical_offset,
                         message.holders

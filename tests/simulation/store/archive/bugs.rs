@@ -48,12 +48,12 @@ fn a_deletion_without_a_grace_period_is_noticed() {
 
 #[test]
 fn a_grace_period_that_a_wrong_clock_shortens_is_noticed() {
-    assert_caught(Bug::WaitByWallClock, 100, &["is deleted, although"]);
+    assert_caught(Bug::WaitByWallClock, 101, &["is deleted, although"]);
 }
 
 #[test]
 fn a_copy_with_the_id_of_its_original_is_noticed() {
-    assert_caught(Bug::CopyKeepsId, 14, &["the copy deletes", "skips", "the min offset"]);
+    assert_caught(Bug::CopyKeepsId, 20, &["the copy deletes", "skips", "the min offset"]);
 }
 
 #[test]
@@ -63,5 +63,5 @@ fn a_missing_directory_that_counts_as_empty_is_noticed() {
 
 #[test]
 fn a_new_replica_that_forgets_the_missing_history_is_noticed() {
-    assert_caught(Bug::ForgetAwaitedHistory, 3, &["skips", "the min offset"]);
+    assert_caught(Bug::ForgetAwaitedHistory, 27, &["skips", "the min offset"]);
 }

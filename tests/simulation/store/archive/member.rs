@@ -33,6 +33,7 @@ pub struct Member {
     pub step_waits_until: i64,
     /// By how much the member's wall clock is wrong.
     pub clock_error: i64,
+    pub has_had_wrong_clock: bool,
     /// By how much its monotonic clock has jumped, which only a bug lets it do.
     pub steady_error: i64,
     /// The contents of the archive's disk while that is not mounted.
@@ -73,6 +74,7 @@ impl Member {
             lags_until: 0,
             step_waits_until: 0,
             clock_error: 0,
+            has_had_wrong_clock: false,
             steady_error: 0,
             unmounted_archive: None,
         }

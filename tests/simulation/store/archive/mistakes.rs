@@ -66,6 +66,7 @@ impl World {
         self.trace(|| format!("the clock of n{index} is off by {error}"));
         self.stop_gracefully(index);
         self.members[index].clock_error = error;
+        self.members[index].has_had_wrong_clock |= error != 0;
         self.start(index);
         if self.has_bug(Bug::WaitByWallClock) {
             let now = self.clocks();

@@ -238,7 +238,10 @@ impl World {
         });
         let expired = messages.len() - kept.count();
         let hidden = messages.partition_point(|message| message.position < found.position);
-        assert_eq!(hidden, expired, "the floor {found:?} of {topic} does not match {limits:?}");
+        // A store whose clock has gone back and forth may take correct dates for wrong ones, and then hides less.
+        let may_be_late = self.members[leader].has_had_wrong_clock && limits.stored_before.is_some();
+        let is_right = hidden == expired || may_be_late && hidden < expired;
+        assert!(is_right, "the floor {found:?} of {topic} hides {hidden} instead of {expired} for {limits:?}");
         assert!(found.messages == hidden as i64 || !is_count_exact, "the floor {found:?} of {topic} hides {hidden}");
         let situation = match limits.bytes_to_keep {
             Some(_) => "floors by size within the archive",
