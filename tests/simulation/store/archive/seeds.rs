@@ -75,3 +75,17 @@ fn archive_seeds_of_stores() {
         coverage.assert_complete();
     }
 }
+
+#[test]
+fn archive_seeds_that_once_failed_pass() {
+    for (seed, situation) in [
+        (70_038, "a peer loses its archive while a new replica copies it"),
+        (70_458, "the same, between two uploads"),
+        (70_410, "a replica with a diverged upload moves to a bucket and restarts"),
+        (70_418, "an audit is older than the move of an inherited upload"),
+        (70_428, "a new replica cannot confirm its id, and the bucket has many pages"),
+    ] {
+        println!("seed {seed}: {situation}");
+        run(seed, None, &Coverage::default());
+    }
+}
