@@ -178,7 +178,7 @@ pub fn raise_file_limit() {
 /// kernel picks the ports of outgoing connections.
 const FIRST_PORT: u16 = 12_000;
 /// The number of base ports that `claim_port` tries.
-const PORT_COUNT: u16 = 16_000;
+const PORT_COUNT: u16 = 20_000;
 
 /// The lock files of the ports that this process has claimed. They are released when it exits.
 static PORT_LOCK_FILES: Mutex<Vec<File>> = Mutex::new(Vec::new());
@@ -199,7 +199,9 @@ pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
         _ => {}
     }
     let mut lock_files = PORT_LOCK_FILES.lock().unwrap_or_else(PoisonError::into_inner);
-    let first_index = u16::try_from(std::process::id() % u32::from(PORT_COUNT)).unwrap_or(0);
+    // The search starts after the ports that this process already holds, of which there can be thousands.
+    let first_index = (std::process::id() as usize + lock_files.len()) % usize::from(PORT_COUNT);
+    let first_index = u16::try_from(first_index).unwrap_or(0);
     for step in 0..PORT_COUNT {
         let port = FIRST_PORT + (first_index + step) % PORT_COUNT;
         let port_at = |distance: &i32| port.checked_add_signed(i16::try_from(*distance).ok()?);
