@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 
 use super::*;
+use crate::support::archive::log_files;
 use crate::support::configuration;
 use crate::support::process::Process;
 use crate::support::s3_mock::{Listing, S3Mock, odd_names};
@@ -57,7 +58,10 @@ impl Site {
 
     async fn expire_log(&self) {
         fill_file(&self.client, &self.address).await;
-        until_log_starts_at(&self.path("a"), newest_log_file(&self.path("a"))).await;
+        // Each file gets its own deadline, because there can be many.
+        for start in log_files(&self.path("a")) {
+            until_log_starts_at(&self.path("a"), start).await;
+        }
     }
 
     /// Archives a message, adds foreign objects, and checks that archiving and the commands still work.
