@@ -53,7 +53,7 @@ fn pop_seeds_of_an_archive() {
 
 #[test]
 fn the_sweep_expires_archived_messages_by_their_age() {
-    let mut broker = Broker::new(1, CONFIG_LINES);
+    let mut broker = Broker::new(1, &format!("{CONFIG_LINES}\ndelete_after = 0"));
     for body in ["old", "new"] {
         broker.push_message(TOPICS[0], body, &[]);
         broker.advance(1_000);

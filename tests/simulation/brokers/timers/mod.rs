@@ -136,6 +136,14 @@ fn a_burst_keeps_its_order_and_delays_no_later_timer() {
     assert_eq!(broker.disk.paths().iter().filter(|path| path.starts_with("/b/timerlog")).count(), 1);
 }
 
+/// Lets a downtime pass in stages, because one of more than a day would not count towards the age of files at once.
+fn restart_in_stages(broker: &mut Broker, downtime_millis: i64) {
+    for _ in 0..8 {
+        broker.crash(Crash::Process, downtime_millis / 8);
+        broker.advance(0);
+    }
+}
+
 #[test]
 fn timers_and_recalls_are_copied_before_their_file_is_deleted() {
     // The cases: the file has expired; usage is above `diskSpaceCleanForciblyRatio`; the disk is too full to accept
@@ -147,7 +155,7 @@ fn timers_and_recalls_are_copied_before_their_file_is_deleted() {
         broker.recall(&early);
         broker.fill_commit_log_file();
         broker.disk.set_used_ratio(Some(used));
-        broker.crash(Crash::Process, downtime);
+        restart_in_stages(&mut broker, downtime);
         broker.advance(20_000);
         assert!(broker.view().log_range().0.0 > 0, "the first file should be deleted at disk usage {used}");
         broker.disk.set_used_ratio(None);
@@ -167,12 +175,12 @@ fn a_recall_stays_in_force_until_its_whole_slot_is_delivered() {
     let (mut broker, time) = (Broker::new(0, RECALL_CONFIG), (START_MILLIS + 4 * DAY_MILLIS).to_string());
     let handle = broker.send_timer("recalled", 4 * DAY_MILLIS);
     (0..2).for_each(|_| broker.fill_commit_log_file());
-    broker.crash(Crash::Process, 2 * DAY_MILLIS);
+    restart_in_stages(&mut broker, 2 * DAY_MILLIS);
     assert_eq!(broker.recall(&handle).code, 0);
     (0..OTHER_TIMERS)
         .for_each(|number| broker.push_message(TOPIC, &number.to_string(), &[("TIMER_DELIVER_MS", &time)]));
     broker.advance(0);
-    broker.crash(Crash::Process, 2 * DAY_MILLIS - 60_000);
+    restart_in_stages(&mut broker, 2 * DAY_MILLIS - 60_000);
     broker.call(request::DELETE_EXPIRED_COMMITLOG, &[]);
     broker.advance(59_000);
     let timers = broker.view().queue_range(WHEEL_TIMER, QueueId(0)).max.0;
