@@ -44,18 +44,30 @@ fn run_replication_scenario(master: Implementation, slave: Implementation) {
         Server::single_broker(java, implementation, &create_subdir(directory.path(), name), broker, &namesrv)
     };
 
+    // The writer creates a topic, which a native master refuses to confirm without its slave.
+    let await_connections = |server: &Server, count: usize| {
+        let deadline = Instant::now() + REPLICATION_TIMEOUT;
+        while master != Implementation::Java && server.logs().matches("slave started replicating").count() < count {
+            assert!(Instant::now() < deadline, "the slave does not connect\n{}", server.logs());
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    };
+
     let master_server = start_broker(master, &master_broker, "master-1");
     let slave_server = start_broker(slave, &slave_broker, "slave-1");
+    await_connections(&master_server, 1);
     run::java(java, &master_server, "StoreWriter", &[&manifest, "600", "1", "undelayed"]);
     await_same_commit_log(&master_broker, &slave_broker, &[&master_server, &slave_server]);
 
     slave_server.stop();
     let slave_server = start_broker(slave, &slave_broker, "slave-2");
+    await_connections(&master_server, 2);
     run::java(java, &master_server, "StoreWriter", &[&manifest, "200", "2", "undelayed"]);
     await_same_commit_log(&master_broker, &slave_broker, &[&master_server, &slave_server]);
 
     drop(master_server);
     let master_server = start_broker(master, &master_broker, "master-2");
+    await_connections(&master_server, 1);
     run::java(java, &master_server, "StoreWriter", &[&manifest, "200", "3", "undelayed"]);
     run::java(java, &master_server, "StoreReader", &[&manifest]);
     await_same_commit_log(&master_broker, &slave_broker, &[&master_server, &slave_server]);
