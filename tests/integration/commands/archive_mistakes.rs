@@ -158,7 +158,13 @@ fn a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> 
     }
     site.lose_disk()?;
     site.run("archive restore --yes").expect(0, "is left out");
-    assert_eq!(site.messages()?, HISTORY);
+    let process = site.start()?;
+    assert_eq!(site.read("t"), HISTORY);
+    // The restored broker writes its state to the bucket in the background.
+    wait_until("the lost site is superseded", || {
+        site.json("archive list --broker a")["brokers"][0]["superseded_archives"].as_array().unwrap().len() == 4
+    });
+    process.stop()?;
     let listing = site.json("archive list --broker a")["brokers"][0].take();
     let mut archives = ["archives", "superseded_archives"].into_iter().flat_map(|key| listing[key].as_array().unwrap());
     let lost = archives.find(|archive| archive["copy_of"] == serde_json::json!([])).unwrap();
