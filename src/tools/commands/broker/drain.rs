@@ -110,12 +110,15 @@ async fn set_write_permission(
         out.warn_incomplete(format_args!("the change is only partly made; repeat it when this has passed: {error}"));
     }
     // The broker may know the NameServers under other addresses, so only their numbers can be compared.
-    let registered_with = admin.namesrv_count_of(&group.primary).await.unwrap_or(0);
-    if registered_with > admin.namesrvs().len() {
-        out.warn_incomplete(format_args!(
-            "{} registers with {registered_with} NameServers; repeat the command with all of them in --namesrv",
-            group.primary.name
-        ));
+    let name = &group.primary.name;
+    match admin.namesrv_count_of(&group.primary).await {
+        Some(count) if count > admin.namesrvs().len() => out.warn_incomplete(format_args!(
+            "{name} registers with {count} NameServers; repeat the command with all of them in --namesrv"
+        )),
+        Some(_) => {}
+        None => out.warn_incomplete(format_args!(
+            "{name} did not say with which NameServers it registers; check that --namesrv names all of them"
+        )),
     }
     Ok(())
 }
