@@ -14,6 +14,7 @@ mod faults {
     pub mod site_changes;
     pub mod site_recovery;
     pub mod site_trace;
+    pub mod soak;
     pub mod unusual_files;
 
     // Code that several of the suites above share.

@@ -13,7 +13,7 @@ use crate::support::shell::Shell;
 use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, until};
 
 /// Makes everything that was sent so far leave the commit log of every replica.
-async fn expire_logs(site: &Site) {
+pub async fn expire_logs(site: &Site) {
     let stores =
         || (0..3).flat_map(|node| std::fs::read_dir(site.disk(node)).unwrap()).map(|entry| entry.unwrap().path());
     let newest_of = |name: &str| {

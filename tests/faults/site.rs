@@ -151,6 +151,10 @@ impl Site {
         self.dir.path().join(format!("disk{node}"))
     }
 
+    pub fn pid(&self, node: usize) -> u32 {
+        self.processes[node].as_ref().expect("the node is not running").pid()
+    }
+
     pub fn config(&self, node: usize) -> PathBuf {
         self.dir.path().join(format!("node{node}.toml"))
     }

@@ -1,0 +1,232 @@
+//! A long run of a site with all three HA modes, in which topics, groups, users and clients come and go under ever new
+//! names, and the commit log moves to the archive. Every acknowledged message must reach a pull group and a POP group,
+//! and nothing may keep growing.
+//!
+//! The test makes two rounds, and further ones until `SOAK_SECONDS` have passed. Nodes restart only in the first third.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::protocol::properties;
+use mqcontainer::protocol::record::{BodyCrc, records};
+use serde_json::json;
+
+use crate::archive::expire_logs;
+use crate::site::{BROKER_NAMES, Load, Site, writable_master};
+use crate::support::archive::EXPIRING_LOG;
+use crate::support::{TestClient, TestResult, pull_command, send_command, until};
+
+const ROUNDS_MIN: usize = 2;
+
+/// Caches and tables need this long to reach their usual size, so a shorter run does not judge growth.
+const SETTLING_TIME: Duration = Duration::from_secs(900);
+
+/// What is measured on each node, with the growth that is tolerated in addition to 15%.
+const RESOURCES: [(&str, u64); 4] = [("memory in KiB", 8 << 10), ("threads", 4), ("descriptors", 40), ("files", 60)];
+
+/// The use of the `RESOURCES` on each node after a round.
+struct Sample {
+    at: Duration,
+    nodes: [[u64; RESOURCES.len()]; 3],
+}
+
+/// A client of one broker name's current master.
+struct Peer<'a> {
+    site: &'a Site,
+    name: &'a str,
+    client: TestClient,
+}
+
+impl Peer<'_> {
+    /// Returns `None` if the request fails, as it may while the master changes.
+    async fn try_call(&self, mut command: Command, fields: &[(&str, &str)]) -> Option<Command> {
+        fields.iter().for_each(|(name, value)| command.ext.set(name, value));
+        let master = writable_master(&self.client, &self.site.namesrvs[0], self.name).await?;
+        self.client.call(&master, command).await.ok()
+    }
+
+    async fn send(&self, topic: &str, properties: &str, body: &str) {
+        let command = send_command(topic, Some(properties), body.to_owned().into());
+        until("a send succeeds", || async { self.try_call(command.clone(), &[]).await.is_some() }).await;
+    }
+
+    async fn pull(&self) -> Option<Vec<String>> {
+        let target = [("consumerGroup", "pulling"), ("topic", "t"), ("queueId", "0")];
+        let committed = self.try_call(command(request::QUERY_CONSUMER_OFFSET), &target).await?;
+        let min = self.try_call(command(request::GET_MIN_OFFSET), &target).await?;
+        let offset = |response: &Command| response.ext.get("offset").unwrap().parse::<i64>().unwrap();
+        let pulled =
+            self.try_call(pull_command("t", QueueOffset(offset(&committed).max(offset(&min)))), &target).await?;
+        let commit = [&target[..], &[("commitOffset", pulled.ext.get("nextBeginOffset")?)]].concat();
+        // If the commit fails, the messages come again.
+        self.try_call(command(request::UPDATE_CONSUMER_OFFSET), &commit).await;
+        Some(bodies(&pulled))
+    }
+
+    async fn pop(&self, topic: &str, group: &str) -> Option<Command> {
+        let target = [("consumerGroup", group), ("topic", topic), ("queueId", "-1"), ("initMode", "0")];
+        let limits = [("maxMsgNums", "32"), ("invisibleTime", "2000"), ("pollTime", "200"), ("bornTime", "0")];
+        self.try_call(command(request::POP_MESSAGE), &[target, limits].concat()).await
+    }
+
+    async fn pop_and_ack(&self) -> Option<Vec<String>> {
+        let popped = self.pop("t", "popping").await?;
+        let body = popped.body.to_bytes();
+        let mut first_offset = None;
+        for record in records(&body, BodyCrc::Check).map(Result::unwrap) {
+            let offset = record.queue_offset.0;
+            // Only a retry carries its handle.
+            let (topic, handle) = match properties::get_stored(record.properties, "POP_CK") {
+                Some(handle) => ("%RETRY%popping_t", handle.to_owned()),
+                None => {
+                    let start = first_offset.get_or_insert(offset);
+                    let [time, revive_queue] = ["popTime", "reviveQid"].map(|name| popped.ext.get(name).unwrap());
+                    ("t", format!("{start} {time} 2000 {revive_queue} 0 {} 0 {offset}", self.name))
+                }
+            };
+            let target = [("consumerGroup", "popping"), ("topic", topic), ("queueId", "0")];
+            let message = [("offset", &*offset.to_string()), ("extraInfo", &handle)];
+            self.try_call(command(request::ACK_MESSAGE), &[&target[..], &message].concat()).await;
+        }
+        Some(bodies(&popped))
+    }
+
+    /// Consumes `t` with both groups until each has received all of `expected`.
+    async fn consume(&self, expected: &BTreeSet<String>) {
+        for is_pull in [true, false] {
+            let missing = RefCell::new(expected.clone());
+            until(&format!("{} has delivered every acknowledged message (pull: {is_pull})", self.name), || async {
+                let received = if is_pull { self.pull().await } else { self.pop_and_ack().await };
+                received.iter().flatten().for_each(|body| drop(missing.borrow_mut().remove(body)));
+                missing.borrow().is_empty()
+            })
+            .await;
+        }
+    }
+
+    /// Leaves a timer, a message in flight and a client that never unregisters in a short-lived topic and group.
+    async fn visit(&self, name: &str) {
+        self.send(name, &format!("KEYS\u{1}{name}\u{2}"), "now").await;
+        self.send(name, "TIMER_DELAY_MS\u{1}9000\u{2}", "later").await;
+        self.pop(name, name).await;
+        let consumer = json!({ "groupName": name, "subscriptionDataSet": [{ "topic": name, "subString": "*" }] });
+        let heartbeat =
+            json!({ "clientID": name, "consumerDataSet": [consumer], "producerDataSet": [{ "groupName": name }] });
+        self.try_call(Command { body: heartbeat.to_string().into_bytes().into(), ..command(request::HEART_BEAT) }, &[])
+            .await;
+    }
+}
+
+fn command(code: i32) -> Command {
+    Command { code, ..Command::default() }
+}
+
+fn bodies(response: &Command) -> Vec<String> {
+    let body = response.body.to_bytes();
+    records(&body, BodyCrc::Check).map(|record| String::from_utf8_lossy(record.unwrap().body).into_owned()).collect()
+}
+
+fn count_files(dir: &Path) -> u64 {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| 1 + count_files(&entry.path())).sum()
+}
+
+fn measure(site: &Site, node: usize) -> [u64; RESOURCES.len()] {
+    let process = format!("/proc/{}", site.pid(node));
+    let status = fs::read_to_string(format!("{process}/status")).unwrap();
+    let field = |name| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        line.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let descriptors = fs::read_dir(format!("{process}/fd")).unwrap().count() as u64;
+    [field("RssAnon:"), field("Threads:"), descriptors, count_files(&site.disk(node))]
+}
+
+/// Compares the highest use in the middle of the run with the median of its last fifth.
+fn growth(samples: &[Sample], duration: Duration) -> Vec<String> {
+    let values = |part: std::ops::Range<f64>, node: usize, resource: usize| {
+        let within = samples.iter().filter(|sample| part.contains(&sample.at.div_duration_f64(duration)));
+        let mut values: Vec<u64> = within.map(|sample| sample.nodes[node][resource]).collect();
+        values.sort_unstable();
+        values
+    };
+    let mut grown = Vec::new();
+    for node in 0..3 {
+        for (resource, (name, slack)) in RESOURCES.into_iter().enumerate() {
+            let before = *values(0.45..0.65, node, resource).last().unwrap();
+            let last = values(0.8..f64::MAX, node, resource);
+            let after = last[last.len() / 2];
+            if after > before * 115 / 100 + slack {
+                grown.push(format!("{name} of node {node}: from {before} to {after}"));
+            }
+        }
+    }
+    grown
+}
+
+async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>) -> TestResult<()> {
+    let visitor = format!("visitor{round}");
+    site.change(&format!("topic create {visitor} --queues 1 --retention 30d"));
+    site.change(&format!("group create {visitor}"));
+    site.change(&format!("user create {visitor}"));
+    let load = Load::start(site, 0, format!("round {round}").leak());
+    load.advance().await;
+    if let Some(node) = restarted_node {
+        site.restart(node)?;
+        load.advance().await;
+    }
+    let mut expected: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    let peers = BROKER_NAMES.map(|name| Peer { site, name, client: site.client() });
+    for peer in &peers {
+        peer.visit(&visitor).await;
+        for property in ["TIMER_DELAY_MS\u{1}1000\u{2}", "DELAY\u{1}1\u{2}"] {
+            let body = format!("{} {property} {round}", peer.name);
+            peer.send("t", property, &body).await;
+            expected.entry(peer.name).or_default().insert(body);
+        }
+    }
+    let acknowledged = load.stop().await;
+    expire_logs(site).await;
+    for peer in &peers {
+        let mut expected = expected.remove(peer.name).unwrap_or_default();
+        expected.extend(acknowledged.iter().filter(|body| body.starts_with(peer.name)).cloned());
+        peer.consume(&expected).await;
+    }
+    site.change("topic purge t --yes");
+    for kind in ["topic", "group", "user"] {
+        site.change(&format!("{kind} delete {visitor} --yes"));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_under_constant_change_loses_nothing_and_stops_growing() -> TestResult<()> {
+    let duration = Duration::from_secs(std::env::var("SOAK_SECONDS").map_or(Ok(0), |seconds| seconds.parse())?);
+    let mut site = Site::new()?;
+    site.add_settings(EXPIRING_LOG, "[archive]\ndelete_after = \"5s\"\n")?;
+    site.start();
+    site.change("topic create t --queues 1 --retention 30d");
+    site.change("topic create filler --queues 1");
+    for group in ["pulling", "popping"] {
+        site.change(&format!("group create {group}"));
+        site.change(&format!("group reset {group} --topic t --to first --yes"));
+    }
+    let started = Instant::now();
+    let mut samples = Vec::new();
+    for round in (0..).take_while(|round| *round < ROUNDS_MIN || started.elapsed() < duration) {
+        let is_restart_due = round % 4 == 1 && (round < ROUNDS_MIN || started.elapsed() < duration / 3);
+        run_round(&mut site, round, is_restart_due.then_some(round % 3)).await?;
+        let sample = Sample { at: started.elapsed(), nodes: [0, 1, 2].map(|node| measure(&site, node)) };
+        println!("round {round} after {:.0?}: {:?}", sample.at, sample.nodes);
+        samples.push(sample);
+    }
+    if duration >= SETTLING_TIME {
+        assert_eq!(growth(&samples, duration), [""; 0]);
+    }
+    Ok(())
+}
