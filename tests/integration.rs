@@ -18,6 +18,7 @@ mod integration {
     pub mod load_generator;
     pub mod log_names;
     pub mod namesrv;
+    pub mod progress;
     pub mod remoting;
     pub mod store_compatibility;
     pub mod wire_format;

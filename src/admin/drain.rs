@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::client::try_concurrently;
 use super::topics::{MESSAGE_TYPE, is_internal};
 use super::{AdminClient, Broker, Error, Group, PendingWork, QueueRange, Scope, TopicOnBroker};
+use crate::protocol::body::progress::ALL_LITE_TOPICS;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
@@ -75,6 +76,8 @@ struct Contents<'a> {
     topics: BTreeMap<String, TopicOnBroker>,
     /// The groups with their progress on all brokers.
     groups: Vec<Group>,
+    /// By group and topic, the number of messages that the group has not consumed in queues that it can no longer read.
+    unreadable: BTreeMap<(String, String), i64>,
     /// The number of dead letters that have not been resent, by topic.
     dead_letters: BTreeMap<String, i64>,
     pending: PendingWork,
@@ -109,8 +112,10 @@ impl Contents<'_> {
         let mut items = Vec::new();
         for group in self.groups.iter().filter(|group| group.queues.iter().any(|queue| queue.topic == topic)) {
             let here = group.queues.iter().filter(|queue| queue.topic == topic && queue.broker == self.name);
-            // A group that has offsets only on other brokers has consumed nothing here.
-            let lag = here.map(|queue| queue.lag).reduce(i64::saturating_add).unwrap_or(stored);
+            // The lag would leave out the queues in which a group without an offset is going to start at the end.
+            let uncovered = here.map(|queue| queue.uncovered).fold(0, i64::saturating_add);
+            let lag =
+                uncovered.saturating_add(*self.unreadable.get(&(group.name.clone(), topic.to_owned())).unwrap_or(&0));
             let kind = if is_retry { RemainingKind::Retries } else { RemainingKind::Lag };
             items.push(item(kind, Some(group.name.clone()), lag));
         }
@@ -148,7 +153,34 @@ impl AdminClient {
         let dead_letters = BTreeMap::from_iter(try_concurrently(count_dead_letters.collect()).await?);
         let include_system = false;
         let groups = self.groups(include_system).await?.into_complete()?;
-        Ok(Contents { name: &master.name, topics, groups, dead_letters, pending }.remaining())
+        let unreadable = self.unconsumed_in_unreported_queues(master, &topics, &groups).await?;
+        Ok(Contents { name: &master.name, topics, groups, unreadable, dead_letters, pending }.remaining())
+    }
+
+    /// Counts, by group and topic, the messages after the group's offset in the queues that its progress lacks, such as
+    /// those at or above `readQueueNums`.
+    async fn unconsumed_in_unreported_queues(
+        &self,
+        master: &Broker,
+        topics: &BTreeMap<String, TopicOnBroker>,
+        groups: &[Group],
+    ) -> Result<BTreeMap<(String, String), i64>, Error> {
+        let mut counts = BTreeMap::new();
+        for group in groups {
+            let mut reported: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+            for queue in group.queues.iter().filter(|queue| queue.queue != ALL_LITE_TOPICS) {
+                reported.entry(&queue.topic).or_default().extend((queue.broker == master.name).then_some(queue.queue));
+            }
+            for (topic, ids) in reported {
+                let queues = topics.get(topic).map_or(&[][..], |topic| &topic.queues);
+                for range in queues.iter().filter(|range| range.messages() > 0 && !ids.contains(&range.queue)) {
+                    let committed = self.committed_offset(master, &group.name, topic, range.queue).await?;
+                    let unconsumed = range.max_offset.saturating_sub(committed.unwrap_or(0).max(range.min_offset));
+                    *counts.entry((group.name.clone(), topic.to_owned())).or_default() += unconsumed.max(0);
+                }
+            }
+        }
+        Ok(counts)
     }
 
     /// Returns how producers are affected if `broker` stops accepting sends.

@@ -168,7 +168,12 @@ impl AdminClient {
         }
         let Partial { value: masters, mut errors } = self.masters(&Scope::default()).await?;
         let delete = |broker| async move {
-            let Some(_) = self.group_config(broker, group).await? else { return Ok(None) };
+            // A broker that was added to one of the group's topics can have its offsets without the group.
+            if self.group_config(broker, group).await?.is_none()
+                && self.consumed_topics(broker, group).await?.is_empty()
+            {
+                return Ok(None);
+            }
             let clean_offset = true;
             let deletion = self.delete_group_on_broker(broker, group, clean_offset).await;
             deletion.map(|()| Some(Applied::new(broker, Change::Deleted)))

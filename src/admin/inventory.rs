@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::client::{concurrently, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors};
-use super::lag::{self, GroupOnBroker};
+use super::lag::{self, BrokerTopics, GroupOnBroker};
 use super::topics::{is_internal, summarize_topic};
 use super::{
     AdminClient, Broker, ClientConnection, DeadLetterQueue, Error, Group, Partial, PendingWork, Topic, TopicOnBroker,
@@ -39,6 +39,12 @@ struct BrokerInventory<'a> {
     groups: Vec<(String, GroupOnBroker<'a>)>,
     dead_letters: Vec<DeadLetterQueue>,
     producers: Vec<ClientConnection>,
+}
+
+impl<'a> BrokerInventory<'a> {
+    fn topic_names(&self) -> BrokerTopics<'a> {
+        BrokerTopics { broker: self.broker, names: Some(self.topics.iter().map(|(name, _)| name.clone()).collect()) }
+    }
 }
 
 /// What the queries of all brokers share. Those that are running when the limit is reached still finish.
@@ -78,7 +84,12 @@ impl AdminClient {
         let pass = Pass { used: AtomicUsize::new(0), limit: items_max, first_skipped: OnceLock::new() };
         let results = concurrently(brokers.iter().map(|broker| self.inventory_of(broker, &pass)).collect()).await;
         let mut errors = Vec::from_iter(pass.first_skipped.get().cloned());
-        let merged = merge(split_off_errors(results, &mut errors));
+        let parts = split_off_errors(results, &mut errors);
+        let reached: Vec<_> = parts.iter().map(BrokerInventory::topic_names).collect();
+        let mut merged = merge(parts);
+        if pass.remaining() > 0 {
+            errors.extend(self.add_queues_of_other_brokers(merged.groups.values_mut().collect(), &reached).await);
+        }
         if pass.remaining() == 0 {
             errors.push(Error::Invalid(format!(
                 "the limit of {items_max} topics, groups, queues and clients is reached"

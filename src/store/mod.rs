@@ -112,6 +112,7 @@ pub use floors::search::{FloorLimits, FoundFloor};
 pub use job::{Job, JobDone};
 pub use message::{Append, AppendItem, Appended, NewMessage};
 pub use options::{CommitOffsetSource, Options};
+pub(crate) use read::estimate::Matches;
 pub use read::get_message::{GetStatus, ReadBatch, ReadRequest, ReadResult};
 pub use read::message_at::MessageLookup;
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};

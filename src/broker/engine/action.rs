@@ -90,6 +90,11 @@ pub enum Action {
         /// The parameters that determine the client's queues.
         assignment: crate::broker::pop::handler::assignment::AssignmentPlan,
     },
+    /// Asks the other brokers of these topics which groups consume them. The result is an `Event::ConsumersFound`.
+    FindConsumersElsewhere {
+        /// The topics.
+        topics: Vec<Arc<str>>,
+    },
     /// Runs a scan: a store read that a feature, such as POP, defines for its own use. The result is the event that the
     /// scan returns.
     Scan(Arc<dyn Scan>),

@@ -5,6 +5,7 @@
 
 use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::offsets::added_queues::AddedQueues;
 use crate::broker::offsets::reset_order::RecentOffsetChanges;
 use crate::broker::pull::long_poll::PendingPulls;
 
@@ -16,6 +17,8 @@ pub struct ConsumerState {
     /// Recent resets, clones and deletions of offsets. A reset first looks up its offsets in the store, which can be
     /// slow. This list keeps a slow reset from overwriting a change that was requested later but finished first.
     pub recent_changes: RecentOffsetChanges,
+    /// New queues in which the groups of other brokers have no offset yet.
+    pub added_queues: AddedQueues,
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.

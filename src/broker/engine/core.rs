@@ -27,6 +27,7 @@ use super::action::{Action, AfterAppend, AfterCall};
 use super::consumption::ConsumerState;
 use super::context::BrokerContext;
 use super::event::{Event, PullCompleted};
+use super::housekeeping::HOUSEKEEPING_INTERVAL_MILLIS;
 use super::turn_budget::TurnBudget;
 use crate::broker::clients::Clients;
 use crate::broker::clients::handler::lock;
@@ -58,6 +59,7 @@ use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::offsets::handler::added_queues;
 use crate::broker::pop;
 use crate::broker::pop::PopState;
 use crate::broker::pull::handler::{on_empty_pull, read_again};
@@ -80,9 +82,6 @@ use crate::broker::transactions::Transactions;
 use crate::broker::{lite, transactions};
 
 pub use super::request::Client;
-
-/// The interval between checks for inactive clients and expired locks (Java: `ClientHousekeepingService`).
-const HOUSEKEEPING_INTERVAL_MILLIS: i64 = 10_000;
 
 /// The contents of a broker's metadata files at startup (see [`MetadataFile`]).
 #[derive(Debug, Default)]
@@ -254,6 +253,7 @@ impl Core {
             }
             Event::DelayQueueRead { level, from, entries } => self.on_delay_level_read(level, from, entries, actions),
             Event::OffsetsFound { lookup, offsets } => self.on_reset_offsets_found(now, &lookup, offsets, actions),
+            Event::ConsumersFound(results) => added_queues::on_consumers_found(self, &results),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
             Event::MetadataRecordsDispatched(records) => self.on_metadata_changes_dispatched(now, &records, actions),
@@ -390,6 +390,7 @@ impl Core {
         self.tick_dledger_member(now, actions);
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
+        added_queues::start_groups(self, actions);
         transactions::handler::maintain(self, actions);
         pop::handler::run_maintenance(self, actions);
         lite::handler::tick(self, actions);
@@ -581,20 +582,5 @@ impl Core {
         // Release the long polls for lite topics. `None` stands for all connections.
         lite::handler::on_connection_closed(self, None, actions);
         self.release_watches_and_pulls(actions);
-    }
-
-    fn run_housekeeping(&mut self, actions: &mut Vec<Action>) {
-        let now = self.context.time.steady;
-        let mut inactive = self.clients.producers.expire(now);
-        let (changed_groups, inactive_consumers) = self.clients.consumers.expire(now);
-        self.clients.notifier.on_changed(changed_groups, now);
-        inactive.extend(inactive_consumers);
-        inactive.sort();
-        inactive.dedup();
-        let reason = "no heartbeat for 120 s";
-        actions.extend(inactive.into_iter().map(|connection| Action::Disconnect { connection, reason }));
-        self.lite.housekeeping(&self.context);
-        self.clients.locks.expire(now);
-        self.pop.remove_idle_poll_queues();
     }
 }

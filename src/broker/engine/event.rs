@@ -24,6 +24,7 @@ use crate::broker::ha::member_group::Members;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::ha::slave_sync::FetchedTable;
 use crate::broker::metadata::persistence::MetadataFile;
+use crate::broker::offsets::added_queues::ConsumersElsewhere;
 use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::retry::handler::send_back::SendBack;
@@ -112,6 +113,8 @@ pub enum Event {
         /// The offset of each queue.
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
     },
+    /// The other brokers have been asked which groups consume some topics.
+    ConsumersFound(Vec<ConsumersElsewhere>),
     /// The commit log is flushed up to this offset.
     Flushed(PhysicalOffset),
     /// New messages have become readable.

@@ -18,6 +18,7 @@ pub mod context;
 pub mod core;
 pub mod effects;
 pub mod event;
+mod housekeeping;
 pub(crate) mod internal_messages;
 pub mod machine;
 pub mod request;

@@ -97,6 +97,12 @@ impl Lite {
         Some([(LMQ_QUEUE_ID, in_flight)].into())
     }
 
+    /// Returns [`Lite::in_flight`] for each lite topic in which a group has in-flight messages.
+    pub(super) fn in_flight_of_group(&self, group: &str) -> BTreeMap<Arc<str>, BTreeMap<QueueId, InFlight>> {
+        let pairs = self.leases.topic_groups().filter(|pair| *pair.group == *group);
+        pairs.filter_map(|pair| Some((Arc::clone(&pair.topic), self.in_flight(pair)?))).collect()
+    }
+
     /// Returns a group's progress with a message of a lite topic, if the message is in the batch that is in flight.
     pub(super) fn progress_in_lease(
         &self,

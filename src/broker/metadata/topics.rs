@@ -8,6 +8,7 @@
 //! the table's local change counter, and is used to tell whether a change has been saved to `topics.json`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,15 @@ pub struct Topics {
     table_wide_revision: u64,
     /// The revision up to which all changes are known to be saved in `topics.json`.
     saved_revision: u64,
+    /// The queues that requests have added in this turn.
+    new_queues: Vec<NewQueues>,
+}
+
+/// Queues that have become readable.
+#[derive(Debug)]
+pub(crate) struct NewQueues {
+    pub(crate) topic: Arc<str>,
+    pub(crate) ids: Range<i32>,
 }
 
 /// The content of `topics.json`, which is also what replicas fetch from each other.
@@ -260,7 +270,21 @@ impl Topics {
             topic_filter_type: template.topic_filter_type,
             ..TopicConfig::default()
         };
+        self.note_new_queues(&topic);
         Some(self.put_unrecorded(now, topic))
+    }
+
+    fn note_new_queues(&mut self, topic: &TopicConfig) {
+        let known = self.table.get(&topic.topic_name).map_or(0, |(_, old)| old.read_queue_nums);
+        if known < topic.read_queue_nums {
+            self.new_queues
+                .push(NewQueues { topic: topic.topic_name.as_str().into(), ids: known..topic.read_queue_nums });
+        }
+    }
+
+    /// Returns the queues that requests have added since the last call.
+    pub(crate) fn take_new_queues(&mut self) -> Vec<NewQueues> {
+        std::mem::take(&mut self.new_queues)
     }
 
     /// Returns a topic, typically a retry or dead letter topic, creating it if it is missing
@@ -302,6 +326,7 @@ impl Topics {
 
     /// Creates or replaces a topic at an operator's request.
     pub fn put(&mut self, now: Millis, topic: TopicConfig) {
+        self.note_new_queues(&topic);
         let change_count = self.change_count();
         let name = self.put_unrecorded(now, topic);
         if self.change_count() == change_count {

@@ -15,7 +15,7 @@ use crate::env::{Env, TaskKind};
 use crate::protocol::ids::Millis;
 use crate::store::{ReadMode, View};
 
-use super::lag::{GroupLag, GroupProgress, LagAggregator, SeriesSlots, find_series};
+use super::lag::{GroupLag, LagAggregator, MeasuredPair, SeriesSlots, find_series};
 use super::snapshot::{Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX};
 use crate::broker::offsets::TopicGroup;
 use crate::broker::runtime::handle::{Control, Handle};
@@ -144,7 +144,7 @@ pub(crate) struct SnapshotBuilder<'a> {
     /// Lag of lite topics, summed by parent topic and group, because there are too many to give each its own series.
     lite_sums: BTreeMap<TopicGroup, GroupLag>,
     /// The pairs whose message ages are not in memory and must be read from disk.
-    cold_pairs: Vec<GroupProgress>,
+    cold_pairs: Vec<MeasuredPair>,
 }
 
 impl<'a> SnapshotBuilder<'a> {
@@ -169,7 +169,8 @@ impl<'a> SnapshotBuilder<'a> {
         self.snapshot.outgoing.extend(outgoing);
         self.snapshot.consumers.extend(consumers);
         for progress in progress {
-            let (lag, is_cold) = progress.lag(view, self.snapshot.taken_at, read_mode);
+            let lag = progress.lag(view, self.snapshot.taken_at, read_mode);
+            let is_cold = lag.lag_millis.is_none();
             if progress.is_lite {
                 let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
                 match self.lite_sums.get_mut(&pair) {
@@ -184,7 +185,7 @@ impl<'a> SnapshotBuilder<'a> {
     }
 
     /// Returns the snapshot, and the pairs whose message ages must still be read from disk.
-    pub(crate) fn finish(mut self) -> (Snapshot, Vec<GroupProgress>) {
+    pub(crate) fn finish(mut self) -> (Snapshot, Vec<MeasuredPair>) {
         self.snapshot.incoming.sort_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
         // Passing `true` for `all_pairs_fit` lets a sum take a free series slot even if its lag is zero.
         self.lite_sums.into_values().for_each(|sum| self.lags.add(sum, true));
@@ -195,11 +196,11 @@ impl<'a> SnapshotBuilder<'a> {
 
 /// Reads the store times of the messages of `cold_pairs` from disk, and updates `lag_millis` and `queueing_millis` in
 /// `lags` with the resulting ages.
-async fn read_message_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgress>, now: Millis, readers: &Readers) {
+async fn read_message_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<MeasuredPair>, now: Millis, readers: &Readers) {
     while !cold_pairs.is_empty() {
         let batch = cold_pairs.split_off(cold_pairs.len().saturating_sub(COLD_READ_BATCH_MAX));
         let read = readers.read_cold(move |view| {
-            let ages = batch.iter().map(|progress| progress.lag(view, now, ReadMode::Blocking).0);
+            let ages = batch.iter().map(|progress| progress.lag(view, now, ReadMode::Blocking));
             Ok(ages.collect::<Vec<_>>())
         });
         // The read fails if the pool is full or the broker is stopping. The next collection then reads these ages.

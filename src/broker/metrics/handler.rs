@@ -29,10 +29,11 @@ use crate::broker::ha::HaState;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::table::Table as _;
-use crate::broker::metrics::lag::{DefaultOffset, GroupProgress};
+use crate::broker::metrics::lag::MeasuredPair;
 use crate::broker::metrics::stats::{KindCounts, Stats};
-use crate::broker::offsets::{QueueOffsets, TopicGroup};
-use crate::protocol::body::heartbeat::{ConsumeType, MessageModel};
+use crate::broker::offsets::TopicGroup;
+use crate::broker::offsets::handler::progress::{group_progress, reads_lite_topics};
+use crate::broker::offsets::progress::GroupProgress;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Moment, Now, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
@@ -156,16 +157,12 @@ impl Core {
 
     /// Collects the progress of the next pairs after `after` that have committed offsets. Returns the last pair
     /// visited, or `None` if no pairs remain or this broker does not report lag.
-    fn collect_progress(
-        &mut self,
-        after: Option<&TopicGroup>,
-        progress: &mut Vec<GroupProgress>,
-    ) -> Option<TopicGroup> {
+    fn collect_progress(&mut self, after: Option<&TopicGroup>, progress: &mut Vec<MeasuredPair>) -> Option<TopicGroup> {
         if !self.ha.reports_lag(&self.context) {
             return None;
         }
         let mut last = None;
-        for (pair, committed, delivered) in self.consumer_state.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
+        for (pair, _) in self.consumer_state.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
             let group = self.clients.consumers.last_known(&pair.group);
             // A group that now subscribes only to other topics has unsubscribed from the pair's topic. An empty
@@ -176,7 +173,7 @@ impl Core {
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
             if !has_unsubscribed && (group.is_some() || self.metadata.groups.get(&pair.group).is_some()) {
-                progress.extend(self.group_progress(pair, group, Some(committed), delivered));
+                progress.extend(self.measured_pair(pair.clone()));
             }
         }
         preregister_pairs(&self.consumer_state, &mut self.stats, &self.context, progress);
@@ -197,8 +194,7 @@ impl Core {
                 let Some((topic, _)) = self.metadata.topics.get(topic) else { continue };
                 let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(name) };
                 if !self.consumer_state.offsets.contains(&pair) {
-                    let delivered = self.consumer_state.offsets.pull_offsets(&pair);
-                    chunk.progress.extend(self.group_progress(&pair, Some(group), None, delivered));
+                    chunk.progress.extend(self.measured_pair(pair));
                 }
             }
         }
@@ -206,47 +202,18 @@ impl Core {
         last
     }
 
-    /// Returns the offsets from which a pair's lag is computed. `group` holds the group's clients and subscriptions, if
-    /// known. Returns `None` if the topic does not exist, or if it is neither readable nor writable on this broker.
-    fn group_progress(
-        &self,
-        pair: &TopicGroup,
-        group: Option<&ConsumerGroup>,
-        committed: Option<&QueueOffsets>,
-        delivered: Option<&QueueOffsets>,
-    ) -> Option<GroupProgress> {
+    /// Returns `None` if the topic does not exist, or if it is neither readable nor writable on this broker.
+    fn measured_pair(&self, pair: TopicGroup) -> Option<MeasuredPair> {
         let (name, topic) = self.metadata.topics.get(lite::parent_or_self(&pair.topic))?;
         if topic.perm & i32::from(self.context.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
             return None;
         }
-        // In a queue without a committed offset, the lag is measured from this offset.
-        let default_offset = match group {
-            // Broadcasting consumers and some pull consumers store their own offsets, so treating them as a new group
-            // would report a false lag.
-            Some(group) if group.message_model == MessageModel::Broadcasting => DefaultOffset::MaxOffset,
-            Some(group) if group.consume_type == ConsumeType::ConsumeActively => DefaultOffset::Delivered,
-            _ => DefaultOffset::NewGroupStart,
-        };
-        // Ignore the committed offsets of a broadcasting group. An offset reset may have stored offsets for it on the
-        // broker, but the group's consumers never advance them.
-        let committed = committed.filter(|_| default_offset != DefaultOffset::MaxOffset);
         // For a lite topic, `name` is the name of its parent topic.
         let is_lite_topic = *name != pair.topic;
-        let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);
-        let in_flight = match is_lite {
-            true => self.lite.in_flight(pair),
-            false => self.pop.leases().map(|leases| leases.in_flight(pair, committed)),
-        };
-        Some(GroupProgress {
-            pair: pair.clone(),
+        Some(MeasuredPair {
             is_system: is_system_pair(&self.metadata, &pair.topic, &pair.group),
-            is_lite,
-            // Lite consumers read only lite topics, which have one queue each, and none of the parent topic's queues.
-            queue_count: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
-            committed: committed.cloned().unwrap_or_default(),
-            delivered: delivered.cloned().unwrap_or_default(),
-            pop_in_flight: in_flight.unwrap_or_default(),
-            default_offset,
+            is_lite: is_lite_topic || reads_lite_topics(self, &pair),
+            progress: group_progress(self, pair, if is_lite_topic { 1 } else { topic.read_queue_nums }),
         })
     }
 }
@@ -358,12 +325,12 @@ fn preregister_pairs(
     consumer_state: &ConsumerState,
     stats: &mut Stats,
     context: &BrokerContext,
-    progress: &[GroupProgress],
+    pairs: &[MeasuredPair],
 ) {
     let (is_within_series_limit, view) =
         (consumer_state.offsets.topic_group_count() <= TOPIC_GROUP_SERIES_MAX, &context.view);
     for GroupProgress { pair, committed, .. } in
-        progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none())
+        pairs.iter().map(|it| &it.progress).filter(|entry| lite::split(&entry.pair.topic).is_none())
     {
         let has_consumed =
             |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;

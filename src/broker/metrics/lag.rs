@@ -1,5 +1,4 @@
-//! Consumer lag (Java: `ConsumerLagCalculator`). It is computed outside the broker's actor, from the offsets that the
-//! actor reports and the queue ranges in the store's read-only view.
+//! The series of consumer lag, which `broker/offsets/progress.rs` computes outside the broker's actor.
 //!
 //! A pair is a topic and a consumer group. Only a limited number of pairs get a "slot", that is, their own Prometheus
 //! series. The lag of the other pairs is summed. A collection is one pass that computes the lag of all pairs.
@@ -7,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::protocol::ids::{Millis, QueueId, QueueOffset};
+use crate::protocol::ids::Millis;
 use crate::protocol::{lite, topic_name};
-use crate::store::{ReadError, ReadMode, View};
+use crate::store::{ReadMode, View};
 
 use super::snapshot::{OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX};
-use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
+use crate::broker::offsets::TopicGroup;
+use crate::broker::offsets::progress::GroupProgress;
 
 /// Values of `rocketmq_consumer_lag_messages` and the related series for one topic and group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,88 +51,32 @@ impl GroupLag {
     }
 }
 
-/// A group's consumption progress in one topic.
+/// A group's progress in one topic, with what its series need.
 #[derive(Clone, Debug)]
-pub(crate) struct GroupProgress {
-    pub(crate) pair: TopicGroup,
+pub(crate) struct MeasuredPair {
+    pub(crate) progress: GroupProgress,
     pub(crate) is_system: bool,
     /// Whether the group consumes lite topics (many small queues under one parent topic). Their lag is summed under the
     /// parent topic.
     pub(crate) is_lite: bool,
-    pub(crate) queue_count: i32,
-    /// The consumer offset of each queue.
-    pub(crate) committed: QueueOffsets,
-    /// For each queue, the offset up to which messages have been delivered to the group.
-    pub(crate) delivered: QueueOffsets,
-    /// In-flight state of the queues consumed with POP, where an offset alone does not show what is acknowledged.
-    pub(crate) pop_in_flight: BTreeMap<QueueId, InFlight>,
-    /// The offset to assume for queues without a committed offset.
-    pub(crate) default_offset: DefaultOffset,
 }
 
-/// The offset to assume for a queue in which the group has committed no offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DefaultOffset {
-    /// Where a new group starts: at the first message if none has expired, otherwise at the max offset.
-    NewGroupStart,
-    /// The offset up to which messages were delivered, or the max offset if none were. This is for consumers that may
-    /// store their offsets elsewhere.
-    Delivered,
-    /// The max offset, for broadcasting consumers, whose progress the broker cannot know.
-    MaxOffset,
-}
-
-impl GroupProgress {
-    /// Computes the group's lag. The returned flag is true if a message's age is missing because the message is not in
-    /// memory and `read_mode` forbids reading from disk.
-    pub(crate) fn lag(&self, view: &View, now: Millis, read_mode: ReadMode) -> (GroupLag, bool) {
-        let TopicGroup { topic, group } = &self.pair;
-        let mut lag = GroupLag {
+impl MeasuredPair {
+    /// Computes the group's lag. The ages are missing if they are not in memory and `read_mode` forbids reading from disk.
+    pub(crate) fn lag(&self, view: &View, now: Millis, read_mode: ReadMode) -> GroupLag {
+        let TopicGroup { topic, group } = &self.progress.pair;
+        let lag = self.progress.total_lag(view, now, read_mode);
+        GroupLag {
             group: Arc::clone(group),
             topic: lite::split(topic).map_or_else(|| Arc::clone(topic), |(parent, _)| parent.into()),
             is_retry: topic_name::is_retry(topic),
             is_system: self.is_system,
-            lag_messages: 0,
-            inflight_messages: 0,
-            ready_messages: 0,
-            lag_millis: Some(0),
-            queueing_millis: Some(0),
-        };
-        let mut needs_disk_read = false;
-        for queue in (0..self.queue_count).map(QueueId) {
-            let range = view.queue_range(topic, queue);
-            let delivered = self.delivered.get(&queue).copied();
-            let default_offset = match self.default_offset {
-                DefaultOffset::NewGroupStart if range.min.0 == 0 => range.min,
-                DefaultOffset::Delivered => delivered.unwrap_or(range.max),
-                DefaultOffset::NewGroupStart | DefaultOffset::MaxOffset => range.max,
-            };
-            let consumed_offset =
-                self.committed.get(&queue).copied().unwrap_or(default_offset).max(range.min).min(range.max);
-            let delivered_offset = delivered.unwrap_or(consumed_offset).max(consumed_offset).min(range.max);
-            let (consumed_offset, delivered_offset, in_flight) = self
-                .pop_in_flight
-                .get(&queue)
-                .map_or((consumed_offset, delivered_offset, delivered_offset - consumed_offset), |popped| {
-                    (popped.oldest_offset, popped.next_offset.max(range.min).min(range.max), popped.message_count)
-                });
-            lag.lag_messages += range.max - delivered_offset + in_flight;
-            lag.inflight_messages += in_flight;
-            lag.ready_messages += range.max - delivered_offset;
-            let mut update_age = |age: &mut Option<i64>, oldest_offset: QueueOffset| {
-                if oldest_offset < range.max {
-                    match view.approximate_store_time(topic, queue, oldest_offset, read_mode) {
-                        Ok(Some(store_time)) => *age = age.map(|age| age.max(now.since(store_time))),
-                        Err(ReadError::WouldBlock) => (*age, needs_disk_read) = (None, true),
-                        // The message was just deleted or is corrupt. Use the ages from the other queues.
-                        Ok(None) | Err(ReadError::Failed(_)) => {}
-                    }
-                }
-            };
-            update_age(&mut lag.lag_millis, consumed_offset);
-            update_age(&mut lag.queueing_millis, delivered_offset);
+            lag_messages: lag.messages(),
+            inflight_messages: lag.in_flight,
+            ready_messages: lag.ready,
+            lag_millis: (!lag.needs_disk_read).then_some(lag.age_millis),
+            queueing_millis: (!lag.needs_disk_read).then_some(lag.ready_age_millis),
         }
-        (lag, needs_disk_read)
     }
 }
 

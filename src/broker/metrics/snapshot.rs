@@ -18,7 +18,7 @@ use crate::quorum::RaftStatus;
 use crate::store::{ArchiveStatus, Usage, timers};
 
 pub use super::lag::GroupLag;
-use super::lag::GroupProgress;
+use super::lag::MeasuredPair;
 pub use super::stats::{
     GroupTotals, MessageKind, MessageRates, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram,
     TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX,
@@ -210,7 +210,7 @@ pub struct SnapshotChunk {
     pub(crate) incoming: Vec<TopicCounts>,
     pub(crate) outgoing: Vec<GroupCounts>,
     pub(crate) consumers: Vec<ConsumerConnections>,
-    pub(crate) progress: Vec<GroupProgress>,
+    pub(crate) progress: Vec<MeasuredPair>,
     /// The topics to look up in the timer wheel's metrics.
     pub(crate) timer_topics: Vec<Arc<str>>,
 }

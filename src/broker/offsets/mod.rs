@@ -6,19 +6,23 @@
 //!
 //! The table's key is a *pair* of a topic and a consumer group. An entry is a pair's offset in one queue. This is a
 //! shared module, which every feature of the broker may use. `reset_plan.rs` classifies a reset as a skip (forwards) or
-//! a rewind (backwards); the request that resets offsets is in `handler/reset.rs`.
+//! a rewind (backwards); the request that resets offsets is in `handler/reset.rs`. `start.rs` decides where a group
+//! without an offset starts, and `progress.rs` computes its lag.
 //!
 //! Invariant: merging an older copy of the table does not undo the rewind or deletion of an offset, as long as that
 //! change is among the recent ones that `rewinds.rs` keeps.
 
+pub mod added_queues;
 mod file;
 pub mod handler;
 mod merge;
 mod pair_table;
+pub(crate) mod progress;
 pub mod reset_lookup;
 pub mod reset_order;
 pub mod reset_plan;
 pub mod rewinds;
+pub(crate) mod start;
 #[cfg(test)]
 mod tests;
 mod unlogged;
@@ -300,13 +304,18 @@ impl ConsumerOffsets {
         self.committed.iter()
     }
 
-    /// Iterates over the pairs that sort after `after`, with their committed offsets and their pull offsets.
+    /// Iterates over the pairs that sort after `after`, and their committed offsets.
     pub fn iter_after<'a>(
         &'a self,
         after: Option<&TopicGroup>,
-    ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets, Option<&'a QueueOffsets>)> {
-        let pairs = self.committed.iter_after(after.cloned());
-        pairs.map(|(pair, offsets)| (pair, offsets, self.pulled.get(pair)))
+    ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> + use<'a> {
+        self.committed.iter_after(after.cloned())
+    }
+
+    /// Returns the committed offsets of a topic-group pair.
+    #[must_use]
+    pub fn committed_offsets(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
+        self.committed.get(pair)
     }
 
     /// Returns the offsets up to which messages were delivered for a topic-group pair.

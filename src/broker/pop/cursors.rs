@@ -12,16 +12,14 @@ use std::sync::Arc;
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::{AdminChange, Context};
-use crate::broker::engine::context::BrokerContext;
 use crate::broker::offsets::TopicGroup;
+use crate::broker::offsets::start::{QueueHistory, Start};
 use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, Cursor, GroupQueue, Lease, order_info};
 use crate::protocol::ids::QueueOffset;
-use crate::protocol::topic_name;
-use crate::store::{QueueRange, ReadError, ReadMode, View};
+use crate::store::QueueRange;
 
 impl PopService {
-    /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset. A
-    /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
+    /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset.
     /// `from_oldest` makes a new group start at the queue's min offset.
     pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: QueueRange, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.broker.time.wall);
@@ -35,41 +33,22 @@ impl PopService {
             _ => {}
         }
         if self.leases.cursor(queue).is_none() {
-            let start = committed
+            let accepts_offer = cx.broker.config.pop.begins_with_recent;
+            let requested = if from_oldest { Start::First } else { Start::LastMessage { accepts_offer } };
+            let cursor = self.leases.cursor_mut(queue);
+            cursor.committed = committed;
+            cursor.next = committed
                 .filter(|offset| offset.0 >= 0)
-                .or_else(|| initial_offset(queue, range, from_oldest, cx.broker));
-            let Some(start) = start else { return };
-            self.create_cursor(queue, start, cx);
+                .unwrap_or_else(|| QueueHistory::of(&cx.broker.view, &topic_group.topic, *id).start(requested));
+            self.on_cursor_moved(queue, cx);
         }
         // A cursor past the max offset means that a crash lost the end of the queue. A slave keeps the cursor, because
         // its master still has those messages.
-        if self.can_write && self.leases.cursor_mut(queue).next > range.max {
-            cx.offsets.commit(now, &topic_group.topic, &topic_group.group, *id, range.max);
+        let max_offset = cx.broker.view.queue_range(&topic_group.topic, *id).max;
+        if self.can_write && self.leases.cursor_mut(queue).next > max_offset {
+            cx.offsets.commit(now, &topic_group.topic, &topic_group.group, *id, max_offset);
             self.reset_to_committed(queue, cx);
         }
-    }
-
-    /// Creates a new group's cursor at `start`, the initial offset that was read from disk. Does nothing if, during
-    /// that read, the group got a cursor or an offset, or the group or the queue was deleted.
-    pub fn start_new_group_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
-        let is_new = self.leases.cursor(queue).is_none()
-            && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|offset| offset.0 < 0);
-        // A group that is missing from the table has normally been deleted. The exception is a broker that cannot
-        // create groups and so serves them without an entry: a slave, or a DLedger leader with too many uncommitted
-        // metadata changes.
-        let cannot_create_groups = cx.broker.is_slave() || cx.metadata.uncommitted.is_full();
-        let group_and_queue_exist = (cannot_create_groups
-            || cx.metadata.group_or_lmq_group(cx.broker, &queue.topic_group.group).is_ok())
-            && start < cx.broker.view.queue_range(&queue.topic_group.topic, queue.id).max;
-        if is_new && group_and_queue_exist {
-            self.create_cursor(queue, start, cx);
-        }
-    }
-
-    fn create_cursor(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
-        let cursor = self.leases.cursor_mut(queue);
-        (cursor.next, cursor.committed) = (start, cx.offsets.committed(&queue.topic_group, queue.id));
-        self.on_cursor_moved(queue, cx);
     }
 
     /// Commits the group's offset, now or in a later round, after its cursor has advanced or one of its leases has
@@ -243,39 +222,4 @@ impl PopService {
         let cursors = self.leases.cursors().iter();
         cursors.filter(|(queue, cursor)| predicate(queue, cursor)).map(|(queue, _)| queue.clone()).collect()
     }
-}
-
-/// Returns the offset at which a group starts in a queue that it has never read (Java: `getInitOffset`), or `None` if
-/// finding it needs data that is not in the page cache.
-fn initial_offset(
-    queue: &GroupQueue,
-    range: QueueRange,
-    from_oldest: bool,
-    context: &BrokerContext,
-) -> Option<QueueOffset> {
-    if from_oldest || topic_name::is_retry(&queue.topic_group.topic) {
-        Some(range.min)
-    } else if context.config.pop.begins_with_recent && range.min.0 == 0 {
-        // `begins_with_recent` is the setting `initPopOffsetByCheckMsgInMem`.
-        initial_offset_by_age(&context.view, queue, range, ReadMode::CacheOnly).ok()
-    } else {
-        Some(last_message_offset(range))
-    }
-}
-
-/// Returns the initial offset of a new group in a queue from which no message has expired. The group starts at the
-/// queue's first message, unless that message is known to be old, meaning far behind the end of the commit log. In that
-/// case the group starts at the last message.
-pub(super) fn initial_offset_by_age(
-    view: &View,
-    queue: &GroupQueue,
-    range: QueueRange,
-    read_mode: ReadMode,
-) -> Result<QueueOffset, ReadError> {
-    let is_old = view.is_recent(&queue.topic_group.topic, queue.id, range.min, read_mode)? == Some(false);
-    Ok(if is_old { last_message_offset(range) } else { range.min })
-}
-
-fn last_message_offset(range: QueueRange) -> QueueOffset {
-    range.min.max(range.max + -1)
 }

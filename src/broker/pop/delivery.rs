@@ -36,7 +36,7 @@ const SCAN_PAST_DEADLINE_MILLIS: i64 = 200;
 impl PopService {
     /// Delivers the result of a store read to the polls of one group and topic.
     pub fn deliver(&mut self, result: ReadResult, cx: &mut Context<'_>) {
-        let ReadResult { topic_group, initial_offsets, batches, obstacles } = result;
+        let ReadResult { topic_group, batches, obstacles } = result;
         self.polls.reads_in_progress -= 1;
         self.polls.wake(&topic_group);
         let read_state = self
@@ -47,7 +47,6 @@ impl PopService {
             // Discard the result: the polls are gone, or the group's offset was reset during the read.
             _ if read_state != Some(ReadState::InProgress) => {}
             Ok(batches) => {
-                initial_offsets.iter().for_each(|(queue, start)| self.start_new_group_at(queue, *start, cx));
                 let is_complete = obstacles.is_empty();
                 for obstacle in obstacles {
                     self.polls.add_obstacle(cx.broker.time.steady, &topic_group, obstacle);

@@ -4,6 +4,7 @@ use super::PopState;
 use super::inflight::GroupQueue;
 use crate::broker::metrics::snapshot::PopMetrics;
 use crate::broker::offsets::TopicGroup;
+use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueId};
 
 impl PopState {
@@ -11,6 +12,12 @@ impl PopState {
     #[must_use]
     pub fn held_poll_count(&self) -> usize {
         self.service.as_ref().map_or(0, |service| service.polls.count_before_deadline())
+    }
+
+    /// Returns the tag filter of a group's waiting polls, or `None` if none waits.
+    #[must_use]
+    pub fn tags_of_waiting_polls(&self, pair: &TopicGroup) -> Option<TagFilter> {
+        self.service.as_ref()?.polls.iter_for(pair).next().map(|poll| poll.tags.clone())
     }
 
     /// Returns the number of unacknowledged messages of one topic or of all, or `None` if this broker does not know them.

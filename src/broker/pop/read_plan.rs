@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::Context;
 use super::PopEffect;
 use super::long_poll::{Poll, PollKind, ReadState, WaitingPoll, subscribed_topic_group};
-use super::reader::{Fetch, PollPlan, PopRead, QueueBacklog, QueueWithoutCursor};
+use super::reader::{Fetch, PollPlan, PopRead, QueueBacklog};
 use super::requests::check_readable;
 use super::service::PopService;
 use crate::broker::filter::retry;
@@ -88,15 +88,11 @@ impl PopService {
         };
         let mut read = PopRead::new(self.id, topic_group.clone());
         if !self.plan_repeated_attempt(&mut read) {
-            read.backlogs = self.prepare_backlogs(topic_group, &topic, &mut read.queues_without_cursor, cx);
+            read.backlogs = self.prepare_backlogs(topic_group, &topic, cx);
             self.avoid_obstacles(&mut read, cx);
-            // The polls wait until the group's initial offset is known in every queue. Otherwise a poll could get an
-            // empty response although one of the `queues_without_cursor` has messages.
-            if read.queues_without_cursor.is_empty() {
-                self.plan_polls(&mut read, priority_order_percent(&topic, &group), cx);
-            }
+            self.plan_polls(&mut read, priority_order_percent(&topic, &group), cx);
         }
-        if let Some(poll_queue) = self.polls.get_mut(topic_group).filter(|_| !read.is_empty()) {
+        if let Some(poll_queue) = self.polls.get_mut(topic_group).filter(|_| !read.plans.is_empty()) {
             poll_queue.read_state = ReadState::InProgress;
             read.may_wait_for_archive |= std::mem::take(&mut poll_queue.obstacles.may_wait_for_archive);
             self.polls.reads_in_progress += 1;
@@ -156,13 +152,11 @@ impl PopService {
     }
 
     /// Returns the queues that have messages for the group: those of the topic in id order, then those of its retry
-    /// topics. Queues in which the group's initial offset has to be read from disk are added to `queues_without_cursor`
-    /// instead.
+    /// topics.
     fn prepare_backlogs(
         &mut self,
         topic_group: &TopicGroup,
         topic: &TopicConfig,
-        queues_without_cursor: &mut Vec<QueueWithoutCursor>,
         cx: &mut Context<'_>,
     ) -> Vec<QueueBacklog> {
         let Some([v1, v2]) = self.polls.get(topic_group).map(|polls| polls.retry_topics.clone()) else {
@@ -186,7 +180,7 @@ impl PopService {
             };
             for id in 0..queue_count {
                 queue.id = QueueId(id);
-                backlogs.extend(self.prepare_backlog(topic_group, &queue, &start_positions, queues_without_cursor, cx));
+                backlogs.extend(self.prepare_backlog(topic_group, &queue, &start_positions, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
             let removed_queues =
@@ -208,7 +202,6 @@ impl PopService {
         topic_group: &TopicGroup,
         queue: &GroupQueue,
         start_positions: &StartPositions,
-        queues_without_cursor: &mut Vec<QueueWithoutCursor>,
         cx: &mut Context<'_>,
     ) -> Option<QueueBacklog> {
         let is_retry = queue.topic_group.topic != topic_group.topic;
@@ -216,15 +209,10 @@ impl PopService {
         if is_retry && (range.max.0 == 0 || cx.metadata.is_being_deleted(cx.broker, &queue.topic_group.topic)) {
             return None;
         }
-        let from_oldest = start_positions.starts_at_oldest(queue.id, is_retry);
-        if let Some(from_oldest) = from_oldest {
+        if let Some(from_oldest) = start_positions.starts_at_oldest(queue.id, is_retry) {
             self.ensure_cursor(queue, range, from_oldest, cx);
         }
         let Some(cursor) = self.leases.cursor(queue) else {
-            if from_oldest.is_some() {
-                queues_without_cursor.push(QueueWithoutCursor { queue: queue.clone(), range });
-                return None;
-            }
             // A notification or peek creates no cursor, so the group's initial offset is left for the first pop to
             // decide.
             let from = cx.offsets.committed(&queue.topic_group, queue.id).unwrap_or_default().max(range.min);

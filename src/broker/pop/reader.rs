@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cursors::initial_offset_by_age;
 use super::long_poll::Poll;
 use super::obstacles::Obstacle;
 use super::{PopScanResult, ScanOutput};
@@ -28,7 +27,7 @@ use crate::protocol::lmq;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::remoting::ConnectionId;
-use crate::store::{self, ReadError, ReadMode, ReadRequest, ScanLimit, View};
+use crate::store::{ReadError, ReadMode, ReadRequest, ScanLimit, View};
 
 /// A response takes no more messages once it has reached this size.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -144,8 +143,6 @@ pub(super) struct PollBatch {
 #[derive(Debug)]
 pub(super) struct ReadResult {
     pub topic_group: TopicGroup,
-    /// The group's initial offsets in the queues that it pops for the first time.
-    pub initial_offsets: Vec<(GroupQueue, QueueOffset)>,
     pub batches: Result<Vec<PollBatch>, String>,
     /// The places at which the read could not continue.
     pub obstacles: Vec<Obstacle>,
@@ -160,21 +157,12 @@ impl ReadResult {
     }
 }
 
-/// A queue that a group pops for the first time, with its offset range at that moment. The group has no cursor (next
-/// offset to pop) in it yet, so the read determines an initial offset.
-#[derive(Debug)]
-pub(super) struct QueueWithoutCursor {
-    pub queue: GroupQueue,
-    pub range: store::QueueRange,
-}
-
 /// One planned store read for the polls of a group and topic. `run_id` identifies the run of the POP service that
 /// requested it, so that the result can be ignored after the service has restarted.
 #[derive(Debug)]
 pub(super) struct PopRead {
     pub run_id: u64,
     pub topic_group: TopicGroup,
-    pub queues_without_cursor: Vec<QueueWithoutCursor>,
     pub backlogs: Vec<QueueBacklog>,
     pub plans: Vec<PollPlan>,
     /// Whether the read waits for the archive, instead of reporting an obstacle.
@@ -183,44 +171,19 @@ pub(super) struct PopRead {
 
 impl PopRead {
     pub fn new(run_id: u64, topic_group: TopicGroup) -> PopRead {
-        PopRead {
-            run_id,
-            topic_group,
-            queues_without_cursor: Vec::new(),
-            backlogs: Vec::new(),
-            plans: Vec::new(),
-            may_wait_for_archive: false,
-        }
+        PopRead { run_id, topic_group, backlogs: Vec::new(), plans: Vec::new(), may_wait_for_archive: false }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.queues_without_cursor.is_empty() && self.plans.is_empty()
-    }
-
-    fn result_event(
-        &self,
-        initial_offsets: Vec<(GroupQueue, QueueOffset)>,
-        batches: Result<Vec<PollBatch>, String>,
-        obstacles: Vec<Obstacle>,
-    ) -> Event {
+    fn result_event(&self, batches: Result<Vec<PollBatch>, String>, obstacles: Vec<Obstacle>) -> Event {
         Event::PopScanned(PopScanResult {
             run_id: self.run_id,
-            output: ScanOutput::Messages(ReadResult {
-                topic_group: self.topic_group.clone(),
-                initial_offsets,
-                batches,
-                obstacles,
-            }),
+            output: ScanOutput::Messages(ReadResult { topic_group: self.topic_group.clone(), batches, obstacles }),
         })
     }
 }
 
 impl Scan for PopRead {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-        let mut initial_offsets = Vec::new();
-        for QueueWithoutCursor { queue, range } in &self.queues_without_cursor {
-            initial_offsets.push((queue.clone(), initial_offset_by_age(view, queue, *range, read_mode)?));
-        }
         let mut reader = Reader::new(view, read_mode, self.may_wait_for_archive);
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
@@ -244,7 +207,7 @@ impl Scan for PopRead {
             }
             batches.push(batch);
         }
-        Ok(self.result_event(initial_offsets, Ok(batches), reader.obstacles))
+        Ok(self.result_event(Ok(batches), reader.obstacles))
     }
 
     fn is_filtering(&self) -> bool {
@@ -252,7 +215,7 @@ impl Scan for PopRead {
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        self.result_event(Vec::new(), Err(reason), Vec::new())
+        self.result_event(Err(reason), Vec::new())
     }
 
     fn recipients(&self) -> Vec<ConnectionId> {

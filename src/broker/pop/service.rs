@@ -114,12 +114,7 @@ impl PopService {
                 for connection in connections {
                     self.congested_connections.entry(connection).or_default();
                 }
-                self.read_results.push(ReadResult {
-                    topic_group,
-                    initial_offsets: Vec::new(),
-                    batches: Ok(Vec::new()),
-                    obstacles: Vec::new(),
-                });
+                self.read_results.push(ReadResult { topic_group, batches: Ok(Vec::new()), obstacles: Vec::new() });
             }
             ScanOutput::Fetched(result) => self.polls.on_fetched(cx.broker.time.steady, *result),
             ScanOutput::MessagesToCopy(to_copy) => self.revive_state.on_read(to_copy, cx.broker),

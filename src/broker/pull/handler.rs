@@ -346,7 +346,7 @@ fn empty_response(context: &BrokerContext, pull: &Pull, code: i32, status: &str,
 }
 
 /// Returns the tag filter of a subscription that was registered by a heartbeat.
-fn tag_filter_of(subscription: &SubscriptionData) -> TagFilter {
+pub(in crate::broker) fn tag_filter_of(subscription: &SubscriptionData) -> TagFilter {
     if subscription.class_filter_mode || filter::is_all(&subscription.sub_string) {
         return TagFilter::All;
     }

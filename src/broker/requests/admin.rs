@@ -88,6 +88,9 @@ impl Core {
             request::GET_BROKER_CONFIG => Ok(self.get_config().into()),
             request::GET_BROKER_RUNTIME_INFO => Ok(runtime_info::runtime_info(self).into()),
             request::GET_TOPIC_STATS_INFO => Ok(stats::topic_stats(self, command)?.into()),
+            request::GET_CONSUME_STATS => Ok(stats::consume_stats(self, command)?.into()),
+            request::GET_BROKER_CONSUME_STATS => Ok(stats::broker_consume_stats(self, command)?.into()),
+            own::GET_GROUP_PROGRESS => Ok(group_progress::build_query(self, command)?.into()),
             request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.context, CleanupTarget::Queues, actions)),
             request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.context, CleanupTarget::Log, actions)),
             request::CLEAN_UNUSED_TOPIC => {
@@ -128,15 +131,6 @@ impl Core {
                 Outcome::Compute(topics::topics_of_group(consumer_state, context, command)?)
             }
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
-            request::GET_CONSUME_STATS => {
-                stats::consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()
-            }
-            own::GET_GROUP_PROGRESS => {
-                group_progress::build_query(metadata, clients, consumer_state, stats, context, command)?.into()
-            }
-            request::GET_BROKER_CONSUME_STATS => {
-                stats::broker_consume_stats(metadata, clients, consumer_state, stats, context, command)?.into()
-            }
             request::QUERY_CONSUME_TIME_SPAN => {
                 stats::consume_time_span(metadata, consumer_state, context, command)?.into()
             }

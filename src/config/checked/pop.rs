@@ -19,8 +19,8 @@ pub struct Pop {
     pub polls_per_queue: usize,
     /// `maxPopPollingSize`: maximum total number of waiting long polls.
     pub polls_in_all: usize,
-    /// `initPopOffsetByCheckMsgInMem`: whether a new group starts at a queue's first message if that message is so
-    /// close to the end of the commit log that it is assumed to be in memory.
+    /// `initPopOffsetByCheckMsgInMem`: whether a new group starts at a queue's first message if the commit log has
+    /// the whole queue.
     pub begins_with_recent: bool,
     /// `enablePopMessageThreshold`: whether delivery from a queue pauses above `in_flight_threshold` unacknowledged
     /// messages.

@@ -46,7 +46,7 @@ pub(super) const KEYS: &[Key] = &[
         Kind::Bool,
         "true",
         "Start a new POP consumer group at offset 0 of a queue instead of at its last message, if the message at \
-         offset 0 still exists and counts as in memory (see accessMessageInMemoryMaxRatio).",
+         offset 0 is still in the commit log.",
     )
     .reloadable(),
     Key::new(

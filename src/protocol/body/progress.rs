@@ -9,6 +9,16 @@ use super::connection::ConsumerConnection;
 use super::data_version::DataVersion;
 use crate::protocol::json::object_keys;
 
+/// A field of GET_CONSUME_STATS that asks for a [`GroupProgress`] instead of Java's body. A response with that body has
+/// the field too. Java brokers and those up to 0.1.1 ignore it.
+pub(crate) const WITH_LAG_FIELD: &str = "withLag";
+
+/// An optional field of GET_GROUP_PROGRESS, with further topics separated by `;`.
+pub(crate) const TOPIC_LIST_FIELD: &str = "topicList";
+
+/// The queue id of the [`QueueProgress`] that sums a group's lite topics under their parent.
+pub(crate) const ALL_LITE_TOPICS: i32 = -1;
+
 /// The response to 990420 GET_GROUP_PROGRESS, which only mqcontainer has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -31,6 +41,19 @@ pub(crate) struct QueueProgress {
     pub(crate) max_offset: i64,
     /// The age of the oldest unconsumed message, if there is one.
     pub(crate) lag_millis: Option<i64>,
+    /// `None` from brokers up to 0.1.1.
+    pub(crate) computed: Option<ComputedLag>,
+}
+
+/// A group's lag in one queue, as the broker's metrics count it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct ComputedLag {
+    /// The consumer offset, or else the offset at which the group would start.
+    pub(crate) position: i64,
+    pub(crate) messages: i64,
+    /// The part of `messages` that has been delivered.
+    pub(crate) in_flight: i64,
 }
 
 /// Java: `ConsumeStats` (208 GET_CONSUME_STATS).

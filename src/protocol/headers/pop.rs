@@ -12,7 +12,7 @@ pub mod init_mode {
     /// Start with the oldest message.
     pub const MIN: i32 = 0;
     /// Start with the newest message. As an exception, with `initPopOffsetByCheckMsgInMem` the group starts at offset 0
-    /// if the message at offset 0 still exists and is recent.
+    /// if the message at offset 0 is still in the commit log.
     pub const MAX: i32 = 1;
 }
 

@@ -3,6 +3,7 @@
 //! `view` is the handle that readers share. `get_message` reads for a consumer, `queue_scan` reads for the broker's own
 //! services, and `time_search` finds a queue offset by timestamp. `gather` copies records into one buffer, using
 //! `block_cache` to share file reads between consumers. `message_at` reads at an offset that a request supplies.
+//! `estimate` counts the messages that match a filter.
 //!
 //! Invariants:
 //!
@@ -12,6 +13,7 @@
 //!   truncation count before and after the read. A truncation also invalidates cached blocks.
 
 pub(super) mod block_cache;
+pub(super) mod estimate;
 mod gather;
 pub(super) mod get_message;
 pub(super) mod message_at;

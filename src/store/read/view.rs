@@ -260,26 +260,6 @@ impl View {
         Ok(entries.first().copied().filter(|entry| !entry.is_blank()))
     }
 
-    /// Returns whether a message lies so close to the end of the log that it counts as in memory (Java:
-    /// `checkInMemByConsumeOffset`), or `None` if the queue has no such message.
-    ///
-    /// # Errors
-    /// As [`View::record_at`].
-    pub fn is_recent(
-        &self,
-        topic: &str,
-        queue: QueueId,
-        offset: QueueOffset,
-        read_mode: ReadMode,
-    ) -> Result<Option<bool>, ReadError> {
-        if self.is_archived(topic, queue, offset) {
-            return Ok(Some(false));
-        }
-        let entry = self.queue_entry_in_log(topic, queue, offset, read_mode)?;
-        let hot_bytes = self.shared.options.hot_bytes(&self.shared.settings().transfer);
-        Ok(entry.map(|entry| self.shared.dispatched() - entry.physical_offset <= hot_bytes))
-    }
-
     /// Returns when a message was stored (Java: `getMessageStoreTimeStamp`), or `None` if there is no such message.
     ///
     /// # Errors

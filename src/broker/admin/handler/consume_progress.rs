@@ -9,9 +9,10 @@ use std::sync::Arc;
 use super::stats::store_time_at;
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::offsets::progress::Tracking;
 use crate::protocol::body::MessageQueue;
-use crate::protocol::body::progress::{ConsumeStats, ConsumeStatsList, OffsetWrapper, QueueProgress};
-use crate::protocol::ids::{Millis, QueueId};
+use crate::protocol::body::progress::{ConsumeStats, ConsumeStatsList, OffsetWrapper};
+use crate::protocol::ids::QueueId;
 use crate::store::{ReadError, ReadMode, View};
 
 /// The topics to report for one group.
@@ -26,6 +27,7 @@ pub struct GroupTopics {
 pub(super) struct ReportedTopic {
     pub(super) topic: Arc<str>,
     pub(super) queue_count: i32,
+    pub(super) tracking: Tracking,
     pub(super) consume_tps: f64,
 }
 
@@ -83,35 +85,6 @@ impl ConsumeStatsReader {
         Ok(body)
     }
 
-    /// Reads the queues of GET_GROUP_PROGRESS.
-    pub(super) fn read_queue_progress(
-        &self,
-        view: &View,
-        GroupTopics { group, topics }: &GroupTopics,
-        now: Millis,
-        read_mode: ReadMode,
-    ) -> Result<Vec<QueueProgress>, ReadError> {
-        let mut queues = Vec::new();
-        for ReportedTopic { topic, queue_count, .. } in topics {
-            for queue_id in 0..*queue_count {
-                let queue = MessageQueue { broker_name: self.broker_name.clone(), queue_id, topic: topic.to_string() };
-                let range = view.queue_range(topic, QueueId(queue_id));
-                let consumer_offset = self.offsets.get(topic, group, QueueId(queue_id)).map(|offset| offset.0);
-                let next_offset = consumer_offset.unwrap_or(0).max(range.min.0);
-                let lag_millis = store_time_at(view, &queue, next_offset, read_mode)?
-                    .map(|stored_at| now.since(Millis(stored_at)).max(0));
-                queues.push(QueueProgress {
-                    queue,
-                    consumer_offset,
-                    min_offset: range.min.0,
-                    max_offset: range.max.0,
-                    lag_millis,
-                });
-            }
-        }
-        Ok(queues)
-    }
-
     fn read_topics(
         &self,
         view: &View,
@@ -120,19 +93,19 @@ impl ConsumeStatsReader {
         read_mode: ReadMode,
     ) -> Result<ConsumeStats, ReadError> {
         let mut progress = ConsumeStats::default();
-        for ReportedTopic { topic, queue_count, consume_tps } in topics {
+        for ReportedTopic { topic, queue_count, tracking, consume_tps } in topics {
             for queue_id in 0..*queue_count {
                 let queue = MessageQueue { broker_name: self.broker_name.clone(), queue_id, topic: topic.to_string() };
-                let consumer_offset = self.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
+                let committed = self.offsets.get(topic, group, QueueId(queue_id));
+                let delivered = self.offsets.pull_offset(topic, group, QueueId(queue_id));
                 // Java's tools compute the lag from this offset alone.
-                let consumer_offset = consumer_offset.max(view.floor_offset(topic, QueueId(queue_id)));
-                let pull_offset = self.offsets.pull_offset(topic, group, QueueId(queue_id)).unwrap_or_default();
+                let consumer_offset = tracking.position(view, topic, QueueId(queue_id), committed, delivered);
                 let offsets = OffsetWrapper {
                     broker_offset: view.queue_range(topic, QueueId(queue_id)).max.0,
                     consumer_offset: consumer_offset.0,
                     // The store time of the last consumed message, or 0 if none was consumed or it has been deleted.
                     last_timestamp: store_time_at(view, &queue, consumer_offset.0 - 1, read_mode)?.unwrap_or(0),
-                    pull_offset: pull_offset.max(consumer_offset).0,
+                    pull_offset: delivered.unwrap_or_default().max(consumer_offset).0,
                 };
                 progress.offset_table.insert(queue, offsets);
             }

@@ -16,11 +16,14 @@ use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::name;
+use crate::broker::offsets::TopicGroup;
+use crate::broker::offsets::handler::progress::tracking;
 use crate::broker::retention::handler::archived_retention_millis;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::{
     Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
 };
+use crate::protocol::body::progress::WITH_LAG_FIELD;
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::body::topic::{ConsumeTimeSpan, QueueTimeSpan, TopicOffset, TopicStatsTable};
 use crate::protocol::command::Command;
@@ -50,7 +53,7 @@ pub enum StatsQuery {
     Group(ConsumeStatsReader, GroupTopics),
     /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
     AllGroups(ConsumeStatsReader, Vec<GroupTopics>),
-    /// GET_GROUP_PROGRESS.
+    /// GET_GROUP_PROGRESS, or GET_CONSUME_STATS with the lag.
     GroupProgress(Box<GroupProgressQuery>),
     /// QUERY_CONSUME_TIME_SPAN.
     TimeSpan {
@@ -73,7 +76,7 @@ impl StatsQuery {
             StatsQuery::Topic(query) => query.body.offset_table.len(),
             StatsQuery::Group(_, group) => group.queue_count(),
             StatsQuery::AllGroups(_, groups) => groups.iter().map(|group| group.queue_count().max(1)).sum(),
-            StatsQuery::GroupProgress(query) => query.topics.queue_count(),
+            StatsQuery::GroupProgress(query) => query.queue_count(),
             StatsQuery::TimeSpan { queues, .. } => queues.len(),
             StatsQuery::ConsumeQueue(_) | StatsQuery::RuntimeInfo(_) => 1,
         }
@@ -217,22 +220,25 @@ pub(crate) fn topic_stats(core: &Core, command: &Command) -> Result<Query, Error
 
 /// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.
 /// Without an explicit topic list, an online group is reported only for topics that it subscribes to.
-pub(crate) fn consume_stats(
-    metadata: &Metadata,
-    clients: &Clients,
-    consumer_state: &ConsumerState,
-    stats: &Stats,
-    context: &BrokerContext,
-    command: &Command,
-) -> Result<Query, Error> {
+pub(crate) fn consume_stats(core: &Core, command: &Command) -> Result<Query, Error> {
+    let Core { metadata, clients, consumer_state, context, .. } = core;
     let header = ConsumeStatsRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    let topics = topics_to_report(clients, consumer_state, &header).into_iter().filter_map(|topic| {
+    let names = topics_to_report(clients, consumer_state, &header);
+    if command.ext.get(WITH_LAG_FIELD).is_some() {
+        return Ok(Query::Stats(StatsQuery::GroupProgress(Box::new(GroupProgressQuery::new(core, group, &names)))));
+    }
+    let topics = names.into_iter().filter_map(|topic| {
         let (topic, config) = metadata.topic_or_lmq(context, &topic).ok()?;
-        Some(reported_topic(stats, group, topic, config.read_queue_nums))
+        Some(reported_topic(core, TopicGroup { topic, group: group.into() }, config.read_queue_nums))
     });
     let group = GroupTopics { group: group.into(), topics: topics.collect() };
     Ok(Query::Stats(StatsQuery::Group(ConsumeStatsReader::new(&consumer_state.offsets, context), group)))
+}
+
+/// Splits the field `topicList`.
+pub(super) fn listed_topics(list: Option<&str>) -> BTreeSet<String> {
+    list.unwrap_or_default().split(';').map(str::trim).filter(|topic| !topic.is_empty()).map(str::to_owned).collect()
 }
 
 fn topics_to_report(
@@ -241,8 +247,7 @@ fn topics_to_report(
     header: &ConsumeStatsRequest<'_>,
 ) -> BTreeSet<String> {
     let group = header.consumer_group;
-    let listed = header.topic_list.unwrap_or_default().split(';').map(str::trim).filter(|topic| !topic.is_empty());
-    let listed: BTreeSet<String> = listed.map(str::to_owned).collect();
+    let listed = listed_topics(header.topic_list);
     if !listed.is_empty() {
         return listed;
     }
@@ -260,30 +265,29 @@ fn topics_to_report(
 ///
 /// This visits every topic-group pair in the broker's turn, because subscriptions and consume rates cannot be read from
 /// another thread. The returned query does the work for each queue outside the turn.
-pub(crate) fn broker_consume_stats(
-    metadata: &Metadata,
-    clients: &Clients,
-    consumer_state: &ConsumerState,
-    stats: &Stats,
-    context: &BrokerContext,
-    command: &Command,
-) -> Result<Query, Error> {
+pub(crate) fn broker_consume_stats(core: &Core, command: &Command) -> Result<Query, Error> {
+    let Core { metadata, clients, consumer_state, context, .. } = core;
     let header = BrokerConsumeStatsRequest::decode(&command.ext)?;
     let groups = metadata.groups.iter().map(|(group, _)| {
         let topics = consumer_state.offsets.topics_of(group).filter_map(|topic| {
             let (topic, config) = metadata.topic_or_lmq(context, topic).ok()?;
             let is_reported = (config.order || !header.is_order)
                 && crate::broker::metadata::handler::groups::is_subscribed_or_offline(clients, group, &topic);
-            is_reported.then(|| reported_topic(stats, group, topic, config.write_queue_nums))
+            let pair = TopicGroup { topic, group: Arc::clone(group) };
+            is_reported.then(|| reported_topic(core, pair, config.write_queue_nums))
         });
         GroupTopics { group: Arc::clone(group), topics: topics.collect() }
     });
     Ok(Query::Stats(StatsQuery::AllGroups(ConsumeStatsReader::new(&consumer_state.offsets, context), groups.collect())))
 }
 
-pub(super) fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queue_count: i32) -> ReportedTopic {
-    let consume_tps = tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
-    ReportedTopic { topic, queue_count, consume_tps }
+fn reported_topic(core: &Core, pair: TopicGroup, queue_count: i32) -> ReportedTopic {
+    let consume_tps = consume_tps(&core.stats, &pair.group, &pair.topic);
+    ReportedTopic { tracking: tracking(core, &pair), topic: pair.topic, queue_count, consume_tps }
+}
+
+pub(super) fn consume_tps(stats: &Stats, group: &str, topic: &str) -> f64 {
+    tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"))
 }
 
 /// Handles QUERY_CONSUME_TIME_SPAN.

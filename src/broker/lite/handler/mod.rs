@@ -199,7 +199,7 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     let start_key = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
     let pairs =
         core.consumer_state.offsets.iter_after(Some(&start_key)).take_while(|(pair, ..)| pair.topic == arrival.topic);
-    let stale_pairs = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
+    let stale_pairs = pairs.filter(|(_, offsets)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
     for pair in stale_pairs.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
         core.consumer_state.offsets.commit(
             core.context.time.wall,

@@ -1,7 +1,10 @@
 //! Requests that query and update consumer offsets, and that query the min and max offsets of a queue.
 
+pub(crate) mod added_queues;
+pub(crate) mod progress;
 mod reset;
 
+use super::start::QueueHistory;
 use super::{ConsumerOffsets, TOPIC_GROUPS_MAX};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
@@ -16,9 +19,9 @@ use crate::protocol::headers::offset::{
 };
 use crate::protocol::ids::{QueueId, QueueOffset};
 
-/// Handles QUERY_CONSUMER_OFFSET by returning the committed offset. A group without one gets 0 if no message of the
-/// queue has expired, however old the messages are. Otherwise, or if the request sets `setZeroIfNotFound` to false, it
-/// gets QUERY_NOT_FOUND (22), and the client follows its `consumeFromWhere`.
+/// Handles QUERY_CONSUMER_OFFSET by returning the committed offset, or else the one that the broker offers. Without an
+/// offer, or if the request sets `setZeroIfNotFound` to false, the group gets QUERY_NOT_FOUND (22), and the client
+/// follows its `consumeFromWhere`.
 ///
 /// A queue that has never held a message yields 0 here, whereas Java returns QUERY_NOT_FOUND. With Java's response, a
 /// client with CONSUME_FROM_LAST_OFFSET goes on to query the max offset, and skips any message that arrives between its
@@ -36,11 +39,12 @@ pub(crate) fn query_consumer_offset(
     if header.set_zero_if_not_found == Some(false) {
         return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
     }
-    let range = context.view.queue_range(header.topic, header.queue_id);
-    if range.min.0 == 0 && (range.max.0 > 0 || is_readable_queue(metadata, header.topic, header.queue_id)) {
-        return Ok(offset_response(QueueOffset(0)));
-    }
-    Err(not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
+    let exists = context.view.queue_range(header.topic, header.queue_id).max.0 > 0
+        || is_readable_queue(metadata, header.topic, header.queue_id);
+    let offer = QueueHistory::of(&context.view, header.topic, header.queue_id).offer().filter(|_| exists);
+    offer
+        .map(offset_response)
+        .ok_or_else(|| not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
 }
 
 /// Returns whether the queue is one of the topic's read queues, even if it has never held a message.

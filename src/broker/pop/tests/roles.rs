@@ -147,11 +147,6 @@ fn an_acting_master_sets_the_start_offset_of_a_group_missing_from_its_group_tabl
     let test_broker = &mut broker("enableSlaveActingMaster = true", &["a", "b"]);
     become_slave(test_broker, &[1]);
     test_broker.advance_millis(1);
-    let queue = GroupQueue { topic_group: TopicGroup { topic: "t".into(), group: "g".into() }, id: QueueId(0) };
-    let Core { pop: pop_state, context, metadata, consumer_state, stats, .. } = &mut test_broker.machine.core;
-    assert!(metadata.groups.get("g").is_none());
-    let (offsets, filters) = (&mut consumer_state.offsets, &mut consumer_state.filters);
-    let mut cx = Context { broker: context, metadata, offsets, filters, stats, effects: &mut Vec::<Action>::new() };
-    pop_state.service.as_mut().unwrap().start_new_group_at(&queue, QueueOffset(1), &mut cx);
-    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "b");
+    assert!(test_broker.machine.core.metadata.groups.get("g").is_none());
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[("initMode", "1")])), "a b");
 }

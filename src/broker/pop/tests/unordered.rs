@@ -103,7 +103,7 @@ fn queues_are_served_round_robin() {
 #[test]
 fn initial_offset_of_a_new_group_matches_java() {
     // Returns what a new group pops first. `initMode` 0 starts at the min offset, and 1 at the newest message. However,
-    // with `initPopOffsetByCheckMsgInMem` (the default), mode 1 starts at offset 0 if the first message is recent.
+    // with `initPopOffsetByCheckMsgInMem` (the default), mode 1 starts at offset 0 if the commit log has it.
     let first_pop = |config_lines, mode| {
         bodies_with_retry_marks(&pop(&mut broker(config_lines, &["a", "b"]), &[("initMode", mode)]))
     };

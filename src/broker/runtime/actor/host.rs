@@ -87,6 +87,9 @@ impl Host for ActorHost {
             Action::Compute(event) => self.resources.readers.compute_event(event),
             Action::DropOnComputePool(table) => self.drop_on_compute_pool(table),
             Action::QueryAssignment { to, assignment } => self.query_assignment(to, assignment),
+            Action::FindConsumersElsewhere { topics } => {
+                self.find_consumers_elsewhere(core.context.identity.name.clone(), topics)
+            }
             Action::Scan(scan) => self.scan(scan),
             Action::NotifyClient { to, command } => self.notify_client(to, command),
             Action::CheckTransaction { producers, recipient_index, command } => {

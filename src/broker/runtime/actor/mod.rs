@@ -16,6 +16,7 @@ mod batching;
 mod broker_calls;
 mod client_calls;
 mod connections;
+mod consumers_elsewhere;
 mod controller_mode;
 mod dledger;
 mod fast_failure;

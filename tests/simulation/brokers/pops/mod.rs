@@ -176,7 +176,9 @@ fn consumers_continue_while_a_full_disk_rejects_sends() {
 
 #[test]
 fn a_cold_page_cache_does_not_change_where_a_new_group_begins() {
-    for (config_lines, expected) in [("", 3), ("accessMessageInMemoryMaxRatio = 0", 1)] {
+    for (config_lines, expected) in
+        [("", 3), ("accessMessageInMemoryMaxRatio = 0", 3), ("initPopOffsetByCheckMsgInMem = false", 1)]
+    {
         let mut broker = Broker::new(1, config_lines);
         ["a", "b", "c"].iter().for_each(|body| drop(broker.send(body, &[])));
         broker.advance(70_000);

@@ -1,28 +1,35 @@
 //! The progress of consumer groups: their lag in messages and in time, and the consumer to which each queue is
 //! assigned.
 
+mod other_brokers;
+mod queues;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use tokio::sync::OnceCell;
 
 use super::client::{command, concurrently, malformed_response_error, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
-use super::{AdminClient, Broker, ClientConnection, Error, Partial, QueueRange, groups};
+use super::{AdminClient, Broker, ClientConnection, Error, Partial, groups};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::ConsumerConnection;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::heartbeat::{MessageModel, SubscriptionData};
-use crate::protocol::body::progress::{ConsumeStats, GroupProgress, OffsetWrapper, QueueProgress};
-use crate::protocol::body::topic::{ConsumeTimeSpan, TopicList};
-use crate::protocol::codes::{own, request, response};
+use crate::protocol::body::progress::ConsumeStats;
+use crate::protocol::body::topic::TopicList;
+use crate::protocol::codes::{request, response};
 use crate::protocol::headers::client::ConsumerRunningInfoRequest;
 use crate::protocol::headers::group_admin::{ConsumeStatsRequest, GroupRequest};
 use crate::protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest};
-use crate::protocol::headers::topic_admin::ConsumeTimeSpanRequest;
-use crate::protocol::ids::{Millis, QueueId};
+use crate::protocol::ids::QueueId;
 use crate::protocol::json::object_keys;
+use crate::protocol::lite;
+pub(super) use other_brokers::BrokerTopics;
+use queues::reported_lag;
+
+/// The group attribute that names the topic whose lite topics the group consumes.
+const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
 /// A consumer group with its progress on all brokers.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -59,13 +66,13 @@ pub struct QueueLag {
     pub topic: String,
     /// The broker name.
     pub broker: String,
-    /// The queue id.
+    /// The queue id, or -1 for the sum of all lite topics of `topic`.
     pub queue: i32,
     /// The queue offset of the next message to consume.
     pub consumer_offset: i64,
     /// The queue offset that the next stored message will get.
     pub max_offset: i64,
-    /// The number of stored messages that the group has not consumed.
+    /// The number of stored messages that the group has not consumed. For a tag filter, it is an estimate.
     pub lag: i64,
     /// The age of the oldest of these messages in milliseconds, or `None` if it is unknown.
     pub lag_millis: Option<i64>,
@@ -77,6 +84,9 @@ pub struct QueueLag {
     /// The part of the lag that the broker has already delivered.
     #[serde(skip)]
     pub(crate) in_flight: i64,
+    /// The number of stored messages that no committed offset covers, whether or not the group would receive them.
+    #[serde(skip)]
+    pub(crate) uncovered: i64,
 }
 
 /// What a consumer reports about itself (Java: `ConsumerRunningInfo`).
@@ -105,26 +115,6 @@ impl GroupOnBroker<'_> {
     }
 }
 
-/// Computes the lag in a queue. `committed` is `None` if the group has no offset there. As in the brokers' metrics, the
-/// group is then assumed to start at the first message if no message has expired, and otherwise at the end of the
-/// queue.
-fn queue_lag(queue: &MessageQueue, committed: Option<i64>, min_offset: i64, max_offset: i64) -> QueueLag {
-    let consumer_offset = committed.unwrap_or(if min_offset == 0 { 0 } else { max_offset });
-    let lag = max_offset.saturating_sub(consumer_offset.max(min_offset)).max(0);
-    QueueLag {
-        topic: queue.topic.clone(),
-        broker: queue.broker_name.clone(),
-        queue: queue.queue_id,
-        consumer_offset,
-        max_offset,
-        lag,
-        lag_millis: (lag == 0).then_some(0),
-        expired: min_offset.saturating_sub(consumer_offset).max(0),
-        client_id: None,
-        in_flight: 0,
-    }
-}
-
 /// Combines a group's state on the individual brokers into one `Group`.
 pub(super) fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
     let mut group = Group { name, ..Group::default() };
@@ -144,10 +134,16 @@ pub(super) fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
     }
     group.consumers.sort();
     group.consumers.dedup_by(|a, b| a.client_id == b.client_id);
-    group.queues.sort_by(|a, b| (&a.topic, &a.broker, a.queue).cmp(&(&b.topic, &b.broker, b.queue)));
-    group.lag = group.queues.iter().map(|queue| queue.lag).sum();
-    group.lag_millis = group.queues.iter().try_fold(0, |oldest, queue| Some(queue.lag_millis?.max(oldest)));
+    group.sum_queues();
     group
+}
+
+impl Group {
+    fn sum_queues(&mut self) {
+        self.queues.sort_by(|a, b| (&a.topic, &a.broker, a.queue).cmp(&(&b.topic, &b.broker, b.queue)));
+        self.lag = self.queues.iter().map(|queue| queue.lag).sum();
+        self.lag_millis = self.queues.iter().try_fold(0, |oldest, queue| Some(queue.lag_millis?.max(oldest)));
+    }
 }
 
 /// Returns whether a broker has refused a request because the caller lacks a right on this group.
@@ -162,18 +158,25 @@ impl AdminClient {
     /// No NameServer responds, no broker is registered, or the query fails on every broker.
     pub async fn groups(&self, include_system: bool) -> Result<Partial<Vec<Group>>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
+        let has_several_brokers = brokers.len() > 1;
         let query_broker = |broker| async move {
             let mut configs = self.group_configs(broker).await?;
             configs.retain(|name, _| include_system || !groups::is_system(name));
-            try_concurrently(configs.into_values().map(|config| self.fetch_group_on_broker(broker, config)).collect())
-                .await
+            let queries = configs.into_values().map(|config| self.fetch_group_on_broker(broker, config));
+            let parts = try_concurrently(queries.collect()).await?;
+            // The names only spare requests, so a caller without the right to list them can do without.
+            let topics = if has_several_brokers { self.topic_configs(broker).await.ok() } else { None };
+            Ok((BrokerTopics { broker, names: topics.map(|topics| topics.into_keys().collect()) }, parts))
         };
         let results = concurrently(brokers.iter().map(query_broker).collect()).await;
+        let (reached, parts): (Vec<_>, Vec<_>) = successes_or_error(results, &mut errors)?.into_iter().unzip();
         let mut groups: BTreeMap<String, Vec<GroupOnBroker<'_>>> = BTreeMap::new();
-        for part in successes_or_error(results, &mut errors)?.into_iter().flatten() {
+        for part in parts.into_iter().flatten() {
             groups.entry(part.config.group_name.clone()).or_default().push(part);
         }
-        Ok(Partial { value: groups.into_iter().map(|(name, parts)| merge(name, parts)).collect(), errors })
+        let mut groups: Vec<Group> = groups.into_iter().map(|(name, parts)| merge(name, parts)).collect();
+        errors.extend(self.add_queues_of_other_brokers(groups.iter_mut().collect(), &reached).await);
+        Ok(Partial { value: groups, errors })
     }
 
     /// Returns one group, and asks its consumers which queues they hold. A caller with only the rights of a consumer
@@ -194,12 +197,15 @@ impl AdminClient {
             }
         };
         let results = concurrently(brokers.iter().map(query_broker).collect()).await;
+        let reached = brokers.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        let reached: Vec<_> = reached.map(|(broker, _)| BrokerTopics { broker, names: None }).collect();
         let parts: Vec<GroupOnBroker<'_>> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
         if parts.is_empty() {
             return Err(errors.pop().unwrap_or_else(|| Error::not_found("group", name)));
         }
         let holders = self.queue_holders(name, &parts).await;
         let mut group = merge(name.to_owned(), parts);
+        errors.extend(self.add_queues_of_other_brokers(vec![&mut group], &reached).await);
         for lag in &mut group.queues {
             let queue = MessageQueue { broker_name: lag.broker.clone(), queue_id: lag.queue, topic: lag.topic.clone() };
             lag.client_id = holders.get(&queue).cloned();
@@ -247,24 +253,15 @@ impl AdminClient {
         self.fetch_group_on_broker(broker, config).await.map(Some)
     }
 
-    /// Queries a group's progress with a request that Java and 0.1.0 brokers reject.
-    async fn group_progress(&self, broker: &Broker, group: &str) -> Result<GroupProgress, Error> {
-        self.call_json(broker, command(own::GET_GROUP_PROGRESS, |ext| GroupRequest { group }.encode(ext))).await
-    }
-
     /// Fetches what the rights of a consumer reveal of a group.
     async fn fetch_own_group<'a>(&self, broker: &'a Broker, group: &str) -> Result<Option<GroupOnBroker<'a>>, Error> {
-        let result = self.group_progress(broker, group).await;
-        let to_lag = |progress: &QueueProgress| {
-            let lag = queue_lag(&progress.queue, progress.consumer_offset, progress.min_offset, progress.max_offset);
-            QueueLag { lag_millis: lag.lag_millis.or(progress.lag_millis), ..lag }
-        };
+        let result = self.group_progress(broker, group, &BTreeSet::new()).await;
         Ok(none_if_rejected_with(response::SUBSCRIPTION_GROUP_NOT_EXIST, result)?.map(|progress| GroupOnBroker {
             broker,
             config: SubscriptionGroupConfig { retry_max_times: progress.retry_max_times, ..Default::default() },
             connected_consumers: progress.consumers,
             get_rate: progress.consume_tps,
-            queues: progress.queues.iter().map(to_lag).collect(),
+            queues: progress.queues.iter().map(reported_lag).collect(),
             is_limited_by_rights: true,
         }))
     }
@@ -275,8 +272,10 @@ impl AdminClient {
         config: SubscriptionGroupConfig,
     ) -> Result<GroupOnBroker<'a>, Error> {
         let group = config.group_name.as_str();
-        let (connected_consumers, mut topics) =
+        let (connected_consumers, consumed) =
             tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
+        let mut topics: BTreeSet<String> =
+            consumed.iter().map(|topic| lite::parent_or_self(topic).to_owned()).collect();
         match &connected_consumers {
             // Report no queues for broadcasting consumers. The broker may have offsets for them, stored by an offset
             // reset, but these consumers never advance those offsets.
@@ -284,22 +283,17 @@ impl AdminClient {
             Some(connected) => topics.extend(connected.subscription_table.keys().cloned()),
             None => {}
         }
-        let stats = self.consume_stats_for_topics(broker, group, &topics).await?;
-        let mut by_topic: BTreeMap<&str, Vec<(&MessageQueue, &OffsetWrapper)>> = BTreeMap::new();
-        for (queue, offsets) in &stats.offset_table {
-            by_topic.entry(&queue.topic).or_default().push((queue, offsets));
-        }
-        let mut queues = Vec::new();
-        for (topic, offsets) in by_topic {
-            let lags = self.topic_lag(broker, group, topic, &offsets).await;
-            queues.extend(none_if_rejected_with(response::TOPIC_NOT_EXIST, lags)?.unwrap_or_default());
+        let mut queues = self.queue_lags(broker, group, &topics).await?;
+        if queues.is_estimated {
+            // The offsets in a parent topic say nothing about its lite topics.
+            queues.lags.retain(|queue| config.attributes.get(LITE_BIND_TOPIC) != Some(&queue.topic));
         }
         Ok(GroupOnBroker {
             broker,
             config,
             connected_consumers,
-            get_rate: stats.consume_tps,
-            queues,
+            get_rate: queues.get_rate,
+            queues: queues.lags,
             is_limited_by_rights: false,
         })
     }
@@ -320,26 +314,6 @@ impl AdminClient {
         self.call_json(broker, command(request::GET_CONSUME_STATS, |ext| header.encode(ext))).await
     }
 
-    /// Returns a group's offsets in `topics`. The request lists the topics explicitly. A broker would otherwise report
-    /// only the topics to which a connected consumer subscribes, and those never include the POP retry topics.
-    pub(super) async fn consume_stats_for_topics(
-        &self,
-        broker: &Broker,
-        group: &str,
-        topics: &BTreeSet<String>,
-    ) -> Result<ConsumeStats, Error> {
-        if topics.is_empty() {
-            return Ok(ConsumeStats::default());
-        }
-        let list = topics.iter().map(String::as_str).collect::<Vec<_>>().join(";");
-        let header = ConsumeStatsRequest { consumer_group: group, topic: None, topic_list: Some(&list) };
-        let query = command(request::GET_CONSUME_STATS, |ext| header.encode(ext));
-        let mut stats: ConsumeStats = self.call_json(broker, query).await?;
-        // Filter the response too, because older Java brokers ignore the topic list.
-        stats.offset_table.retain(|queue, _| topics.contains(&queue.topic));
-        Ok(stats)
-    }
-
     /// Returns a group's consumer offset in a queue, or `None` if it has committed none.
     pub(super) async fn committed_offset(
         &self,
@@ -355,81 +329,5 @@ impl AdminClient {
             return Ok(None);
         };
         Ok(Some(OffsetResponse::decode(&found.ext).map_err(|error| malformed_response_error(broker, error))?.offset.0))
-    }
-
-    /// Computes a group's lag in each queue of one topic on one broker, given the offsets from GET_CONSUME_STATS.
-    async fn topic_lag(
-        &self,
-        broker: &Broker,
-        group: &str,
-        topic: &str,
-        offsets: &[(&MessageQueue, &OffsetWrapper)],
-    ) -> Result<Vec<QueueLag>, Error> {
-        let (mut ranges, mut spans) = (Vec::new(), ConsumeTimeSpan::default());
-        if offsets.iter().any(|(_, offsets)| offsets.consumer_offset < offsets.broker_offset) {
-            let query =
-                command(request::QUERY_CONSUME_TIME_SPAN, |ext| ConsumeTimeSpanRequest { topic, group }.encode(ext));
-            (ranges, spans) = tokio::try_join!(self.queue_ranges(broker, topic), self.call_json(broker, query))?;
-        }
-        let ranges: BTreeMap<i32, QueueRange> = ranges.into_iter().map(|range| (range.queue, range)).collect();
-        let spans: BTreeMap<_, _> =
-            spans.consume_time_span_set.iter().map(|span| (&span.message_queue, span)).collect();
-        let progress = OnceCell::new();
-        let mut lags = Vec::with_capacity(offsets.len());
-        for &(queue, offsets) in offsets {
-            let min_offset = match ranges.get(&queue.queue_id) {
-                Some(range) => range.min_offset,
-                None if offsets.consumer_offset >= offsets.broker_offset => 0,
-                // A Java broker reports no range for a queue beyond `writeQueueNums`, so query this one separately.
-                None => self.min_offset(broker, topic, queue.queue_id).await?,
-            };
-            let committed = match offsets.consumer_offset {
-                // GET_CONSUME_STATS reports a missing offset as 0, so ask whether the group has committed one.
-                ..=0 if min_offset > 0 => self.committed_offset(broker, group, topic, queue.queue_id).await?,
-                offset => Some(offset.max(0)),
-            };
-            let mut lag = queue_lag(queue, committed, min_offset, offsets.broker_offset);
-            if lag.lag > 0 {
-                lag.in_flight =
-                    offsets.pull_offset.saturating_sub(lag.consumer_offset.max(min_offset)).clamp(0, lag.lag);
-                let age = |stored_at| self.now().since(Millis(stored_at)).max(0);
-                lag.lag_millis = match spans.get(queue) {
-                    // `delay_time` is the age of the message at the consumer offset. A Java broker reports a
-                    // meaningless value if that offset is missing or has expired. `delay_time` is therefore used only
-                    // if the consumer offset is above the min offset. Otherwise, the next message to consume is the
-                    // oldest stored one.
-                    Some(span) if lag.consumer_offset > min_offset => Some(span.delay_time.max(0)),
-                    Some(span) => (span.min_time_stamp > 0).then(|| age(span.min_time_stamp)),
-                    // A queue beyond `writeQueueNums` has no span. Reading its message is the last resort, because
-                    // that can wait for the archive.
-                    None => match progress.get_or_init(|| self.group_progress(broker, group)).await {
-                        Ok(progress) => {
-                            progress.queues.iter().find(|it| it.queue == *queue).and_then(|it| it.lag_millis)
-                        }
-                        Err(_) => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),
-                    },
-                };
-            }
-            lags.push(lag);
-        }
-        Ok(lags)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lag_counts_only_stored_messages() {
-        let lag_and_expired = |committed, min, max| {
-            let lag = queue_lag(&MessageQueue::default(), committed, min, max);
-            (lag.lag, lag.expired)
-        };
-        assert_eq!(lag_and_expired(Some(3), 0, 10), (7, 0));
-        assert_eq!(lag_and_expired(Some(3), 8, 10), (2, 5), "retention has overtaken the group");
-        assert_eq!(lag_and_expired(Some(12), 0, 10), (0, 0), "a failover has shortened the queue");
-        assert_eq!(lag_and_expired(None, 0, 10), (10, 0));
-        assert_eq!(lag_and_expired(None, 8, 10), (0, 0), "a new group starts at the end if messages have expired");
     }
 }

@@ -1,0 +1,121 @@
+//! Asks the other brokers of a topic which groups consume it (`broker/offsets/added_queues.rs`). Java brokers answer the
+//! same requests.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use super::{ActorHost, TaskResult};
+use crate::broker::engine::event::Event;
+use crate::broker::offsets::added_queues::ConsumersElsewhere;
+use crate::env::TaskKind;
+use crate::protocol::body::group::GroupList;
+use crate::protocol::body::route::{BrokerData, TopicRouteData};
+use crate::protocol::body::topic::TopicList;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::group_admin::GroupRequest;
+use crate::protocol::headers::namesrv::RouteRequest;
+use crate::protocol::headers::topic_admin::TopicRequest;
+use crate::protocol::json;
+use crate::remoting::Client;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+struct Search {
+    namesrv_client: Client,
+    broker_client: Client,
+    name_servers: Vec<String>,
+    own_name: String,
+    /// The servers that have not responded. They are not asked again, so that each costs one timeout at most.
+    silent: BTreeSet<String>,
+}
+
+impl ActorHost {
+    /// Always ends in an `Event::ConsumersFound` with one result for each topic.
+    pub(super) fn find_consumers_elsewhere(&self, own_name: String, topics: Vec<Arc<str>>) {
+        let peers = &self.resources.peers;
+        let mut search = Search {
+            namesrv_client: peers.namesrv_and_controller_client.clone(),
+            broker_client: peers.client.clone(),
+            name_servers: (peers.name_servers)().to_vec(),
+            own_name,
+            silent: BTreeSet::new(),
+        };
+        let task_result_sender = self.resources.task_result_sender.clone();
+        let task = async move {
+            let mut results = Vec::new();
+            for topic in topics {
+                results.push(search.consumers_of(topic).await);
+            }
+            // The send fails only if the actor has ended and no longer needs the result.
+            let _send_result = task_result_sender.send(TaskResult::Event(Event::ConsumersFound(results))).await;
+        };
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
+    }
+}
+
+impl Search {
+    async fn consumers_of(&mut self, topic: Arc<str>) -> ConsumersElsewhere {
+        let route = self.route(&topic).await;
+        let mut is_complete = route.is_some() || self.name_servers.is_empty();
+        let mut groups = BTreeSet::new();
+        for broker in route.unwrap_or_default().broker_datas {
+            if broker.broker_name != self.own_name {
+                let found = self.groups_with_offsets(&broker, &topic).await;
+                is_complete &= found.is_some();
+                groups.extend(found.unwrap_or_default());
+            }
+        }
+        ConsumersElsewhere { topic, groups, is_complete }
+    }
+
+    /// Returns an empty route for an unknown topic, and `None` if no NameServer responds.
+    async fn route(&mut self, topic: &str) -> Option<TopicRouteData> {
+        let mut query = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
+        RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut query.ext);
+        ask_any(&self.namesrv_client, &self.name_servers, &mut self.silent, &query).await
+    }
+
+    /// Returns `None` if no replica of the broker responds.
+    async fn groups_with_offsets(&mut self, broker: &BrokerData, topic: &str) -> Option<Vec<String>> {
+        let replicas: Vec<String> = broker.broker_addrs.values().cloned().collect();
+        let mut query = Command { code: request::QUERY_TOPIC_CONSUME_BY_WHO, ..Command::default() };
+        TopicRequest { topic }.encode(&mut query.ext);
+        let candidates: GroupList = ask_any(&self.broker_client, &replicas, &mut self.silent, &query).await?;
+        let mut groups = Vec::new();
+        // The list includes broadcasting groups, which would never advance an offset.
+        for group in candidates.group_list {
+            let mut query = Command { code: request::QUERY_TOPICS_BY_CONSUMER, ..Command::default() };
+            GroupRequest { group: &group }.encode(&mut query.ext);
+            let consumed: TopicList = ask_any(&self.broker_client, &replicas, &mut self.silent, &query).await?;
+            groups.extend(consumed.topic_list.contains(topic).then_some(group));
+        }
+        Some(groups)
+    }
+}
+
+/// Returns the first answer of one of `servers`. A server that does not know the topic, or denies the request, answers
+/// with an empty value, because asking it again would not help.
+async fn ask_any<T: DeserializeOwned + Default>(
+    client: &Client,
+    servers: &[String],
+    silent: &mut BTreeSet<String>,
+    query: &Command,
+) -> Option<T> {
+    for server in servers {
+        if silent.contains(server) {
+            continue;
+        }
+        match client.call(server, query.clone(), CALL_TIMEOUT).await {
+            Ok(answer) if answer.code == response::SUCCESS => return json::from_java(&answer.body.to_bytes()).ok(),
+            Ok(answer) if [response::TOPIC_NOT_EXIST, response::NO_PERMISSION].contains(&answer.code) => {
+                return Some(T::default());
+            }
+            _ => drop(silent.insert(server.clone())),
+        }
+    }
+    None
+}
