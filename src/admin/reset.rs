@@ -1,18 +1,19 @@
 //! Offset resets in two steps: a plan that changes nothing, and its execution. A `Partial` result holds the value from
 //! the brokers that succeeded and the errors of the others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::client::{command, concurrently, try_concurrently};
+use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Broker, Error, Partial, Position, Scope};
 use crate::protocol::body::MessageQueue;
+use crate::protocol::body::connection::ConsumerConnection;
 use crate::protocol::body::heartbeat::MessageModel;
 use crate::protocol::body::progress::ResetOffsetBody;
 use crate::protocol::codes::{request, response};
-use crate::protocol::headers::group_admin::ResetOffsetRequest;
+use crate::protocol::headers::group_admin::{BROADCAST_CONSUMERS_FIELD, ResetOffsetRequest};
 use crate::protocol::headers::offset::UpdateConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
@@ -39,7 +40,8 @@ pub struct OffsetChange {
 pub struct ResetPlan {
     group: String,
     position: Position,
-    is_broadcasting: bool,
+    /// The number of broadcasting consumers that are connected to each master that has any.
+    broadcast_consumers: BTreeMap<Broker, usize>,
     /// One step for each topic on each master: the master, the topic and the changes in its queues.
     steps: Vec<(Broker, String, Vec<OffsetChange>)>,
 }
@@ -49,16 +51,55 @@ impl ResetPlan {
     /// [`OffsetChange::from`] is meaningless.
     #[must_use]
     pub fn is_broadcasting(&self) -> bool {
-        self.is_broadcasting
+        !self.broadcast_consumers.is_empty()
     }
 
     /// Iterates over the expected changes.
     pub fn changes(&self) -> impl Iterator<Item = &OffsetChange> {
         self.steps.iter().flat_map(|(_, _, changes)| changes)
     }
+
+    /// Returns an error if the reset on `broker` has missed broadcasting consumers. `reported` is the number that the
+    /// broker says it reaches.
+    fn missed_consumers(&self, broker: &Broker, reported: Option<usize>) -> Option<Error> {
+        let connected = self.broadcast_consumers.get(broker).copied().unwrap_or(0);
+        let expected = self.broadcast_consumers.values().copied().max().unwrap_or(0);
+        let problem = match reported {
+            None if connected > 1 => {
+                "it runs Java or a release before 0.1.2, and may give each new offset to only one of them".to_owned()
+            }
+            Some(0) => "none is connected to it; repeat the reset while all are".to_owned(),
+            _ if reported.unwrap_or(connected) < expected => {
+                format!("not all {expected} are connected to it; repeat the reset while all are")
+            }
+            _ => return None,
+        };
+        let group = &self.group;
+        Some(Error::Invalid(format!(
+            "the broadcasting consumers of group {group} can miss the reset on {}, because {problem}",
+            broker.name
+        )))
+    }
 }
 
-/// Selects the topics to reset, given those in which the group has offsets.
+/// What one master knows about a group.
+struct GroupOnMaster<'a> {
+    broker: &'a Broker,
+    exists: bool,
+    /// The topics in which the group has offsets, and the ordinary topics to which its connected consumers subscribe.
+    topics: BTreeSet<String>,
+    consumers: Option<ConsumerConnection>,
+}
+
+impl GroupOnMaster<'_> {
+    /// Returns the number of broadcasting consumers, if there are any. A consumer that has reconnected counts once.
+    fn broadcast_consumers(&self) -> Option<usize> {
+        let consumers = self.consumers.as_ref().filter(|it| it.message_model == MessageModel::Broadcasting)?;
+        Some(consumers.connection_set.iter().map(|it| &it.client_id).collect::<BTreeSet<_>>().len())
+    }
+}
+
+/// Selects the topics to reset, given those that the group consumes.
 ///
 /// A reset to the end of the queues includes the retry topics, because a Java broker would otherwise continue
 /// to deliver the pending retries. `%RETRY%group` is shared by all topics of the group, so it is included only if all
@@ -87,10 +128,10 @@ fn topics_to_reset(
 }
 
 impl AdminClient {
-    /// Computes the offsets that a reset would set, in one topic or in all topics in which the group has offsets.
+    /// Computes the offsets that a reset would set, in one topic or in all topics that the group consumes on any broker.
     ///
     /// # Errors
-    /// The topic or group does not exist, the group has no offsets, or no NameServer responds.
+    /// The topic or group does not exist, the group has neither offsets nor consumers, or no NameServer responds.
     pub async fn plan_reset(
         &self,
         group: &str,
@@ -101,24 +142,32 @@ impl AdminClient {
             Some(topic) => self.brokers_to_query_for(topic, &Scope::default()).await?,
             None => self.brokers_to_query().await?,
         };
-        let masters: Vec<&Broker> = brokers.iter().filter(|broker| broker.is_master()).collect();
-        // The changes are `None` if the group does not exist on that master.
-        let plan_for_master = |broker| async move {
-            let Some(_) = self.group_config(broker, group).await? else { return Ok((broker, None)) };
-            let topics = topics_to_reset(group, topic, position, &self.consumed_topics(broker, group).await?);
-            Ok((broker, Some(self.plan_on_broker(broker, group, &topics, position).await?)))
-        };
-        let plans =
-            split_off_errors(concurrently(masters.into_iter().map(plan_for_master).collect()).await, &mut errors);
-        if errors.is_empty() && plans.iter().all(|(_, changes)| changes.is_none()) {
+        let queries = brokers.iter().filter(|it| it.is_master()).map(|broker| self.group_on_master(broker, group));
+        let masters = split_off_errors(concurrently(queries.collect()).await, &mut errors);
+        if errors.is_empty() && masters.iter().all(|master| !master.exists) {
             return Err(Error::not_found("group", group));
         }
-        let mut steps = Vec::new();
-        for (broker, changes) in plans {
-            if changes.is_none() && topic.is_some() {
-                errors.push(Error::Invalid(format!("group {group} does not exist on {}", broker.name)));
+        // A broker on which the group has no offset yet must be reset too. Light message queues are the exception,
+        // because a broker takes any such name for one of its own.
+        let all_topics = masters.iter().flat_map(|master| &master.topics);
+        let shared_topics: BTreeSet<String> = all_topics.filter(|it| !topic_name::is_lmq(it)).cloned().collect();
+        let plans = masters.iter().map(|master| {
+            let topics = topics_to_reset(group, topic, position, &(&shared_topics | &master.topics));
+            async move {
+                let changes = self.plan_on_broker(master.broker, group, &topics, position).await?;
+                if !master.exists && !changes.is_empty() {
+                    return Err(Error::Invalid(format!(
+                        "group {group} does not exist on {}, which has its topic {}; create the group there, and \
+                         repeat the reset",
+                        master.broker.name, changes[0].topic
+                    )));
+                }
+                Ok((master.broker, changes))
             }
-            for changes in changes.unwrap_or_default().chunk_by(|a, b| a.topic == b.topic) {
+        });
+        let mut steps = Vec::new();
+        for (broker, changes) in split_off_errors(concurrently(plans.collect()).await, &mut errors) {
+            for changes in changes.chunk_by(|a, b| a.topic == b.topic) {
                 steps.push((broker.clone(), changes[0].topic.clone(), changes.to_vec()));
             }
         }
@@ -129,13 +178,20 @@ impl AdminClient {
         // Reset the retry topics last. Until an original topic is reset, its messages can still fail and add retries,
         // which must be skipped too.
         steps.sort_by_key(|(_, topic, _)| (topic_name::is_retry(topic), topic.clone()));
-        // Find out whether the consumers broadcast. That only affects how the plan is described, so a failure of the
-        // query is ignored.
-        let (first_master, _, _) = &steps[0];
-        let online_consumers = self.consumers(first_master, group).await.ok().flatten();
-        let is_broadcasting =
-            online_consumers.is_some_and(|consumers| consumers.message_model == MessageModel::Broadcasting);
-        Ok(Partial { value: ResetPlan { group: group.to_owned(), position, is_broadcasting, steps }, errors })
+        let broadcast_consumers =
+            masters.iter().filter_map(|master| Some((master.broker.clone(), master.broadcast_consumers()?))).collect();
+        Ok(Partial { value: ResetPlan { group: group.to_owned(), position, broadcast_consumers, steps }, errors })
+    }
+
+    async fn group_on_master<'a>(&self, broker: &'a Broker, group: &str) -> Result<GroupOnMaster<'a>, Error> {
+        if self.group_config(broker, group).await?.is_none() {
+            return Ok(GroupOnMaster { broker, exists: false, topics: BTreeSet::new(), consumers: None });
+        }
+        let (consumers, mut topics) =
+            tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
+        let subscribed = consumers.iter().flat_map(|consumers| consumers.subscription_table.keys());
+        topics.extend(subscribed.filter(|topic| !topic_name::is_retry(topic) && !topic_name::is_lmq(topic)).cloned());
+        Ok(GroupOnMaster { broker, exists: true, topics, consumers })
     }
 
     async fn plan_on_broker(
@@ -161,7 +217,8 @@ impl AdminClient {
     }
 
     /// Executes a reset and returns the offsets that the brokers have set. They differ from the plan if the queues have
-    /// changed in the meantime. Connected consumers continue at the new offsets.
+    /// changed in the meantime. Connected consumers continue at the new offsets. The errors also name each broker at which
+    /// broadcasting consumers can miss the reset.
     pub async fn reset(&self, plan: &ResetPlan) -> Partial<Vec<OffsetChange>> {
         let mut result = Partial::<Vec<OffsetChange>>::default();
         // Reset one topic at a time, on all its masters concurrently.
@@ -169,7 +226,14 @@ impl AdminClient {
             let resets =
                 steps.iter().map(|(broker, topic, changes)| self.reset_on_broker(broker, plan, topic, changes));
             let results = concurrently(resets.collect()).await;
-            result.value.extend(split_off_errors(results, &mut result.errors).into_iter().flatten());
+            for Partial { value: changes, errors } in split_off_errors(results, &mut result.errors) {
+                result.value.extend(changes);
+                for error in errors {
+                    if !result.errors.contains(&error) {
+                        result.errors.push(error);
+                    }
+                }
+            }
         }
         result
     }
@@ -180,7 +244,7 @@ impl AdminClient {
         plan: &ResetPlan,
         topic: &str,
         planned: &[OffsetChange],
-    ) -> Result<Vec<OffsetChange>, Error> {
+    ) -> Result<Partial<Vec<OffsetChange>>, Error> {
         // In this request, the timestamp -1 means the end of the queue, and the queue id -1 means all queues.
         let timestamp = match plan.position {
             Position::First => Millis(0),
@@ -190,23 +254,24 @@ impl AdminClient {
         let group = plan.group.as_str();
         let header =
             ResetOffsetRequest { topic, group, queue_id: Some(QueueId(-1)), offset: None, timestamp, is_force: true };
-        let reset = self.call_json(broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext)));
+        let reset = self.call(broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext)));
         let mut changes = planned.to_vec();
-        let Some(ResetOffsetBody { offset_table }) = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, reset.await)?
-        else {
+        let Some(response) = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, reset.await)? else {
             // Without `useServerSideResetOffset`, a Java broker resets only through connected consumers. None is
             // connected, so commit the planned offsets directly.
             for change in planned {
                 self.commit_offset(broker, group, topic, change.queue, change.to).await?;
             }
-            return Ok(changes);
+            return Ok(Partial { value: changes, errors: Vec::from_iter(plan.missed_consumers(broker, None)) });
         };
+        let ResetOffsetBody { offset_table } = decode_body(broker, &response)?;
         for (queue, offset) in offset_table {
             if let Ok(index) = changes.binary_search_by_key(&queue.queue_id, |change| change.queue) {
                 changes[index].to = offset;
             }
         }
-        Ok(changes)
+        let reported = response.ext.get(BROADCAST_CONSUMERS_FIELD).and_then(|count| count.parse().ok());
+        Ok(Partial { value: changes, errors: Vec::from_iter(plan.missed_consumers(broker, reported)) })
     }
 
     pub(super) async fn commit_offset(
@@ -226,6 +291,23 @@ impl AdminClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broker_that_may_miss_a_broadcasting_consumer_is_an_error() {
+        let brokers = ["a:1", "b:1"].map(Broker::from_address);
+        let misses = |connected: &[usize], reported| {
+            let broadcast_consumers = brokers.iter().cloned().zip(connected.iter().copied()).collect();
+            let plan =
+                ResetPlan { group: "g".into(), position: Position::First, broadcast_consumers, steps: Vec::new() };
+            plan.missed_consumers(&brokers[0], reported).is_some()
+        };
+        assert!(!misses(&[], None), "the group does not broadcast");
+        assert!(!misses(&[3, 3], Some(3)));
+        assert!(!misses(&[1, 1], None));
+        assert!(misses(&[3, 3], None), "the broker runs Java");
+        assert!(misses(&[2, 3], Some(2)));
+        assert!(misses(&[], Some(0)));
+    }
 
     #[test]
     fn only_a_reset_to_the_end_includes_retry_topics() {

@@ -5,8 +5,10 @@
 
 use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::offsets::broadcast_resets::BroadcastResets;
 use crate::broker::offsets::reset_order::RecentOffsetChanges;
-use crate::broker::pull::long_poll::PendingPulls;
+use crate::broker::pull::long_poll::{PendingPulls, Pull};
+use crate::protocol::ids::QueueOffset;
 
 /// Consumer offsets, suspended pulls and filters.
 #[derive(Debug, Default)]
@@ -16,8 +18,18 @@ pub struct ConsumerState {
     /// Recent resets, clones and deletions of offsets. A reset first looks up its offsets in the store, which can be
     /// slow. This list keeps a slow reset from overwriting a change that was requested later but finished first.
     pub recent_changes: RecentOffsetChanges,
+    /// The resets that single members of broadcasting groups have yet to receive.
+    pub broadcast_resets: BroadcastResets,
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.
     pub filters: FilterCache,
+}
+
+impl ConsumerState {
+    /// Removes and returns the offset reset that `pull` has to deliver to its consumer, if there is one.
+    pub fn take_reset(&mut self, pull: &Pull) -> Option<QueueOffset> {
+        let own = self.broadcast_resets.take(pull.connection, &pull.topic, &pull.group, pull.queue);
+        self.offsets.take_reset(&pull.topic, &pull.group, pull.queue).or(own)
+    }
 }

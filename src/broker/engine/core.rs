@@ -476,6 +476,7 @@ impl Core {
         self.clients.on_connection_closed(connection, self.context.time.steady);
         lite::handler::on_connection_closed(self, Some(connection), actions);
         self.pop.on_connection_closed(connection, &self.context, actions);
+        self.consumer_state.broadcast_resets.on_connection_closed(connection);
         for pull in self.consumer_state.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for
             // the request.

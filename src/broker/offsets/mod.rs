@@ -11,6 +11,7 @@
 //! Invariant: merging an older copy of the table does not undo the rewind or deletion of an offset, as long as that
 //! change is among the recent ones that `rewinds.rs` keeps.
 
+pub mod broadcast_resets;
 mod file;
 pub mod handler;
 mod merge;

@@ -114,7 +114,7 @@ impl Core {
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumer_state.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
         }
-        if let Some(offset) = self.consumer_state.offsets.take_reset(&pull.topic, &pull.group, pull.queue) {
+        if let Some(offset) = self.consumer_state.take_reset(&pull) {
             actions.push(Action::Reply { to, response: offset_reset_response(&self.context, &pull, offset) });
             return Ok(());
         }

@@ -92,6 +92,10 @@ header! {
     }
 }
 
+/// In an mqcontainer broker's response to a [`ResetOffsetRequest`] for a broadcasting group, the number of connected
+/// consumers, each of which gets the new offsets.
+pub(crate) const BROADCAST_CONSUMERS_FIELD: &str = "broadcastConsumers";
+
 header! {
     /// Queries the subscription of a group to a topic (345 QUERY_SUBSCRIPTION_BY_CONSUMER).
     QuerySubscriptionRequest<'a> = "QuerySubscriptionByConsumerRequestHeader" {

@@ -80,7 +80,7 @@ struct Reset {
     /// Where to continue: first, last, an age such as 15m, or a time such as 2026-03-01T14:30
     #[arg(long, value_name = "POSITION", value_parser = parse_position)]
     to: PositionOption,
-    /// Only this topic [default: every topic in which the group has offsets]
+    /// Only this topic [default: every topic that the group consumes]
     #[arg(long)]
     topic: Option<String>,
     /// Print the new offsets without setting them

@@ -132,6 +132,7 @@ impl Core {
         self.transactions.reset_counts(topic);
         self.pop.on_topic_deleted(topic, record_offset);
         self.lite.forget_topic(topic);
+        self.consumer_state.broadcast_resets.remove_topic(topic);
         for pull in self.consumer_state.pending_pulls.release_all(Some(topic)) {
             actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.context, &pull) });
         }

@@ -3,7 +3,7 @@
 //!
 //! A reset works like Java's default (`useServerSideResetOffset`). The broker changes the offsets itself, even if the
 //! group is offline, and ignores `isForce`. A client receives the new offset with its next pull, or at once if it has a
-//! held pull (one suspended by long polling).
+//! held pull (one suspended by long polling). Unlike in Java, every connected member of a broadcasting group receives it.
 //!
 //! `Core` is the state of the whole broker. `Outcome::Deferred` means that a separate action sends the response.
 
@@ -24,9 +24,10 @@ use crate::broker::pull::handler::{offset_reset_response, read_again};
 use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
+use crate::protocol::body::heartbeat::MessageModel;
 use crate::protocol::body::progress::ResetOffsetBody;
 use crate::protocol::command::Command;
-use crate::protocol::headers::group_admin::ResetOffsetRequest;
+use crate::protocol::headers::group_admin::{BROADCAST_CONSUMERS_FIELD, ResetOffsetRequest};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
 impl Core {
@@ -127,9 +128,16 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let ResetLookup { request_id, group, topic, .. } = lookup;
+        let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+        let broadcasting =
+            self.clients.consumers.last_known(group).filter(|it| it.message_model == MessageModel::Broadcasting);
+        let members: Vec<_> = broadcasting.iter().flat_map(|it| it.members.keys().copied()).collect();
+        let broadcast_consumers = broadcasting.map(|_| members.len());
+        if let Err(error) = self.consumer_state.broadcast_resets.add(&topic_group, &members, offsets) {
+            return actions.push(Action::Reply { to: *request_id, response: error.to_response() });
+        }
         tracing::info!(broker = %self.context.label, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
         self.consumer_state.recent_changes.record_reset(lookup);
-        let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         RetryTopics::new(self).before_offset_reset(&topic_group, target, offsets);
         let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
@@ -137,7 +145,7 @@ impl Core {
             table.insert(message_queue(&self.context, topic, queue.0), offset.0);
         }
         for pull in self.consumer_state.pending_pulls.release_group(topic, group) {
-            match self.consumer_state.offsets.take_reset(topic, group, pull.queue) {
+            match self.consumer_state.take_reset(&pull) {
                 Some(offset) => actions.push(Action::Reply {
                     to: pull.request_id,
                     response: offset_reset_response(&self.context, &pull, offset),
@@ -145,7 +153,8 @@ impl Core {
                 None => read_again(vec![pull], actions),
             }
         }
-        let response = ok_json(&ResetOffsetBody { offset_table: table });
+        let mut response = ok_json(&ResetOffsetBody { offset_table: table });
+        response.ext.set_some(BROADCAST_CONSUMERS_FIELD, broadcast_consumers);
         let file = MetadataFile::offsets(&self.context.config.store);
         self.respond(*request_id, GatedResponse::after_metadata_change(file, response), actions);
     }
