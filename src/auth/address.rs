@@ -32,6 +32,12 @@ impl AddressList {
         self.0.iter().any(|range| range.contains(&address))
     }
 
+    /// Returns whether each item of `other` lies within an item of this list.
+    #[must_use]
+    pub(crate) fn includes(&self, other: &AddressList) -> bool {
+        other.0.iter().all(|inner| self.0.iter().any(|range| range.contains(inner)))
+    }
+
     /// Returns whether the list has no items.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -31,7 +31,7 @@ config:
 definitions:
   # A document for `mqcontainer definitions apply`: its text, as --set-file gives it, or its tables as YAML.
   document:
-  # Also make the changes that can hide or reorder messages, or that replace a password.
+  # Also make the changes that can hide or reorder messages, open access, or replace a password.
   allowRisky: false
 
 # Removes brokers from the colocated topology. The upgrade drains them first, and fails if messages remain.

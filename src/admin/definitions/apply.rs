@@ -231,30 +231,42 @@ impl AdminClient {
         self.put_group_config(broker, &group_update(current, new)).await
     }
 
-    /// Deletes each topic or group from all its brokers, and stops at the first failure. `steps` are sorted by key.
+    /// Deletes each topic or group from all its brokers, and stops after the batch in which one fails. `steps` are sorted
+    /// by key. A broker saves and registers its tables once for all the deletions that arrive together.
     async fn delete_topics_and_groups(&self, mut steps: Vec<&mut Step>, on_progress: &dyn Fn()) -> Vec<Error> {
         if steps.iter().any(|step| step.difference.key.kind == Kind::Topic)
             && let Err(error) = self.ensure_route_can_be_deleted().await
         {
             return vec![error];
         }
-        for same_key in steps.chunk_by_mut(|one, other| one.difference.key == other.difference.key) {
-            let key = same_key[0].difference.key.clone();
-            let cluster = same_key[0].broker.cluster.clone();
-            let brokers: Vec<Broker> = same_key.iter().map(|step| step.broker.clone()).collect();
-            let Partial { value: applied, errors } = match key.kind {
-                Kind::Group => self.delete_group_from(brokers, &key.name, &cluster).await,
-                _ => self.remove_topic_from(complete(brokers), &key.name, Some(&cluster)).await,
-            };
-            for step in same_key {
-                step.is_applied = applied.iter().any(|applied| applied.broker == step.broker.name);
-                on_progress();
-            }
-            if !errors.is_empty() {
-                return errors.iter().map(|error| failure(&key, error)).collect();
+        for same_kind in steps.chunk_by_mut(|one, other| one.difference.key.kind == other.difference.key.kind) {
+            let mut by_key: Vec<_> =
+                same_kind.chunk_by_mut(|one, other| one.difference.key == other.difference.key).collect();
+            for batch in by_key.chunks_mut(CONCURRENT_CALLS_MAX) {
+                let deletions = batch.iter_mut().map(|same_key| self.delete_topic_or_group(same_key, on_progress));
+                let errors = concurrently(deletions.collect()).await.concat();
+                if !errors.is_empty() {
+                    return errors;
+                }
             }
         }
         Vec::new()
+    }
+
+    /// `steps` are the deletions of one topic or group, one for each broker.
+    async fn delete_topic_or_group(&self, steps: &mut [&mut Step], on_progress: &dyn Fn()) -> Vec<Error> {
+        let key = steps[0].difference.key.clone();
+        let cluster = steps[0].broker.cluster.clone();
+        let brokers: Vec<Broker> = steps.iter().map(|step| step.broker.clone()).collect();
+        let Partial { value: applied, errors } = match key.kind {
+            Kind::Group => self.delete_group_from(brokers, &key.name, &cluster).await,
+            _ => self.remove_topic_from(complete(brokers), &key.name, Some(&cluster)).await,
+        };
+        for step in steps {
+            step.is_applied = applied.iter().any(|applied| applied.broker == step.broker.name);
+            on_progress();
+        }
+        errors.iter().map(|error| failure(&key, error)).collect()
     }
 
     /// Like [`AdminClient::delete_group`], for these masters of one cluster.

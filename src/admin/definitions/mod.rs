@@ -25,6 +25,7 @@ mod fetch;
 mod model;
 mod plan;
 mod review;
+mod risks;
 mod store_tables;
 
 pub(crate) use diff::{Difference, FieldChange};

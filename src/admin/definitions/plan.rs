@@ -1,11 +1,11 @@
-//! The steps that give brokers the definitions of a document, and the rules that hold back a step or ask for
-//! confirmation.
+//! The steps that give brokers the definitions of a document, and the rules that hold back a step.
 
 use std::collections::BTreeSet;
 
-use super::diff::{Difference, diff, passwords_differ};
+use super::diff::{Difference, diff};
 use super::document::Document;
-use super::model::{Definition, Key, Kind, Snapshot, Topic};
+use super::model::{Definition, Key, Kind, Snapshot};
+use super::risks::risks;
 use crate::admin::users::broker_label;
 use crate::admin::{Broker, Change};
 use crate::auth::Secret;
@@ -105,7 +105,8 @@ impl Rules<'_> {
         if is_new_user && obstacle.is_some() {
             self.uncreated_users.insert(difference.key.name.clone());
         }
-        let risk = if obstacle.is_none() { self.risk(&difference).map(str::to_owned) } else { None };
+        let risks = risks(&difference, self.snapshot, self.cluster);
+        let risk = (obstacle.is_none() && !risks.is_empty()).then(|| risks.join(", and "));
         Step { broker: self.snapshot.broker.clone(), difference, risk, obstacle, is_applied: false }
     }
 
@@ -168,41 +169,6 @@ impl Rules<'_> {
             _ => return None,
         };
         Some(reason)
-    }
-
-    fn risk(&self, Difference { key, current, desired }: &Difference) -> Option<&'static str> {
-        match (current, desired) {
-            (Some(Definition::Topic(_)), None) => Some("deletes its messages and pending timers"),
-            (Some(Definition::Group(_)), None) => Some("deletes its offsets and pending retries"),
-            (Some(Definition::User(_)), None) => Some("locks out its clients"),
-            (_, None) => Some("changes what clients may do"),
-            (Some(Definition::Topic(old)), Some(Definition::Topic(new))) => self.topic_risk(key, Some(old), new),
-            (None, Some(Definition::Topic(new))) => self.topic_risk(key, None, new),
-            (Some(old), Some(new)) if passwords_differ(old, new) => Some("locks out clients with the old password"),
-            // The user may have been locked out since the file was written.
-            (Some(Definition::User(old)), Some(Definition::User(new))) if new.enabled && !old.enabled => {
-                Some("lets a disabled user connect again")
-            }
-            (Some(Definition::User(old)), Some(Definition::User(new))) if new.is_super && !old.is_super => {
-                Some("allows the user everything")
-            }
-            _ => None,
-        }
-    }
-
-    /// Leaves out a lower retention, which depends on the broker's settings. `assess_plan` adds that risk.
-    fn topic_risk(&self, key: &Key, old: Option<&Topic>, new: &Topic) -> Option<&'static str> {
-        let changes_write_queues = old.is_none_or(|old| old.write_queue_count() != new.write_queue_count());
-        let is_in_use = || self.cluster.iter().any(|member| member.definitions.contains_key(key));
-        if old.is_some_and(|old| new.queues < old.queues) {
-            Some("hides the messages of the removed queues from consumers")
-        } else if changes_write_queues && new.write_queue_count() > new.queues {
-            Some("lets producers write to queues that no consumer reads")
-        } else if changes_write_queues && (new.message_type == "fifo" || new.order) && is_in_use() {
-            Some("moves message groups to other queues, so new messages can overtake unconsumed ones")
-        } else {
-            None
-        }
     }
 }
 

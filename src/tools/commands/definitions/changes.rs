@@ -14,7 +14,7 @@ pub(super) struct ApplyOptions {
     /// Show the changes without making them
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before changes that delete something, hide or reorder messages, or replace a password
+    /// Do not ask before changes that delete something, hide or reorder messages, open access, or replace a password
     #[arg(short, long)]
     yes: bool,
 }

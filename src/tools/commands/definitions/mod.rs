@@ -131,9 +131,12 @@ async fn plan_for_file(source: Source, admin: &AdminClient, out: &mut Output) ->
         );
     }
     let scope = Scope::from(source.scope);
-    // The rules for a policy depend on its user.
+    // The rules for a policy depend on its user, and those for a request mode on its topic and group.
     let mut kinds = document.kinds.clone();
     kinds.extend(document.kinds.contains(&Kind::Policy).then_some(Kind::User));
+    if document.kinds.contains(&Kind::RequestMode) {
+        kinds.extend([Kind::Topic, Kind::Group]);
+    }
     let cluster = admin.cluster_definitions(&scope, &kinds).await?;
     let unknown = document.named_brokers().into_iter().filter(|name| !cluster.broker_names.contains(*name));
     let gaps = unknown.map(|name| format!("the file names {name}, which is not a registered broker of the cluster"));
