@@ -1,6 +1,7 @@
 //! Copies of stored messages that are sent to another topic or cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -42,6 +43,8 @@ pub(crate) struct MessageCopy {
     pub flag: i32,
     /// The broker name and queue id of the original.
     pub source: Option<(String, i32)>,
+    /// The time until consumers can see the copy. The delay of the original does not apply again.
+    pub delay: Option<Duration>,
     pub compression: Option<Compression>,
 }
 
@@ -75,11 +78,14 @@ impl MessageCopy {
 }
 
 impl Producer {
-    /// Like [`Producer::send`], for a copy. It keeps its id, and is not delayed again.
+    /// Like [`Producer::send`], for a copy. It keeps its id.
     pub(crate) async fn send_copy(&mut self, copy: &MessageCopy) -> Result<SendReceipt, Error> {
+        let delay = copy.delay.map(|delay| delay.as_millis().to_string());
+        let mut properties = copy.kept_properties();
+        properties.extend(delay.as_deref().map(|millis| (key::TIMER_DELAY_MS, millis)));
         self.send_outgoing(Outgoing {
             body: &copy.body,
-            properties: copy.kept_properties(),
+            properties,
             flag: copy.flag,
             compression: copy.compression.or((copy.body.len() > UNCOMPRESSED_BYTES_MAX).then_some(Compression::Zlib)),
             placement: copy.placement(),

@@ -1,6 +1,9 @@
 //! Text that a command reads from stdin or a file.
 
 use std::io::{self, BufRead, Read};
+use std::thread;
+
+use tokio::sync::mpsc;
 
 use super::Error;
 use crate::config::UTF8_BYTE_ORDER_MARK;
@@ -12,24 +15,38 @@ pub(super) fn without_byte_order_mark(text: &[u8]) -> &[u8] {
     text.strip_prefix(UTF8_BYTE_ORDER_MARK).unwrap_or(text)
 }
 
-/// The non-empty lines of stdin, without their line endings.
-pub(super) struct StdinLines {
+/// A non-empty line of stdin, without its line ending.
+pub(super) struct StdinLine {
+    /// Counted from 1, including empty lines.
+    pub number: u64,
+    pub text: Vec<u8>,
+}
+
+/// Returns the lines of stdin, up to the first error. A thread reads them, so that the caller can stop waiting.
+pub(super) fn stdin_lines(line_bytes_max: usize) -> Result<mpsc::Receiver<Result<StdinLine, Error>>, Error> {
+    let (sender, receiver) = mpsc::channel(1);
+    let mut reader = LineReader { line_bytes_max, number: 0 };
+    let read_all = move || {
+        while let Some(line) = reader.read().transpose() {
+            let has_failed = line.is_err();
+            if sender.blocking_send(line).is_err() || has_failed {
+                return;
+            }
+        }
+    };
+    let thread = thread::Builder::new().name("stdin".to_owned()).spawn(read_all);
+    thread.map(|_| receiver).map_err(|error| Error::Failed(format!("cannot read stdin: {error}")))
+}
+
+struct LineReader {
     line_bytes_max: usize,
-    /// The number of the line that was read last, counted from 1.
+    /// The number of the line that was read last.
     number: u64,
 }
 
-impl StdinLines {
-    pub fn new(line_bytes_max: usize) -> StdinLines {
-        StdinLines { line_bytes_max, number: 0 }
-    }
-
-    pub fn number(&self) -> u64 {
-        self.number
-    }
-
+impl LineReader {
     /// Returns the next line, or `None` at the end of the input.
-    pub fn read(&mut self) -> Result<Option<Vec<u8>>, Error> {
+    fn read(&mut self) -> Result<Option<StdinLine>, Error> {
         let failed = |reason: &str| Error::Failed(format!("cannot read stdin: {reason}"));
         loop {
             let mut line = Vec::new();
@@ -53,7 +70,7 @@ impl StdinLines {
                 return Err(failed(&format!("line {} is larger than {} MiB", self.number, self.line_bytes_max >> 20)));
             }
             if !line.is_empty() {
-                return Ok(Some(line));
+                return Ok(Some(StdinLine { number: self.number, text: line }));
             }
         }
     }

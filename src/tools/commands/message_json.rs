@@ -4,10 +4,16 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Message, MessageCopy};
 use crate::protocol::properties::key;
+use crate::tools::durations::parse_duration;
+
+/// The properties with which a producer delays a message.
+const DELAY_PROPERTIES: [&str; 4] =
+    [key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
 
 /// A message as it is printed. It has `body` if the body is UTF-8, `body_base64` if not, and neither if the body is
 /// corrupt. `offset_id` is the id that encodes the broker's address and the commit log offset (`offsetMsgId`).
@@ -56,25 +62,46 @@ impl<'a> MessageJson<'a> {
     }
 }
 
-/// The fields of a [`MessageJson`] that its copy needs. Only a body is required.
+/// The fields of a line. Only a body is required. Any other field is refused, because it may be a misspelled one.
 #[derive(Default, Deserialize)]
-#[serde(default)]
-struct CopiedFields {
+#[serde(default, deny_unknown_fields)]
+struct LineFields {
+    body: Option<String>,
+    body_base64: Option<String>,
     id: Option<String>,
-    broker: String,
-    queue: Option<i32>,
-    flag: i32,
     tag: Option<String>,
     keys: Option<Vec<String>>,
     properties: BTreeMap<String, String>,
-    body: Option<String>,
-    body_base64: Option<String>,
+    message_group: Option<String>,
+    delay: Option<String>,
+    flag: i32,
+    broker: String,
+    queue: Option<i32>,
+    // The remaining fields of a `MessageJson` describe only the original.
+    stored_at: Option<IgnoredAny>,
+    #[serde(rename = "born_at")]
+    _born_at: IgnoredAny,
+    #[serde(rename = "topic")]
+    _topic: IgnoredAny,
+    #[serde(rename = "offset")]
+    _offset: IgnoredAny,
+    #[serde(rename = "offset_id")]
+    _offset_id: IgnoredAny,
+    #[serde(rename = "retries")]
+    _retries: IgnoredAny,
 }
 
-/// Parses one line of `read --json`. The fields `id`, `tag` and `keys` take precedence over the properties that they
+/// One line of `send --from-json`.
+pub(super) struct Line {
+    pub copy: MessageCopy,
+    /// A property that asks for a delay in vain, in a line that does not describe an already delivered message.
+    pub ignored_delay: Option<&'static str>,
+}
+
+/// Parses one line. The fields `id`, `tag`, `keys` and `message_group` take precedence over the properties that they
 /// repeat, so that a filter such as `jq` can change them.
-pub(super) fn parse_copy(line: &[u8]) -> Result<MessageCopy, String> {
-    let fields: CopiedFields = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+pub(super) fn parse_line(line: &[u8]) -> Result<Line, String> {
+    let fields: LineFields = serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let body = match (fields.body, fields.body_base64) {
         (Some(text), None) => text.into_bytes(),
         (None, Some(encoded)) => STANDARD.decode(encoded).map_err(|error| format!("body_base64: {error}"))?,
@@ -85,13 +112,25 @@ pub(super) fn parse_copy(line: &[u8]) -> Result<MessageCopy, String> {
     }
     let keys = fields.keys.map(|keys| keys.join(" "));
     let mut properties = fields.properties;
-    for (name, value) in [(key::UNIQ_KEY, fields.id), (key::TAGS, fields.tag), (key::KEYS, keys)] {
+    for (name, value) in [
+        (key::UNIQ_KEY, fields.id),
+        (key::TAGS, fields.tag),
+        (key::KEYS, keys),
+        (key::SHARDING_KEY, fields.message_group),
+    ] {
         properties.extend(value.map(|value| (name.to_owned(), value)));
     }
     // RocketMQ treats an empty property as a missing one.
     properties.retain(|_, value| !value.is_empty());
+    let delay = fields.delay.as_deref().map(parse_duration).transpose().map_err(|reason| format!("delay: {reason}"))?;
+    if delay.is_some() && properties.contains_key(key::SHARDING_KEY) {
+        return Err("a message cannot have both a delay and a message group".to_owned());
+    }
+    let ignored_delay = DELAY_PROPERTIES.into_iter().find(|name| properties.contains_key(*name));
+    let ignored_delay = ignored_delay.filter(|_| fields.stored_at.is_none() && delay.is_none());
     let source = fields.queue.map(|queue| (fields.broker, queue));
-    Ok(MessageCopy { body: body.into(), properties, flag: fields.flag, source, compression: None })
+    let copy = MessageCopy { body: body.into(), properties, flag: fields.flag, source, delay, compression: None };
+    Ok(Line { copy, ignored_delay })
 }
 
 #[cfg(test)]
@@ -105,14 +144,14 @@ mod tests {
     #[test]
     fn edited_fields_replace_the_properties_that_they_repeat() {
         let line = json!({ "body": "b", "tag": "new", "keys": [], "properties": { "TAGS": "old", "KEYS": "k" } });
-        let copy = parse_copy(line.to_string().as_bytes()).unwrap();
+        let copy = parse_line(line.to_string().as_bytes()).unwrap().copy;
         assert_eq!(copy.properties, [("TAGS".to_owned(), "new".to_owned())].into());
     }
 
     #[test]
     fn a_line_without_exactly_one_valid_body_is_refused() {
         for line in ["text", "{}", r#"{"body":"a","body_base64":"YQ=="}"#, r#"{"body_base64":"?"}"#, r#"{"body":1}"#] {
-            assert!(parse_copy(line.as_bytes()).is_err(), "{line}");
+            assert!(parse_line(line.as_bytes()).is_err(), "{line}");
         }
     }
 
@@ -122,8 +161,8 @@ mod tests {
         #[test]
         fn every_body_survives_and_no_truncated_line_is_accepted(body: Vec<u8>, cut: prop::sample::Index) {
             let line = json!({ "body_base64": STANDARD.encode(&body) }).to_string();
-            prop_assert_eq!(parse_copy(line.as_bytes()).unwrap().body, body);
-            prop_assert!(parse_copy(&line.as_bytes()[..cut.index(line.len())]).is_err());
+            prop_assert_eq!(parse_line(line.as_bytes()).unwrap().copy.body, body);
+            prop_assert!(parse_line(&line.as_bytes()[..cut.index(line.len())]).is_err());
         }
     }
 }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 
-use super::input::StdinLines;
-use super::message_json::parse_copy;
+use super::input::stdin_lines;
+use super::interruption::Interruption;
+use super::message_json::{Line, parse_line};
 use super::values::parse_pair;
 use super::{Error, Output, format};
 use crate::admin::{
@@ -78,6 +79,7 @@ enum CompressionFormat {
 /// Sends bodies with the same options, and counts them for the summary that is printed at the end.
 struct Sender {
     producer: Producer,
+    interruption: Interruption,
     /// The message to send. Only its body changes between sends.
     message: NewMessage,
     /// How many times each body is sent (`--count`).
@@ -106,8 +108,16 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let message = NewMessage { body: Bytes::new(), tag, keys, properties, message_group, delay, compression };
     let producer = admin.producer(&topic).await?;
     let creates_topic = producer.creates_topic();
-    let mut sender =
-        Sender { producer, message, sends_per_body: count, sent_count: 0, unconfirmed_count: 0, last_receipt: None };
+    let interruption = Interruption::catch()?;
+    let mut sender = Sender {
+        producer,
+        interruption,
+        message,
+        sends_per_body: count,
+        sent_count: 0,
+        unconfirmed_count: 0,
+        last_receipt: None,
+    };
     let is_interactive = body.is_none() && io::stdin().is_terminal();
     if is_interactive {
         out.note("Each line is sent as one message. Ctrl-D ends the input.");
@@ -153,9 +163,9 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
 
 impl Sender {
     async fn send_lines(&mut self, out: &mut Output) -> Result<(), Error> {
-        let mut lines = StdinLines::new(BODY_BYTES_MAX);
-        while let Some(line) = lines.read()? {
-            self.send(line, out).await?;
+        let mut lines = stdin_lines(BODY_BYTES_MAX)?;
+        while let Some(line) = self.interruption.cancel(lines.recv()).await?.transpose()? {
+            self.send(line.text, out).await?;
         }
         Ok(())
     }
@@ -166,29 +176,44 @@ impl Sender {
         }
         self.message.body = body.into();
         for _ in 0..self.sends_per_body {
-            let result = self.producer.send(&self.message).await;
+            self.interruption.check()?;
+            let result = self.interruption.complete(self.producer.send(&self.message)).await;
             self.record(result, out)?;
         }
         Ok(())
     }
 
     async fn send_copies(&mut self, out: &mut Output) -> Result<(), Error> {
-        let mut lines = StdinLines::new(JSON_LINE_BYTES_MAX);
-        while let Some(line) = lines.read()? {
-            let invalid = |reason| Error::Failed(format!("line {} is not a message: {reason}", lines.number()));
-            let copy = MessageCopy { compression: self.message.compression, ..parse_copy(&line).map_err(invalid)? };
-            let result = self.producer.send_copy(&copy).await;
+        let mut lines = stdin_lines(JSON_LINE_BYTES_MAX)?;
+        let mut has_warned = false;
+        while let Some(line) = self.interruption.cancel(lines.recv()).await?.transpose()? {
+            let invalid = |reason| Error::Failed(format!("line {} is not a message: {reason}", line.number));
+            let Line { copy, ignored_delay } = parse_line(&line.text).map_err(invalid)?;
+            if let Some(property) = ignored_delay.filter(|_| !has_warned) {
+                has_warned = true;
+                out.note(format_args!(
+                    "warning: line {} is sent at once, like any later one with the property {property}; to delay a \
+                     message, use the field \"delay\"",
+                    line.number
+                ));
+            }
+            let copy = MessageCopy { compression: self.message.compression, ..copy };
+            let result = self.interruption.complete(self.producer.send_copy(&copy)).await;
             self.record(result, out)?;
         }
         Ok(())
     }
 
-    /// Counts and reports the result of a send.
-    fn record(&mut self, result: Result<SendReceipt, admin::Error>, out: &mut Output) -> Result<(), Error> {
-        if result.is_err() && self.producer.may_have_stored() {
+    /// Counts and reports the result of a send. The outer error means that the send was abandoned.
+    fn record(
+        &mut self,
+        result: Result<Result<SendReceipt, admin::Error>, Error>,
+        out: &mut Output,
+    ) -> Result<(), Error> {
+        if result.as_ref().map_or(true, |sent| sent.is_err() && self.producer.may_have_stored()) {
             out.note("No broker confirmed the last message, but one may have stored it.");
         }
-        let receipt = self.last_receipt.insert(result?);
+        let receipt = self.last_receipt.insert(result??);
         self.sent_count += 1;
         self.unconfirmed_count += u64::from(!receipt.is_confirmed());
         out.progress().set(self.sent_count);
