@@ -10,8 +10,7 @@
 //!   has forwarded the dead letter, the message goes to a broker that has it.
 //! - Lite consumers have no retry topic. SEND_MESSAGE appends the message to its lite topic, marked for this group.
 //!
-//! A dead letter cannot be deleted after it is resent. Instead, the consumer offset of the group `TOOLS_CONSUMER` in
-//! the dead letter topic records how far resending has progressed.
+//! A dead letter cannot be deleted after it is resent. Instead, `resend_record.rs` records that it was.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::groups::TOOLS_GROUP;
 use super::producer::PRODUCER_GROUP;
 use super::reader::cursor::{Cursor, ReadContext};
+use super::resend_record::{Commit, RecordFull, ResendRecord};
 use super::{AdminClient, Broker, Error, GroupSettings, Message, MessageFilter, Partial, Position, Scope};
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{request, response};
@@ -163,17 +163,24 @@ impl GroupConsumption {
     }
 }
 
+/// The read position in a dead letter queue, and which of its messages have been resent.
+struct OpenQueue {
+    cursor: Cursor,
+    record: ResendRecord,
+}
+
 /// Resends the dead letters that a group had when [`AdminClient::resender`] was called. Call
 /// [`Resender::next`] and [`Resender::resend`] in turn, and [`Resender::finish`] at the end.
 pub struct Resender {
     admin: AdminClient,
     group: String,
     mode: Option<ConsumeMode>,
-    /// Whether the progress is committed as a consumer offset. This is false if the caller selects a start position or
-    /// a single message, because the offset would then mark skipped dead letters as resent.
-    records_progress: bool,
-    /// The read position in each dead letter queue that is not finished. The first one is being read.
-    cursors: VecDeque<Cursor>,
+    /// Whether it takes exactly the dead letters that have not been resent, and not a selection of the caller's.
+    takes_pending: bool,
+    /// The dead letter queues that are not finished. The first one is being read.
+    queues: VecDeque<OpenQueue>,
+    /// The number of resent dead letters for which the record had no room.
+    unrecorded: u64,
     /// How the group consumes, by broker name.
     consumption: BTreeMap<String, GroupConsumption>,
     /// A broker accepts a send to `%RETRY%name` only if it has a group `name`, so a send to the POP retry topic
@@ -209,11 +216,12 @@ impl AdminClient {
             .unwrap_or_default();
         let mut queues = Vec::new();
         for range in ranges.into_iter().filter(|range| range.messages() > 0) {
-            let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &topic, range.queue).await?.unwrap_or(0);
+            let stored = range.min_offset..range.max_offset;
+            let record = self.resend_record(broker, &topic, range.queue, stored.clone()).await?;
             queues.push(DeadLetterQueue {
                 group: topic.strip_prefix(topic_name::DLQ_PREFIX).unwrap_or_default().to_owned(),
                 messages: range.messages(),
-                pending: range.max_offset.saturating_sub(resend_offset).clamp(0, range.messages()),
+                pending: record.pending(stored),
                 last_stored_at: range.last_stored_at,
             });
         }
@@ -221,7 +229,7 @@ impl AdminClient {
     }
 
     /// Prepares to resend a group's dead letters. `from` selects where to start, and `id` selects one message. Without
-    /// either, it resends those that have not been resent yet and records its progress. If `mode` is `None`, it is
+    /// either, it resends those that have not been resent yet. If `mode` is `None`, it is
     /// inferred from the group's consumers and offsets.
     ///
     /// # Errors
@@ -237,25 +245,25 @@ impl AdminClient {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(&topic, &Scope::default()).await?;
         let filter = id.map_or_else(MessageFilter::default, |id| MessageFilter::default().with_id(id));
         let context = &ReadContext::new(self, &topic, None, filter);
-        let records_progress = from.is_none() && id.is_none();
-        let open_cursors = |broker| async move {
+        let takes_pending = from.is_none() && id.is_none();
+        let open_queues = |broker| async move {
             let consumption = self.group_consumption(broker, group).await?;
-            let mut cursors = Vec::new();
+            let mut queues = Vec::new();
             for queue in 0..self.topic_config(broker, &context.topic).await?.read_queue_nums {
                 let mut cursor =
                     Cursor::open(Arc::clone(context), broker.clone(), queue, from.unwrap_or_default()).await?;
-                if records_progress {
-                    let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &context.topic, queue).await?;
-                    cursor.next = cursor.next.max(resend_offset.unwrap_or(0));
+                let stored = self.min_offset(broker, &context.topic, queue).await?..cursor.end;
+                let record = self.resend_record(broker, &context.topic, queue, stored).await?;
+                if takes_pending {
+                    cursor.next = cursor.next.max(record.progress());
                 }
-                cursors.push(cursor);
+                queues.push(OpenQueue { cursor, record });
             }
-            Ok(((broker.name.clone(), consumption), cursors))
+            Ok(((broker.name.clone(), consumption), queues))
         };
-        let results =
-            concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_cursors).collect()).await;
-        let (consumption, cursors): (_, Vec<_>) = split_off_errors(results, &mut errors).into_iter().unzip();
-        let (admin, group, cursors) = (self.clone(), group.to_owned(), cursors.into_iter().flatten().collect());
+        let results = concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_queues).collect()).await;
+        let (consumption, queues): (_, Vec<_>) = split_off_errors(results, &mut errors).into_iter().unzip();
+        let (admin, group, queues) = (self.clone(), group.to_owned(), queues.into_iter().flatten().collect());
         let placeholder_groups = BTreeMap::new();
         let destinations = BTreeMap::new();
         Ok(Partial {
@@ -263,8 +271,9 @@ impl AdminClient {
                 admin,
                 group,
                 mode,
-                records_progress,
-                cursors,
+                takes_pending,
+                queues,
+                unrecorded: 0,
                 consumption,
                 placeholder_groups,
                 destinations,
@@ -293,7 +302,21 @@ impl Resender {
     /// Returns the number of dead letters that are left, before filtering by id.
     #[must_use]
     pub fn remaining(&self) -> u64 {
-        self.cursors.iter().map(|cursor| cursor.remaining() + cursor.buffer.len() as u64).sum()
+        let in_queue = |OpenQueue { cursor, record }: &OpenQueue| {
+            let unread = if self.takes_pending {
+                record.pending(cursor.next..cursor.end).unsigned_abs()
+            } else {
+                cursor.remaining()
+            };
+            unread + cursor.buffer.len() as u64
+        };
+        self.queues.iter().map(in_queue).sum()
+    }
+
+    /// Returns the number of dead letters that were resent, but still count as not resent, because too many others
+    /// were resent out of turn.
+    pub(crate) fn unrecorded(&self) -> u64 {
+        self.unrecorded
     }
 
     /// Returns the next dead letter, or `None` at the end. If messages were deleted before they could be read, it
@@ -301,13 +324,18 @@ impl Resender {
     /// queue.
     pub async fn next(&mut self) -> Option<Result<Message, Error>> {
         loop {
-            let cursor = self.cursors.front_mut()?;
-            match cursor.fill().await.map(|gaps| gaps.into_iter().next()) {
+            let OpenQueue { cursor, record } = self.queues.front_mut()?;
+            let gaps = cursor.fill().await;
+            if self.takes_pending {
+                cursor.buffer.retain(|dead_letter| !record.contains(dead_letter.offset));
+            }
+            match gaps.map(|gaps| gaps.into_iter().next()) {
                 Ok(Some(gap)) => return Some(Err(gap)),
                 Ok(None) if !cursor.buffer.is_empty() => return cursor.buffer.pop_front().map(Ok),
-                Ok(None) => drop(self.cursors.pop_front()),
+                Ok(None) if cursor.remaining() > 0 => {}
+                Ok(None) => drop(self.queues.pop_front()),
                 Err(error) => {
-                    self.cursors.pop_front();
+                    self.queues.pop_front();
                     return Some(Err(error));
                 }
             }
@@ -372,14 +400,17 @@ impl Resender {
     pub async fn resend(&mut self, dead_letter: &Message) -> Result<String, Error> {
         let result = self.try_resend(dead_letter).await;
         if result.is_err() {
-            self.cursors.pop_front();
+            self.queues.pop_front();
         }
         result
     }
 
     async fn try_resend(&mut self, dead_letter: &Message) -> Result<String, Error> {
-        let broker =
-            self.cursors.front().map(|cursor| cursor.broker.clone()).filter(|broker| broker.name == dead_letter.broker);
+        let broker = self
+            .queues
+            .front()
+            .map(|queue| queue.cursor.broker.clone())
+            .filter(|broker| broker.name == dead_letter.broker);
         let broker = &broker.ok_or_else(|| Error::invalid("the message is not the current dead letter"))?;
         let retry_topic = self.retry_topic(dead_letter)?;
         if retry_topic == topic_name::retry_topic(&self.group) {
@@ -396,12 +427,26 @@ impl Resender {
         } else {
             self.send_copy(broker, &retry_topic, dead_letter).await?;
         }
-        if self.records_progress {
-            self.admin
-                .commit_offset(broker, TOOLS_GROUP, &dead_letter.topic, dead_letter.queue, dead_letter.offset + 1)
-                .await?;
-        }
+        self.record(dead_letter).await?;
         Ok(retry_topic)
+    }
+
+    /// Records that the current dead letter has been resent.
+    async fn record(&mut self, dead_letter: &Message) -> Result<(), Error> {
+        let Some(OpenQueue { cursor, record }) = self.queues.front_mut() else { return Ok(()) };
+        let change = if self.takes_pending {
+            Ok(Some(record.advance_past(dead_letter.offset)))
+        } else {
+            record.add(dead_letter.offset)
+        };
+        match change {
+            Ok(Some(Commit { queue, offset })) => {
+                self.admin.commit_offset(&cursor.broker, TOOLS_GROUP, &dead_letter.topic, queue, offset).await?;
+            }
+            Ok(None) => {}
+            Err(RecordFull) => self.unrecorded += 1,
+        }
+        Ok(())
     }
 
     /// Returns `broker` if it has `topic` or no other master has it, and otherwise a master that has it. POP consumers

@@ -45,6 +45,7 @@ mod producer;
 mod purge;
 mod reader;
 mod removal;
+mod resend_record;
 mod reset;
 mod retention;
 mod topics;

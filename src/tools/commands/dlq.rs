@@ -145,6 +145,12 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
     }
     let resent = resend_dead_letters(arguments, &mut resender, out).await;
     out.set_progress(Progress::hidden());
+    if resender.unrecorded() > 0 {
+        out.warn_incomplete(format_args!(
+            "too many dead letters were resent out of turn to record {} more, so resending the rest will repeat them",
+            resender.unrecorded()
+        ));
+    }
     // Delete the temporary consumer groups that resending may have created. A broker accepts a send to a POP retry
     // topic only if it has a group that is named after that topic.
     if let Err(error) = resender.finish().await {
