@@ -10,6 +10,8 @@ use std::net::IpAddr;
 use chrono::{DateTime, SecondsFormat};
 use serde::Serialize;
 
+use crate::protocol::safe_text::SafeJson;
+
 /// Maximum number of distinct records that each table remembers between two summaries.
 pub const DISTINCT_RECORDS_MAX: usize = 1_000;
 
@@ -115,9 +117,13 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
+    /// Plain JSON would leave some control characters as they are, and the process's log would replace those with
+    /// escapes that are not JSON.
     fn to_json(&self) -> String {
+        let mut json = Vec::new();
         // Serializing strings and numbers cannot fail.
-        serde_json::to_string(self).unwrap_or_default() + "\n"
+        let _serialize_result = self.serialize(&mut serde_json::Serializer::with_formatter(&mut json, SafeJson));
+        String::from_utf8_lossy(&json).into_owned() + "\n"
     }
 }
 

@@ -2,8 +2,11 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+/// How far from the end of a file the start of an incomplete line is looked for.
+const INCOMPLETE_LINE_BYTES_MAX: u64 = 1 << 20;
 
 /// Appends to a file and rotates it when it is full. After an I/O error, the next write reopens the file.
 #[derive(Debug)]
@@ -13,6 +16,8 @@ pub struct RotatedFile {
     max_bytes: u64,
     /// Maximum number of files, including the current one.
     max_files: usize,
+    /// Whether a line that was written only in part is removed.
+    has_whole_lines: bool,
     /// The current file and its length in bytes, or `None` while no file is open.
     current_file: Option<(fs::File, u64)>,
 }
@@ -21,7 +26,20 @@ impl RotatedFile {
     /// Creates a writer that appends to any existing content. The file is not opened yet.
     #[must_use]
     pub fn new(path: &Path, max_bytes: u64, max_files: usize) -> RotatedFile {
-        RotatedFile { path: path.to_owned(), max_bytes, max_files: max_files.max(1), current_file: None }
+        RotatedFile {
+            path: path.to_owned(),
+            max_bytes,
+            max_files: max_files.max(1),
+            has_whole_lines: false,
+            current_file: None,
+        }
+    }
+
+    /// Makes the writer remove a line that a full disk or a crash has cut off, for a file that programs parse. Each
+    /// write must then consist of whole lines.
+    #[must_use]
+    pub fn with_whole_lines(self) -> RotatedFile {
+        RotatedFile { has_whole_lines: true, ..self }
     }
 
     /// Opens the file unless it is open, creating its directory if needed.
@@ -34,7 +52,10 @@ impl RotatedFile {
             if let Some(dir) = self.path.parent() {
                 fs::create_dir_all(dir)?;
             }
-            let file = fs::OpenOptions::new().append(true).create(true).open(&self.path)?;
+            let mut file = fs::OpenOptions::new().append(true).create(true).open(&self.path)?;
+            if self.has_whole_lines && matches!(remove_incomplete_line(&self.path, &file), Ok(false)) {
+                file.write_all(b"\n")?;
+            }
             let length = file.metadata()?.len();
             self.current_file = Some((file, length));
         }
@@ -62,6 +83,27 @@ impl RotatedFile {
     }
 }
 
+fn end_of_last_line(text: &[u8]) -> Option<usize> {
+    text.iter().rposition(|byte| *byte == b'\n').map(|index| index + 1)
+}
+
+/// Truncates `file`, which is open at `path`, after its last line break. Returns `false` if an incomplete line stays,
+/// because it is too long or the file is append-only.
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+fn remove_incomplete_line(path: &Path, file: &fs::File) -> io::Result<bool> {
+    let length = file.metadata()?.len();
+    if length == 0 {
+        return Ok(true);
+    }
+    let start = length.saturating_sub(INCOMPLETE_LINE_BYTES_MAX);
+    let mut tail = vec![0; (length - start) as usize];
+    fs::File::open(path)?.read_exact_at(&mut tail, start)?;
+    Ok(match end_of_last_line(&tail).or((start == 0).then_some(0)) {
+        Some(end) => end == tail.len() || file.set_len(start + end as u64).is_ok(),
+        None => false,
+    })
+}
+
 impl Write for RotatedFile {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
         self.open()?;
@@ -78,6 +120,15 @@ impl Write for RotatedFile {
         }
         let Some((file, length)) = &mut self.current_file else { return Ok(0) };
         match file.write(text) {
+            Ok(written) if self.has_whole_lines && written < text.len() => {
+                // Reopening removes the incomplete line.
+                self.current_file = None;
+                self.open()?;
+                match end_of_last_line(&text[..written]) {
+                    Some(end) => Ok(end),
+                    None => Err(io::ErrorKind::StorageFull.into()),
+                }
+            }
             Ok(written) => {
                 *length += written as u64;
                 Ok(written)

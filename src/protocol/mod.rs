@@ -38,6 +38,7 @@ pub mod recall;
 pub mod record;
 pub mod requests;
 pub(crate) mod retention;
+pub(crate) mod safe_text;
 mod scan;
 pub mod short_text;
 pub mod sql92;

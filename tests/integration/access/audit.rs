@@ -3,13 +3,16 @@
 //! `fixture` is a container with one broker. `fixture.operator` is a client that signs as the user "container", which
 //! has all rights. `call_any_code` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
+use std::fs;
+
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::{Configuration, Container, StartError};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::setup::{ACL_V2, AccessFixture, request_with_fields};
-use crate::support::{TestResult, broker_table, configuration, create_topic_command, free_port};
+use crate::support::process::Process;
+use crate::support::{TestClient, TestResult, broker_table, configuration, create_topic_command, free_port};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_and_admin_requests_are_logged_without_secrets() -> TestResult<()> {
@@ -51,7 +54,7 @@ async fn refusals_and_admin_requests_are_logged_without_secrets() -> TestResult<
 async fn an_audit_file_that_cannot_be_opened_prevents_the_start() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let not_a_directory = dir.path().join("file");
-    std::fs::write(&not_a_directory, "")?;
+    fs::write(&not_a_directory, "")?;
     let file = not_a_directory.join("audit.log");
     let tables = format!("{}\n[security]\naudit.file = {file:?}\n", broker_table("a", free_port()));
     let text = configuration(dir.path(), free_port(), free_port(), &tables);
@@ -66,5 +69,42 @@ async fn an_audit_file_that_cannot_be_opened_prevents_the_start() -> TestResult<
         | StartError::NoBroker(_)
         | StartError::Controller(_) => panic!("{error}"),
     }
+    Ok(())
+}
+
+/// Runs the program with these lines in `[security]`, has it refuse a request that names `topic`, and stops it. Its
+/// log goes to the file `log`.
+async fn refuse_one_request(dir: &std::path::Path, security: &str, topic: &str) -> TestResult<()> {
+    let port = free_port();
+    let root = "initAuthenticationUser = '{\"username\":\"root\",\"password\":\"secret\"}'";
+    let tables = format!("{}{ACL_V2}\n{root}\n[security]\n{security}", broker_table("a", port));
+    fs::write(dir.join("container.toml"), configuration(dir, free_port(), free_port(), &tables))?;
+    let mut program = std::process::Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+    let process = Process::start(program.env_clear().current_dir(dir).stderr(fs::File::create(dir.join("log"))?))?;
+    let client = TestClient::new().signing_as("root", "secret");
+    let response = client.call_any_code(&format!("127.0.0.1:{port}"), create_topic_command(topic, "NORMAL", 1)).await?;
+    assert_ne!(response.code, 0);
+    process.stop()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_line_is_json_and_a_users_text_cannot_control_a_terminal() -> TestResult<()> {
+    const TOPIC: &str = "a\u{7f}\u{9b}2J\u{2028}\u{202e}\u{1b}\n";
+    let check = |lines: Vec<&str>| {
+        assert!(lines.iter().all(|line| line.chars().all(|it| it == ' ' || it.is_ascii_graphic())), "{lines:?}");
+        let records: Vec<Value> = lines.iter().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert!(records.iter().any(|record| record["resources"][0] == format!("Topic:{TOPIC}")), "{lines:?}");
+    };
+    let dir = tempfile::tempdir()?;
+    refuse_one_request(dir.path(), "", TOPIC).await?;
+    let log = fs::read_to_string(dir.path().join("log"))?;
+    check(log.lines().filter_map(|line| Some(line.split_once("mqcontainer::audit: ")?.1)).collect());
+
+    // A power failure has cut off the last line of the file.
+    fs::write(dir.path().join("audit.log"), "{\"repeats\":1}\n{\"time\":\"20")?;
+    refuse_one_request(dir.path(), "audit.file = \"audit.log\"", TOPIC).await?;
+    let file = fs::read_to_string(dir.path().join("audit.log"))?;
+    assert!(file.starts_with("{\"repeats\":1}\n"));
+    check(file.lines().collect());
     Ok(())
 }

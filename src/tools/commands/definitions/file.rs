@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::admin::definitions::Document;
 use crate::config::decode_text;
 use crate::env::{Disk, SystemDisk};
-use crate::tools::commands::escape::SafeJson;
+use crate::protocol::safe_text::SafeJson;
 use crate::tools::commands::{Error, Output};
 
 /// Maximum size of a document on stdin. `Disk::read` has the same limit for a file.
