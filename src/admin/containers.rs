@@ -5,19 +5,20 @@ use super::error::none_if_rejected_with;
 use super::{AdminClient, Error};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::container::{AddBrokerRequest, RemoveBrokerRequest};
+use crate::protocol::headers::container::{AddBrokerRequest, ID_FOR_CLIENTS_FIELD, RemoveBrokerRequest};
 use crate::protocol::ids::BrokerId;
 
 impl AdminClient {
     /// Starts a broker in the container whose admin port is at `container`. `config_path` names the broker's `.conf`
-    /// file on the container's host. Returns the container's remark, such as whether the broker survives a restart.
+    /// file on the container's host. Returns the container's remark, such as whether the broker survives a restart, and
+    /// its warnings about the file.
     ///
     /// # Errors
     /// The container does not respond, or it cannot start the broker.
     pub async fn add_broker(&self, container: &str, config_path: &str) -> Result<Option<String>, Error> {
         let header = AddBrokerRequest { config_path: Some(config_path) };
         let add = command(request::ADD_BROKER, |ext| header.encode(ext));
-        self.call_container(container, add).await
+        Ok(self.call_container(container, add).await?.remark)
     }
 
     /// Stops a broker of the container at `container`, and keeps its store. `id` is the configured `brokerId`, or a
@@ -34,13 +35,35 @@ impl AdminClient {
     ) -> Result<Option<String>, Error> {
         let header = RemoveBrokerRequest { broker_name: name, broker_cluster_name: cluster, broker_id: BrokerId(id) };
         let remove = command(request::REMOVE_BROKER, |ext| header.encode(ext));
-        self.call_container(container, remove).await
+        Ok(self.call_container(container, remove).await?.remark)
     }
 
-    async fn call_container(&self, address: &str, command: Command) -> Result<Option<String>, Error> {
+    /// Returns the id under which clients see the broker that [`AdminClient::remove_broker`] would stop, or `None` if
+    /// the container runs Java or a release before 0.1.2.
+    ///
+    /// # Errors
+    /// The container does not respond, or it has no such broker.
+    pub(crate) async fn broker_to_remove(
+        &self,
+        container: &str,
+        cluster: &str,
+        name: &str,
+        id: i64,
+    ) -> Result<Option<BrokerId>, Error> {
+        let header = RemoveBrokerRequest { broker_name: name, broker_cluster_name: cluster, broker_id: BrokerId(id) };
+        match self.call_container(container, command(request::GET_BROKER_CONFIG, |ext| header.encode(ext))).await {
+            Ok(found) => Ok(found.ext.get(ID_FOR_CLIENTS_FIELD).and_then(|id| id.parse().ok()).map(BrokerId)),
+            Err(Error::Rejected { code: response::BROKER_NOT_EXIST, remark, .. }) => {
+                Err(Error::Invalid(format!("container {container} has no replica {id} of {name}: {remark}")))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn call_container(&self, address: &str, command: Command) -> Result<Command, Error> {
         let result = self.call_server("container", address, command).await;
         let wrong_port =
             || Error::Invalid(format!("{address} is not the admin port of a container, which is 10811 by default"));
-        Ok(none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?.ok_or_else(wrong_port)?.remark)
+        none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?.ok_or_else(wrong_port)
     }
 }

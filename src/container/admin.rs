@@ -4,7 +4,7 @@
 //! 902 ADD_BROKER            task: read the .conf file, add the broker --> response when the broker is serving
 //! 903 REMOVE_BROKER         task: remove the broker --------------------> response when its store lock is released
 //! 25  UPDATE_BROKER_CONFIG  task: update the current configuration and the list of NameServers
-//! 26  GET_BROKER_CONFIG     immediate response from the current configuration
+//! 26  GET_BROKER_CONFIG     immediate response from the current configuration, or about the broker that it names
 //! anything else             REQUEST_CODE_NOT_SUPPORTED (3)
 //! ```
 //!
@@ -15,13 +15,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::config::{self, Config, HostEnv};
+use crate::config::{self, Config, HostEnv, Warning, Warnings};
 use crate::env::{Env, TaskKind};
 use crate::ports::not_supported;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::container::{AddBrokerRequest, RemoveBrokerRequest};
+use crate::protocol::headers::container::{
+    AddBrokerRequest, ID_FOR_CLIENTS_FIELD, RemoveBrokerRequest, WARNING_SEPARATOR,
+};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::protocol::json;
 use crate::remoting::{Connection, ReplySlot, Request, Service};
@@ -36,6 +38,9 @@ const CHANGES_MAX: usize = 64;
 
 /// Maximum number of configuration files that are read concurrently.
 const CONFIG_READS_MAX: usize = 4;
+
+/// Maximum number of warnings about a broker's file in a response. The log has all of them.
+const WARNINGS_MAX: usize = 50;
 
 /// The kind of change that an admin request makes.
 #[derive(Clone, Copy)]
@@ -111,19 +116,18 @@ impl AdminService {
         let Some(permit) = permit else { return reply.respond(error_response(&Error::Busy { limit: CHANGES_MAX })) };
         let shared = Arc::clone(&self.shared);
         let task = async move {
+            let mut warnings = Vec::new();
             let outcome = match change {
-                Change::Add => shared.add(&command).await,
+                Change::Add => shared.add(&command, &mut warnings).await,
                 Change::Remove => shared.remove(&command).await,
                 Change::Update => shared.update(&command).await,
             };
             drop(permit);
-            reply.respond(match outcome {
-                Ok(response) => response,
-                Err(error) => {
-                    tracing::warn!(code = command.code, %error, "request to the container refused");
-                    error_response(&error)
-                }
+            let response = outcome.unwrap_or_else(|error| {
+                tracing::warn!(code = command.code, %error, "request to the container refused");
+                error_response(&error)
             });
+            reply.respond(with_warnings(response, &warnings));
         };
         drop(self.shared.env.tasks.spawn(TaskKind::ContainerRequest, &self.shared.owner, task));
     }
@@ -135,7 +139,10 @@ impl Service for AdminService {
             request::ADD_BROKER => self.spawn_change(Change::Add, command, reply),
             request::REMOVE_BROKER => self.spawn_change(Change::Remove, command, reply),
             request::UPDATE_BROKER_CONFIG => self.spawn_change(Change::Update, command, reply),
-            request::GET_BROKER_CONFIG => reply.respond(self.shared.get_config()),
+            request::GET_BROKER_CONFIG => reply.respond(match RemoveBrokerRequest::decode(&command.ext) {
+                Ok(header) => self.shared.describe_removal(&header),
+                Err(_) => self.shared.get_config(),
+            }),
             other => reply.respond(not_supported(other)),
         }
     }
@@ -144,10 +151,12 @@ impl Service for AdminService {
 }
 
 impl AdminState {
-    async fn add(&self, command: &Command) -> Result<Command, Error> {
+    /// `warnings` gets those about the broker's file, even if the broker is then refused.
+    async fn add(&self, command: &Command, warnings: &mut Vec<Warning>) -> Result<Command, Error> {
         let header = AddBrokerRequest::decode(&command.ext).map_err(|error| Error::Header(error.to_string()))?;
         let path = header.config_path.map(str::trim).filter(|path| !path.is_empty()).ok_or(Error::NoConfigPath)?;
-        let broker = self.read_broker_config(PathBuf::from(path)).await?;
+        let (broker, Warnings(found)) = self.read_broker_config(PathBuf::from(path)).await?;
+        *warnings = found;
         let (name, store_root) = (display_name::display_name(&broker), broker.store.root.clone());
         let identity = self.supervisor.add(broker).await?;
         let persistence_note =
@@ -157,7 +166,7 @@ impl AdminState {
     }
 
     /// Reads a broker's configuration from a `.conf` file on the I/O pool.
-    async fn read_broker_config(&self, path: PathBuf) -> Result<config::Broker, Error> {
+    async fn read_broker_config(&self, path: PathBuf) -> Result<(config::Broker, Warnings), Error> {
         let (config, host_env) = (Arc::clone(&self.config), Arc::clone(&self.host_env));
         let config_path = path.clone();
         let result = self.config_read_pool.run(move || config.broker_from_conf(&path, &host_env)).await;
@@ -167,7 +176,7 @@ impl AdminState {
                 for warning in &warnings.0 {
                     tracing::warn!("{warning}");
                 }
-                Ok(broker)
+                Ok((broker, warnings))
             }
             Ok(Err(errors)) => Err(match errors.0.as_slice() {
                 [config::Error::Unreadable { reason, .. }] => unreadable(reason.clone()),
@@ -179,16 +188,24 @@ impl AdminState {
 
     async fn remove(&self, command: &Command) -> Result<Command, Error> {
         let header = RemoveBrokerRequest::decode(&command.ext).map_err(|error| Error::Header(error.to_string()))?;
-        let identity = BrokerIdentity {
-            cluster: header.broker_cluster_name.to_owned(),
-            name: header.broker_name.to_owned(),
-            id: header.broker_id,
-        };
+        let identity = requested_identity(&header);
         let removed = self.supervisor.remove_matching(&identity).await?;
         let persistence_note =
             self.config_at_next_start().await.describe_remove_persistence(&removed.identity, &removed.store);
         tracing::warn!(broker = removed.display_name(), id_asked_for = %identity.id, "broker removed: {persistence_note}");
         Ok(success_with_remark(format!("{} removed: {persistence_note}", removed.display_name())))
+    }
+
+    /// Says which broker a removal would stop, without stopping it.
+    fn describe_removal(&self, header: &RemoveBrokerRequest<'_>) -> Command {
+        match display_name::find_for_removal(&requested_identity(header), self.supervisor.brokers()) {
+            Ok(broker) => {
+                let mut response = success();
+                response.ext.set(ID_FOR_CLIENTS_FIELD, broker.id_for_clients().0);
+                response
+            }
+            Err(error) => error_response(&error),
+        }
     }
 
     /// Returns the configuration that the next start would use, by re-reading the file, which an operator may have
@@ -260,6 +277,24 @@ impl Drop for ChangePermit {
     fn drop(&mut self) {
         self.0.changes_in_progress.fetch_sub(1, Ordering::AcqRel);
     }
+}
+
+fn requested_identity(header: &RemoveBrokerRequest<'_>) -> BrokerIdentity {
+    BrokerIdentity {
+        cluster: header.broker_cluster_name.to_owned(),
+        name: header.broker_name.to_owned(),
+        id: header.broker_id,
+    }
+}
+
+/// Appends warnings to the remark of a response.
+fn with_warnings(mut response: Command, warnings: &[Warning]) -> Command {
+    let omitted = warnings.len().saturating_sub(WARNINGS_MAX);
+    let rest = (omitted > 0).then(|| format!("the container's log has {omitted} more"));
+    for text in warnings.iter().take(WARNINGS_MAX).map(Warning::to_string).chain(rest) {
+        response.remark.get_or_insert_default().extend([WARNING_SEPARATOR, &text]);
+    }
+    response
 }
 
 fn success() -> Command {

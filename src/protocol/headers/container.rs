@@ -22,3 +22,11 @@ header! {
         broker_id: BrokerId => "brokerId",
     }
 }
+
+/// In the remark of an mqcontainer container's response to ADD_BROKER, precedes each warning about the file.
+pub(crate) const WARNING_SEPARATOR: &str = "; warning: ";
+
+/// A GET_BROKER_CONFIG with the fields of a [`RemoveBrokerRequest`] asks an mqcontainer container which broker that
+/// request would stop. The response has the id under which clients see the broker in this field. A container that does
+/// not know the question ignores the fields, whereas it would carry out a REMOVE_BROKER that is marked as a dry run.
+pub(crate) const ID_FOR_CLIENTS_FIELD: &str = "brokerIdForClients";

@@ -10,9 +10,11 @@ use serde::Serialize;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-use super::escape::{SafeJson, escape};
+use super::escape::escape;
 use super::{Error, Outcome};
 use crate::admin::{self, Partial};
+use crate::protocol::headers::container::WARNING_SEPARATOR;
+use crate::protocol::safe_text::SafeJson;
 use crate::tools::progress::Progress;
 
 /// The output of one command.
@@ -158,10 +160,13 @@ impl Output {
         self.progress.suspend(|| drop(io::stderr().write_all(line.as_bytes())));
     }
 
-    /// Prints the remark of a successful response on stderr, if it has one.
+    /// Prints the remark of a successful response on stderr, if it has one, with each of its warnings on a line of its
+    /// own.
     pub fn note_remark(&mut self, remark: Option<String>) {
         if let Some(remark) = remark.filter(|remark| !remark.is_empty()) {
-            self.note(format_args!("note: {remark}"));
+            for (index, text) in remark.split(WARNING_SEPARATOR).enumerate() {
+                self.note(format_args!("{}: {text}", if index == 0 { "note" } else { "warning" }));
+            }
         }
     }
 

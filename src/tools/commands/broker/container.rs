@@ -4,7 +4,8 @@ use clap::Args;
 use serde_json::json;
 
 use super::{Confirmation, drain};
-use crate::admin::AdminClient;
+use crate::admin::{AdminClient, ReplicaGroup};
+use crate::protocol::ids::BrokerId;
 use crate::tools::commands::{Error, Output};
 
 #[derive(Args)]
@@ -53,14 +54,13 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
             )));
         }
     };
+    let id_for_clients = admin.broker_to_remove(&container, &cluster, &name, id).await?;
     let mut action = format!("stop replica {id} of {name} in {container}");
-    if let Ok(group) = &group
-        && group.others.is_empty()
-    {
-        action += &match admin.remaining_on(&group.primary).await {
-            Ok(remaining) => format!(", the last of its name, with {}", drain::summary(&remaining)),
-            Err(error) => format!(", the last of its name, without knowing what remains on it ({error})"),
-        };
+    if id_for_clients.is_none() {
+        action += " if it runs there";
+    }
+    if let Ok(group) = &group {
+        action += &describe_loss(group, id_for_clients, admin).await;
     }
     if !confirmation.allows(&action, out)? {
         return Ok(());
@@ -70,4 +70,19 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
     out.show(&json!({ "container": container, "cluster": cluster, "name": name, "id": id }), |out| {
         out.line(format!("Stopped replica {id} of {name}. Its store is kept."))
     })
+}
+
+/// Returns a clause about what remains on a broker name whose master or last replica stops. A master counts even if it
+/// has slaves, because they may never deliver its timers, and cannot tell what remains once it is gone.
+async fn describe_loss(group: &ReplicaGroup, id_for_clients: Option<BrokerId>, admin: &AdminClient) -> String {
+    let role = match id_for_clients {
+        _ if group.others.is_empty() => "the last of its name",
+        Some(BrokerId::MASTER) => "the master",
+        Some(_) => return String::new(),
+        None => "possibly the master",
+    };
+    match admin.remaining_on(&group.primary).await {
+        Ok(remaining) => format!(", {role}, with {}", drain::summary(&remaining)),
+        Err(error) => format!(", {role}, without knowing what remains on it ({error})"),
+    }
 }
