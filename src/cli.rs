@@ -17,11 +17,12 @@ use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser
 
 use crate::config::{self, Config, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
-use crate::env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, probe_bucket};
+use crate::env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, TlsMode, probe_bucket};
 use crate::java_commands::{self, CommandOutcome};
 use crate::observe::{build_info, catalogue, logs};
 use crate::protocol::ids::Millis;
 use crate::proxy;
+use crate::tools::connection::LocalCluster;
 use crate::tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 /// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
@@ -163,7 +164,7 @@ fn ignored_config_option() -> Arg {
     config_option().id(IGNORED_CONFIG_ARG_ID).hide(true)
 }
 
-/// Runs a shell command. If its arguments name no NameServer, it uses the NameServer from the local configuration.
+/// Runs a shell command. If its arguments name no NameServer, it uses the cluster of the local configuration.
 fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
     if let Some(log_filter) = log_filter
         && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
@@ -175,8 +176,8 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
         Ok((config, _)) => Ok(config),
         Err(errors) => Err(errors.0.first().map(ToString::to_string).unwrap_or_default()),
     };
-    let local_namesrv = || match local_config() {
-        Ok(config) => Ok(namesrv_address(&config)),
+    let local_cluster = || match local_config() {
+        Ok(config) => Ok(cluster_of(&config)),
         Err(error) => {
             Err(format!("cannot take the NameServer from the configuration, so name it with --namesrv: {error}"))
         }
@@ -184,7 +185,8 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
     let local_bucket = || local_config().map(|config| config.archive.bucket);
     let context = commands::CommandContext {
         host_env: &host_env,
-        local_namesrv: &local_namesrv,
+        local_cluster: &local_cluster,
+        is_config_named: file.is_some(),
         local_bucket: &local_bucket,
         command_line: Arguments::command,
     };
@@ -217,11 +219,11 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
     code
 }
 
-/// Runs `bench`. Without `--namesrv`, it uses the NameServer that `mqcontainer` would use with the same configuration.
+/// Runs `bench`. Without `--namesrv`, it uses the cluster that `mqcontainer` would use with the same configuration.
 fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
     if !arguments.names_cluster() {
         match load_config(file, &container::host_env()) {
-            Ok((config, _)) => arguments.set_default_namesrv(namesrv_address(&config)),
+            Ok((config, _)) => arguments.set_local_cluster(cluster_of(&config)),
             Err(errors) => return report_config_errors(&errors),
         }
     }
@@ -242,6 +244,17 @@ fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log_filter: O
     };
     logs::flush();
     code
+}
+
+/// Returns the settings with which the container of `config` reaches its own cluster.
+fn cluster_of(config: &Config) -> LocalCluster {
+    let inner_credentials = || config.brokers.iter().find_map(|broker| broker.access.inner_credentials.clone());
+    let uses_tls = config.tls.is_enabled || config.tls.mode == TlsMode::Enforcing;
+    LocalCluster {
+        namesrv: namesrv_address(config),
+        credentials: config.security.credentials.clone().or_else(inner_credentials),
+        tls: uses_tls.then(|| config.tls.client.clone()),
+    }
 }
 
 /// Returns the address at which local clients reach the embedded NameServer or, without one, the addresses of the
@@ -282,7 +295,7 @@ fn run_store_command(
             brokers: &config.brokers,
             bucket: config.archive.bucket.as_ref(),
             controller_file: config.controller.as_ref().map(config::Controller::file),
-            local_namesrv: namesrv_address(&config),
+            local_cluster: cluster_of(&config),
             now: Millis(SystemClock::new().now_millis()),
         })),
         Err(errors) => report_config_errors(&errors),

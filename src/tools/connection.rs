@@ -1,5 +1,6 @@
 //! The options with which a command connects to a cluster. Each setting comes from its flag, else from the environment,
-//! else from the connection file. The timeout has only a flag, and host name verification has no environment variable.
+//! else from the connection file, else from the container's configuration. The timeout has only a flag, and host name
+//! verification has no environment variable.
 
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -156,6 +157,17 @@ pub struct ConnectionSettings {
     pub timeout: Duration,
 }
 
+/// How the container of a configuration file reaches its own cluster.
+#[derive(Clone, Debug, Default)]
+pub struct LocalCluster {
+    /// The NameServer addresses.
+    pub namesrv: Option<String>,
+    /// The container's credentials.
+    pub credentials: Option<Credentials>,
+    /// The TLS settings, or `None` for plaintext.
+    pub tls: Option<TlsClientOptions>,
+}
+
 /// The connection settings are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -262,6 +274,20 @@ pub(super) fn env_var(host: &HostEnv, name: &str) -> Option<String> {
 }
 
 impl ConnectionSettings {
+    /// Takes the NameServers, the credentials and the TLS settings from `local`, each unless the user has given them.
+    pub(super) fn or_local(self, local: &LocalCluster) -> Result<ConnectionSettings, InvalidConnectionSettings> {
+        let local_tls = local.tls.as_ref().filter(|_| self.tls.is_none()).map(TlsClient::new).transpose();
+        let local_tls = local_tls.map_err(|error| {
+            InvalidConnectionSettings(format!("cannot set up TLS as in the configuration: {error}; use --connection"))
+        })?;
+        Ok(ConnectionSettings {
+            namesrv: self.namesrv.or_else(|| local.namesrv.clone()),
+            credentials: self.credentials.or_else(|| local.credentials.clone()),
+            tls: self.tls.or(local_tls),
+            timeout: self.timeout,
+        })
+    }
+
     /// Creates an admin client. It must be called within a tokio runtime.
     #[must_use]
     pub fn admin_client(&self) -> AdminClient {

@@ -18,7 +18,9 @@ use crate::protocol::json::to_java;
 use crate::protocol::record::RECORD_SIZE_MIN;
 use crate::store::stored_archive::FileKind;
 use crate::store::{ARCHIVE_DIR, ArchiveId, durable_offset, encode_queue_ends, filler_record, layout, owner};
-use crate::tools::backup::{Context, Error, Target, label, warn_about_controller_state, warn_about_file_owner};
+use crate::tools::backup::{
+    Context, Error, Target, label, warn_about_consumers, warn_about_controller_state, warn_about_file_owner,
+};
 use crate::tools::commands::{self, Output, format};
 
 const NOT_RESTORED: &str = "Not restored: messages that were not archived yet, topics without archived messages, \
@@ -57,6 +59,7 @@ pub(super) fn run(
     }
     assignments.iter().try_for_each(|assignment| check_empty(&assignment.target, context))?;
     plans.iter().for_each(|plan| warn_about_archive(plan, context, out));
+    warn_about_consumers(context.now, out);
     let mut stores: Vec<RestoredStore> = assignments.iter().map(RestoredStore::new).collect();
     if !options.dry_run {
         let addresses: Vec<&str> = plans.iter().map(|plan| plan.location.address.as_str()).collect();

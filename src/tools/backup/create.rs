@@ -61,15 +61,17 @@ pub(crate) fn run_backup(arguments: &BackupArguments, context: &Context<'_>) -> 
         });
     }
     let sources = find_sources(arguments, context)?;
+    let is_local = |source: &Source<'_>| arguments.local || arguments.store.is_some() || is_fixed_master(source.broker);
     let mut connection = arguments.connection.resolve(context.host_env)?;
-    connection.namesrv = connection.namesrv.or_else(|| context.local_namesrv.clone());
+    if !sources.iter().all(is_local) {
+        connection = connection.or_local(&context.local_cluster)?;
+    }
     commands::run_connected(&connection, arguments.json, async |admin, out| {
         let unfinished = UnfinishedBackup::create(disk, &arguments.dir)?;
         check_space(disk, &unfinished.dir, sources.iter().map(|source| source.bytes).sum(), context.brokers)?;
         let mut stores = Vec::new();
         for source in &sources {
-            let is_local = arguments.local || arguments.store.is_some() || is_fixed_master(source.broker);
-            let admin = (!is_local).then_some(admin);
+            let admin = (!is_local(source)).then_some(admin);
             stores.push(save_store(&context.disk, source, &unfinished.dir, admin, arguments.wait).await?);
         }
         let version = build_info::VERSION.to_owned();

@@ -49,11 +49,12 @@ pub(crate) use restore::run_restore;
 pub(super) use arguments::{label, select};
 pub(super) use error::Error;
 pub(super) use install::Target;
-pub(super) use restore::{warn_about_controller_state, warn_about_file_owner};
+pub(super) use restore::{warn_about_consumers, warn_about_controller_state, warn_about_file_owner};
 
 use crate::config::{Broker, HostEnv};
 use crate::env::{BucketOptions, Disk};
 use crate::protocol::ids::Millis;
+use crate::tools::connection::LocalCluster;
 
 /// What the commands need from the process that runs them.
 pub(crate) struct Context<'a> {
@@ -65,7 +66,7 @@ pub(crate) struct Context<'a> {
     pub(crate) bucket: Option<&'a BucketOptions>,
     /// The state file of the configuration's Controller.
     pub(crate) controller_file: Option<PathBuf>,
-    /// The NameServers of the configuration, which are used unless the user names others.
-    pub(crate) local_namesrv: Option<String>,
+    /// The connection settings of the configuration, which are used unless the user gives others.
+    pub(crate) local_cluster: LocalCluster,
     pub(crate) now: Millis,
 }

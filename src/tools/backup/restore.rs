@@ -17,6 +17,7 @@ use super::state_files::REPLICA_ID;
 use crate::broker::store_owner;
 use crate::config::Broker;
 use crate::env::{Disk, other_owner_if_root, raise_file_limit};
+use crate::protocol::ids::Millis;
 use crate::store::owner::{self, StoreOwner};
 use crate::store::stored_archive::bucket_dir;
 use crate::tools::commands::{self, Outcome, Output, Table, format};
@@ -68,18 +69,22 @@ pub(crate) fn run_restore(arguments: &RestoreArguments, context: &Context<'_>) -
         if !arguments.dry_run {
             targets.iter().for_each(|target| warn_about_file_owner(target.broker, out));
         }
-        if let Some(started_at) = report.started_at.filter(|_| arguments.new_group) {
-            out.note(format_args!(
-                "A consumer that keeps running can skip new messages, because they reuse queue offsets. After the \
-                 start, run \"mqcontainer group reset\" with --to {} for its group.",
-                format::time(started_at)
-            ));
-        }
         if arguments.new_group && targets.iter().any(|target| target.broker.controller_mode.is_some()) {
             warn_about_controller_state(context, out);
         }
         out.show(&report, |out| print(&report, out))
     })
+}
+
+/// Warns that a restored log can be shorter than the one that the consumers know. The messages that they would skip
+/// are stored after `time`.
+pub(in crate::tools) fn warn_about_consumers(time: Millis, out: &mut Output) {
+    out.note(format_args!(
+        "warning: unless another replica supplies the newer messages, new ones reuse their queue offsets, and a consumer \
+         that keeps running or stores its own offsets can skip them. Stop the consumers before the start, or afterwards \
+         run \"mqcontainer group reset\" with --to {} for their groups.",
+        format::time(time.0)
+    ));
 }
 
 /// Warns if the broker may be unable to write to the files that this process has created in its store.
@@ -139,6 +144,7 @@ fn restore_from_backup(
     for (target, saved) in targets.iter().zip(&sources) {
         warn_about_bucket(target.broker, saved.summary.bucket.as_deref(), out);
     }
+    warn_about_consumers(Millis(manifest.started_at), out);
     if !arguments.dry_run {
         confirm_replacement(targets, &manifest, arguments, disk, out)?;
     }
@@ -267,6 +273,7 @@ fn restore_in_place(
             target.lock()?;
         }
     }
+    warn_about_consumers(context.now, out);
     if !arguments.dry_run {
         let new_group = if arguments.new_group { ", as a new group" } else { "" };
         let descriptions: Vec<&str> = changes.iter().map(|change| change.description.as_str()).collect();

@@ -10,7 +10,7 @@ use super::message::RequestShape;
 use super::{Error, colocated};
 use crate::config::HostEnv;
 use crate::config::units::{self};
-use crate::tools::connection::{AccessOptions, ConnectionSettings};
+use crate::tools::connection::{AccessOptions, ConnectionSettings, LocalCluster};
 use crate::tools::durations::parse_duration_or_seconds;
 
 /// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
@@ -75,11 +75,21 @@ impl Arguments {
         }
     }
 
-    /// Loads the credentials and TLS settings from the options, the environment and the connection file.
+    /// Sets the cluster of the container's configuration, whose settings apply where the user has given none.
+    pub(crate) fn set_local_cluster(&mut self, local: LocalCluster) {
+        self.set_default_namesrv(local.namesrv.clone());
+        if let Command::Load(load) = &mut self.command {
+            load.common_mut().local_cluster = local;
+        }
+    }
+
+    /// Loads the credentials and TLS settings from the options, the environment, the connection file and the container's
+    /// configuration.
     pub(super) fn resolve_connection(&mut self, host: &HostEnv) -> Result<(), Error> {
         if let Command::Load(load) = &mut self.command {
             let common = load.common_mut();
-            let connection = common.access.resolve(host).map_err(|error| Error::Arguments(error.to_string()))?;
+            let connection = common.access.resolve(host).and_then(|given| given.or_local(&common.local_cluster));
+            let connection = connection.map_err(|error| Error::Arguments(error.to_string()))?;
             common.namesrv = common.namesrv.take().or_else(|| connection.namesrv.clone());
             common.resolved_access = Some(connection);
         }
@@ -134,6 +144,8 @@ pub(super) struct CommonArguments {
     pub(super) server_pid: Vec<Pids>,
     #[command(flatten)]
     pub(super) access: AccessOptions,
+    #[arg(skip)]
+    pub(super) local_cluster: LocalCluster,
     /// The result of resolving `access`. Without it, the clients use neither credentials nor TLS.
     #[arg(skip)]
     pub(super) resolved_access: Option<ConnectionSettings>,

@@ -19,6 +19,7 @@ pub(super) mod format;
 mod group;
 mod help_files;
 mod input;
+mod interruption;
 mod message_json;
 mod output;
 pub(crate) mod position;
@@ -39,7 +40,7 @@ use clap::{Args, Subcommand};
 
 pub use self::escape::escape;
 pub(super) use self::output::{Output, Table};
-use super::connection::{ConnectionOptions, ConnectionSettings, InvalidConnectionSettings};
+use super::connection::{ConnectionOptions, ConnectionSettings, InvalidConnectionSettings, LocalCluster};
 use crate::admin::{self, AdminClient};
 use crate::config::HostEnv;
 use crate::env::BucketOptions;
@@ -129,8 +130,10 @@ pub enum Error {
 pub struct CommandContext<'a> {
     /// Access to the environment variables and files from which connection settings are read.
     pub host_env: &'a HostEnv,
-    /// Returns the NameServer address from the local configuration file. It is used if the user has specified none.
-    pub local_namesrv: &'a dyn Fn() -> Result<Option<String>, String>,
+    /// Returns the cluster of the local configuration file.
+    pub local_cluster: &'a dyn Fn() -> Result<LocalCluster, String>,
+    /// Whether the user has named that file with `-c`.
+    pub is_config_named: bool,
     /// Returns the archive's bucket from the local configuration file, or the first error in that file.
     pub local_bucket: &'a dyn Fn() -> Result<Option<BucketOptions>, String>,
     /// Returns the definition of the whole command line.
@@ -177,8 +180,13 @@ impl<A: Args> ClusterCommand<A> {
         command: impl AsyncFnOnce(A, &AdminClient, &mut Output) -> Result<(), Error>,
     ) -> Result<Outcome, Error> {
         let mut connection = self.connection.resolve(context.host_env)?;
+        // The credentials of a file that merely lies in the working directory must not go to another cluster.
         if connection.namesrv.is_none() {
-            connection.namesrv = (context.local_namesrv)().map_err(Error::Failed)?;
+            connection = connection.or_local(&(context.local_cluster)().map_err(Error::Failed)?)?;
+        } else if context.is_config_named
+            && let Ok(local) = (context.local_cluster)()
+        {
+            connection = connection.or_local(&local)?;
         }
         run_connected(&connection, self.json, async |admin, out| command(self.arguments, admin, out).await)
     }

@@ -113,7 +113,7 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
         let output = program(dir, &line.split(' ').collect::<Vec<_>>()).output().unwrap();
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
     };
-    fails_with("status", "may require TLS");
+    fails_with(&format!("status -n {namesrv}"), "may require TLS");
     fails_with("status --connection secrets/tools.yml --access-key admin", "must be given together");
     run(dir, &["topic", "create", "kept", "--connection", "secrets"])?;
     let as_admin = format!("--tls --access-key admin --secret-key {}", user["password"]);

@@ -285,6 +285,7 @@ fn a_lost_store_is_recovered_from_its_archive_directory() -> TestResult<()> {
     // The new store has larger files, and its first restore fails after it has written the log.
     site.edit_config("256KiB", "300KiB")?;
     fs::create_dir(site.path("disk/a-0/durable.new"))?;
+    site.run("archive restore --dry-run").expect(0, "can skip them");
     site.run("archive restore").expect(FAILED, "durable");
     site.run("run").expect(FAILED, "a restore has not finished");
     fs::remove_dir(site.path("disk/a-0/durable.new"))?;

@@ -219,6 +219,7 @@ impl TrialRunner<'_> {
             server_pid: vec![Pids::new(brokers.pids())],
             access: Default::default(),
             resolved_access: None,
+            local_cluster: Default::default(),
         };
         let send = SendArguments {
             common,
