@@ -18,6 +18,8 @@ pub struct Faults {
     pub replaces_fail: AtomicBool,
     /// Delays atomic file replacement by 300 ms.
     pub replaces_are_slow: AtomicBool,
+    /// The number of atomic file replacements so far.
+    pub replaces: AtomicUsize,
     /// Makes writes fail.
     pub writes_fail: AtomicBool,
     /// Makes writes panic.
@@ -109,6 +111,7 @@ impl Disk for FaultyDisk {
         if path.starts_with(&self.dir) && self.faults.replaces_are_slow.load(Ordering::SeqCst) {
             std::thread::sleep(std::time::Duration::from_millis(300));
         }
+        self.faults.replaces.fetch_add(path.starts_with(&self.dir).into(), Ordering::SeqCst);
         SystemDisk.replace(path, content, backup_path)
     }
 

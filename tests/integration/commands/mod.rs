@@ -14,6 +14,8 @@ mod failures;
 mod groups;
 mod messages;
 mod mqadmin;
+mod resets;
+mod safeguards;
 mod top;
 mod topics;
 mod trace;
