@@ -13,6 +13,7 @@
 //! change is among the recent ones that `rewinds.rs` keeps.
 
 pub mod added_queues;
+pub mod broadcast_resets;
 mod file;
 pub mod handler;
 mod merge;
