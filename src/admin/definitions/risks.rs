@@ -3,7 +3,7 @@
 //! A field that a file leaves out gets its default, so one lost line can cause most of these changes.
 
 use super::diff::{Difference, passwords_differ};
-use super::model::{Definition, Group, Key, Kind, Policy, PolicyEntry, RequestMode, Snapshot, Topic, User};
+use super::model::{Definition, Group, Key, Kind, Policy, PolicyEntry, RequestMode, Snapshot, Topic};
 use crate::auth::{Action, AddressList};
 use crate::protocol::body::assignment::MessageRequestMode;
 
@@ -29,25 +29,20 @@ pub(super) fn risks(difference: &Difference, snapshot: &Snapshot, cluster: &[Sna
             (passwords_differ(before, after), "locks out clients with the old password"),
             // The user may have been locked out since the file was written.
             (new.enabled && !old.enabled, "lets a disabled user connect again"),
-            (new.is_super && !old.is_super, ALLOWS_EVERYTHING),
+            (new.is_super && !old.is_super, "allows the user everything"),
         ],
-        (_, Some(Definition::User(new))) => {
-            let is_super = |other: &&Definition| matches!(other, Definition::User(User { is_super: true, .. }));
-            vec![(new.is_super && !elsewhere.iter().any(is_super), ALLOWS_EVERYTHING)]
-        }
         (Some(Definition::Policy(old)), Some(Definition::Policy(new))) => changed_policy(old, new),
         (_, Some(Definition::Policy(new))) => {
-            // A user's first policies are part of its creation.
-            let has_policy = snapshot.definitions.keys().any(|it| it.kind == Kind::Policy && it.name == new.user);
-            vec![(has_policy && new.entries.iter().any(|entry| !entry.deny), ALLOWS_MORE)]
+            // A new grant is written on purpose, but it can override a denial that the author has not thought of.
+            let denies = |policy: &Policy| policy.user == new.user && policy.entries.iter().any(|entry| entry.deny);
+            let has_denial = snapshot.definitions.values().any(|it| matches!(it, Definition::Policy(it) if denies(it)));
+            vec![(has_denial && new.entries.iter().any(|entry| !entry.deny), "allows what a denial may cover")]
         }
-        (_, Some(Definition::Group(_) | Definition::ForbiddenTopic(_))) => Vec::new(),
+        (_, Some(Definition::Group(_) | Definition::User(_) | Definition::ForbiddenTopic(_))) => Vec::new(),
     };
     candidates.into_iter().filter_map(|(applies, risk)| applies.then_some(risk)).collect()
 }
 
-const ALLOWS_EVERYTHING: &str = "allows the user everything";
-const ALLOWS_MORE: &str = "allows further actions, resources or addresses";
 const MOVES_MESSAGE_GROUPS: &str = "moves message groups to other queues, so new messages can overtake unconsumed ones";
 const WRITES_UNREAD_QUEUES: &str = "lets producers write to queues that no consumer reads";
 
@@ -108,7 +103,7 @@ fn request_mode(old: Option<&Definition>, new: &RequestMode, snapshot: &Snapshot
 fn changed_policy(old: &Policy, new: &Policy) -> Candidates {
     vec![
         (old.entries.iter().any(|entry| entry.deny && !includes(new, entry)), "lifts a denial"),
-        (new.entries.iter().any(|entry| !entry.deny && !includes(old, entry)), ALLOWS_MORE),
+        (new.entries.iter().any(|entry| !entry.deny && !includes(old, entry)), "allows further actions or addresses"),
     ]
 }
 
@@ -201,13 +196,15 @@ mod tests {
             check(&policy(before), &policy(after), expected);
         }
         let allow = policy("actions = ['Pub']");
-        check(&allow.replace("Topic:t", "Topic:other"), &allow, &["allows"]);
+        check(&policy("actions = ['Pub'], deny = true").replace("Topic:t", "Topic:*"), &allow, &["a denial"]);
+        check(&allow.replace("Topic:t", "Topic:other"), &allow, &[]);
         check("user = [{ name = 'u' }]", &allow, &[]);
     }
 
     #[test]
-    fn a_new_super_user_is_a_risk() {
-        check("user = []", "user = [{ name = 'u', super = true }]", &["everything"]);
-        check("user = []", "user = [{ name = 'u' }]", &[]);
+    fn promoting_a_user_is_a_risk_but_creating_one_is_not() {
+        let super_user = "user = [{ name = 'u', super = true }]";
+        check("user = [{ name = 'u' }]", super_user, &["everything"]);
+        check("user = []", super_user, &[]);
     }
 }

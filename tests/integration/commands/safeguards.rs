@@ -40,7 +40,7 @@ async fn a_lost_line_of_a_definitions_file_opens_and_reorders_nothing_without_a_
     for (lost, risk) in [
         (", deny = true", "lifts a denial"),
         (", source_ips = ['::1']", "allows further"),
-        (", default = true", "allows further"),
+        (", default = true", "a denial may cover"),
         (", type = 'fifo'", "ends the order"),
         (", ordered = true", "ends the ordered delivery"),
         (", readable = false", "lets consumers read"),
