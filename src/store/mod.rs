@@ -123,6 +123,6 @@ pub use replica::quarantine::QuarantineKind;
 pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};
 pub(crate) use retention::clock::{Clock, Cutoff, Expiring};
 pub use retention::disk_limits::Priority;
-pub use retention::disk_usage::OldestPendingMessages;
+pub use retention::disk_usage::{OldestPendingMessages, PinSearch};
 pub(crate) use retention::saved_clock::TRUSTED_TIME_FILE;
 pub use store::{Event, Store};

@@ -269,6 +269,7 @@ impl Machine {
                     update_archive(&mut self.core, &mut self.store);
                     // Tell retention which part of the log POP still needs.
                     self.store.pin_pending_work_from(pop::handler::retention_pin(&self.core));
+                    self.store.set_pin_search(pop::handler::retention_pin_search(&self.core));
                 }
                 for event in self.store.complete(done, now.wall) {
                     self.on_store_event(now, event, actions);

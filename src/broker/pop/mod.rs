@@ -13,7 +13,8 @@
 //! outside the turn.
 //!
 //! `ordered_ack.rs` applies the acks of ordered pops in queue order. `timer_records.rs` matches the checkpoints and
-//! acks that reach the revive topic as timer messages, which is how a Java broker writes them.
+//! acks that reach the revive topic as timer messages, which is how a Java broker writes them. `replica_pin.rs` finds
+//! the messages in flight on a replica that does not run the service, so that retention keeps them.
 //!
 //! Invariants:
 //! - All state belongs to one *run* of the POP service, which starts by reading the revive topic. A restart, a failover
@@ -36,6 +37,7 @@ mod obstacles;
 mod ordered_ack;
 mod read_plan;
 mod reader;
+mod replica_pin;
 mod requests;
 mod revive;
 mod revive_log_reader;

@@ -163,6 +163,16 @@ impl ReviveLogReader {
             < view.queue_range(&self.topic_group.topic, DEFAULT_REVIVE_QUEUE).max
     }
 
+    /// Returns the position at which a replay starts in each revive queue that has records after its committed offset.
+    pub fn unfinished_queues(&self, view: &View, offsets: &ConsumerOffsets) -> Vec<RevivePosition> {
+        let unfinished_start = |queue| {
+            let range = view.queue_range(&self.topic_group.topic, queue);
+            let start = self.committed_replay_start(queue, offsets).max(range.min);
+            (start < range.max).then_some((queue, start))
+        };
+        (0..REVIVE_QUEUES_MAX).map(QueueId).filter_map(unfinished_start).collect()
+    }
+
     /// Returns the offset at which a replay of the revive queue starts: the one after the committed offset.
     fn committed_replay_start(&self, queue: QueueId, offsets: &ConsumerOffsets) -> QueueOffset {
         QueueOffset(offsets.committed(&self.topic_group, queue).map_or(0, |last| last.0.saturating_add(1).max(0)))
@@ -307,8 +317,8 @@ impl PopService {
 pub(super) struct ReviveBatch {
     queue: QueueId,
     /// The offset at which the next read of the queue starts.
-    next: QueueOffset,
-    records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
+    pub next: QueueOffset,
+    pub records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
     /// The reason why some or all records could not be read.
     read_error: Option<String>,
 }
@@ -324,47 +334,54 @@ struct ReviveBatchScan {
 }
 
 impl ReviveBatchScan {
-    fn result_event(
-        &self,
-        next: QueueOffset,
-        records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
-        read_error: Option<String>,
-    ) -> Event {
-        let output = ScanOutput::ReviveRecords(ReviveBatch { queue: self.from.0, next, records, read_error });
-        Event::PopScanned(PopScanResult { run_id: self.run_id, output })
+    fn result_event(&self, batch: ReviveBatch) -> Event {
+        Event::PopScanned(PopScanResult { run_id: self.run_id, output: ScanOutput::ReviveRecords(batch) })
     }
 }
 
 impl Scan for ReviveBatchScan {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-        let scanned = view.scan_queue(&self.topic, self.from.0, self.from.1, BATCH_LIMIT, read_mode)?;
-        let (mut records, mut read_error) = (Vec::with_capacity(scanned.entries.len()), None);
-        for entry in &scanned.entries {
-            let stored = entry.record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
-            match stored.map(|stored| (ReviveRecord::read(&stored, &self.broker_name, self.now), stored)) {
-                Some((Ok(record), stored)) => records.push((record, stored)),
-                Some((Err(error), _)) => read_error = Some(format!("record {}: {error}", entry.offset)),
-                None => read_error = Some(format!("record {} is corrupt or has expired", entry.offset)),
-            }
-        }
-        let (mut records, mut valid_records) = (records.into_iter().peekable(), Vec::new());
-        while let Some((record, stored)) = records.next() {
-            // A revive marker counts as an ack, so drop it as redundant if the next record is that same ack. Also drop
-            // it if the message's copy for the retry topic was not stored.
-            let is_valid = match &record {
-                ReviveRecord::ReviveMarker(ack) => {
-                    records.peek().is_none_or(|(next, _)| next != &**ack) && has_retry_copy(view, &stored, read_mode)?
-                }
-                _ => true,
-            };
-            valid_records.extend(is_valid.then(|| (record, timer_origin(&stored))));
-        }
-        Ok(self.result_event(scanned.next, valid_records, read_error))
+        Ok(self.result_event(read_batch(view, &self.topic, self.from, &self.broker_name, self.now, read_mode)?))
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        self.result_event(self.from.1, Vec::new(), Some(reason))
+        let (queue, next) = self.from;
+        self.result_event(ReviveBatch { queue, next, records: Vec::new(), read_error: Some(reason) })
     }
+}
+
+/// Reads the next records of one queue of the revive topic `topic`.
+pub(super) fn read_batch(
+    view: &View,
+    topic: &str,
+    (queue, from): RevivePosition,
+    broker_name: &str,
+    now: Now,
+    read_mode: ReadMode,
+) -> Result<ReviveBatch, ReadError> {
+    let scanned = view.scan_queue(topic, queue, from, BATCH_LIMIT, read_mode)?;
+    let (mut records, mut read_error) = (Vec::with_capacity(scanned.entries.len()), None);
+    for entry in &scanned.entries {
+        let stored = entry.record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
+        match stored.map(|stored| (ReviveRecord::read(&stored, broker_name, now), stored)) {
+            Some((Ok(record), stored)) => records.push((record, stored)),
+            Some((Err(error), _)) => read_error = Some(format!("record {}: {error}", entry.offset)),
+            None => read_error = Some(format!("record {} is corrupt or has expired", entry.offset)),
+        }
+    }
+    let (mut records, mut valid_records) = (records.into_iter().peekable(), Vec::new());
+    while let Some((record, stored)) = records.next() {
+        // A revive marker counts as an ack, so drop it as redundant if the next record is that same ack. Also drop
+        // it if the message's copy for the retry topic was not stored.
+        let is_valid = match &record {
+            ReviveRecord::ReviveMarker(ack) => {
+                records.peek().is_none_or(|(next, _)| next != &**ack) && has_retry_copy(view, &stored, read_mode)?
+            }
+            _ => true,
+        };
+        valid_records.extend(is_valid.then(|| (record, timer_origin(&stored))));
+    }
+    Ok(ReviveBatch { queue, next: scanned.next, records: valid_records, read_error })
 }
 
 /// Describes a record that a timer delivered. Returns `None` for one that was appended to the revive topic directly.

@@ -23,8 +23,11 @@ pub struct OldestPendingMessages {
     pub oldest_delayed_offsets: Vec<(QueueId, QueueOffset)>,
 }
 
+/// A blocking search for pending work, which returns a log position before which there is none. It may read much of the
+/// log, so it runs only when files are due for deletion.
+pub type PinSearch = Box<dyn FnOnce() -> PhysicalOffset + Send + Sync>;
+
 /// The state of the store when a disk usage check begins.
-#[derive(Debug)]
 pub(crate) struct DiskCheckInput {
     pub(crate) started_at: Moment,
     /// The write position of the commit log.
@@ -33,6 +36,7 @@ pub(crate) struct DiskCheckInput {
     /// their files at the next checkpoint, so the measured inode usage does not include them yet.
     pub(super) queues_with_files: u64,
     pub(super) oldest_pending: OldestPendingMessages,
+    pub(super) pin_search: Option<PinSearch>,
 }
 
 /// The result of a disk usage check.
@@ -48,11 +52,13 @@ pub(crate) struct DiskReport {
     pub(super) oldest_half_position: Option<PhysicalOffset>,
     /// No undelivered message of a delay level lies before this position.
     pub(crate) oldest_delayed_position: Option<PhysicalOffset>,
+    /// The result of the [`PinSearch`], if this check has run one.
+    pub(super) searched_pin: Option<PhysicalOffset>,
 }
 
 /// Measures disk and inode usage, and finds the oldest log positions that pending messages still need. Also creates the
 /// reserve file if it is missing. That file holds back a little space, so that the broker can start on a full disk.
-pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput) -> Result<DiskReport, Error> {
+pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, mut input: DiskCheckInput) -> Result<DiskReport, Error> {
     let (log_dir, queues_dir) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
     let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
     let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("inspect", dir));
@@ -76,6 +82,7 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
             .iter()
             .filter_map(|(queue, offset)| oldest_pending_position(shared, SCHEDULE, *queue, *offset))
             .min(),
+        searched_pin: input.pin_search.take().map(|search| search()),
         input,
     })
 }

@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering;
 use super::admission::{LOG_DISK_DESCRIPTION, usage_limit_reason};
 use super::clock::Expiring;
 use super::disk_limits::{LogDisk, PendingWorkPolicy};
-use super::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages};
+use super::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages, PinSearch};
 use super::pins::{DiskPressure, RetentionPins};
 use super::policy;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
@@ -92,6 +92,10 @@ pub(crate) struct Maintenance {
     pinned_from: Option<PhysicalOffset>,
     /// The queue offsets of the oldest half and delayed messages that retention must keep.
     oldest_pending: OldestPendingMessages,
+    /// The search that must run before any file is deleted.
+    pin_search: Option<PinSearch>,
+    /// Whether the next disk usage check runs `pin_search`.
+    is_pin_search_due: bool,
     /// How many of the queues loaded or created since the store was opened have files on disk. The rest of them get
     /// their files at the next checkpoint.
     queues_with_files: u64,
@@ -170,6 +174,8 @@ impl Maintenance {
             pins: RetentionPins::default(),
             pinned_from: None,
             oldest_pending: OldestPendingMessages::default(),
+            pin_search: None,
+            is_pin_search_due: false,
             queues_with_files: shared
                 .queues
                 .created_count()
@@ -260,6 +266,11 @@ impl Store {
         self.maintenance.pinned_from = position.into_iter().chain(self.timer_retention_pin()).min();
     }
 
+    /// Sets the search for further pending work that must run before any file is deleted.
+    pub fn set_pin_search(&mut self, search: Option<PinSearch>) {
+        self.maintenance.pin_search = search;
+    }
+
     /// Returns whether the next [`Store::take_due_jobs`] call starts a disk usage check. If so, call
     /// [`Store::pin_pending_messages`] first.
     #[must_use]
@@ -280,7 +291,9 @@ impl Store {
         self.admission.byte_limits.disk_check_offset = PhysicalOffset(i64::MAX);
         let (queues_with_files, oldest_pending) =
             (self.maintenance.queues_with_files, self.maintenance.oldest_pending.clone());
-        DiskCheckInput { started_at: now, written: self.written(), queues_with_files, oldest_pending }
+        let is_search_due = std::mem::take(&mut self.maintenance.is_pin_search_due);
+        let pin_search = self.maintenance.pin_search.take_if(|_| is_search_due);
+        DiskCheckInput { started_at: now, written: self.written(), queues_with_files, oldest_pending, pin_search }
     }
 
     /// Deletes the queue and index files whose entries all point to deleted log files (request code 306). Without this
@@ -537,6 +550,11 @@ impl Store {
         let mut decision =
             policy::decide(retention, &segments, first_retained_base, report.disks, (now, &cutoff), is_manual);
         self.shared.clock.set_holds_back_files(decision.is_expiry_held_back);
+        if !decision.to_delete.is_empty() && self.maintenance.pin_search.is_some() && report.searched_pin.is_none() {
+            // The files may hold pending work, so repeat the check with the search.
+            self.maintenance.is_pin_search_due = true;
+            return self.request_disk_check();
+        }
         let disk = self.commit_log_disk(report.disks.log, report.input.written);
         let first_pinned_file_end = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);
@@ -588,8 +606,10 @@ impl Store {
         // Delay levels must be shorter than the retention time (docs/operations/retention.md). Delayed messages
         // therefore need protection only from forced cleaning, which deletes unexpired files.
         let delayed = report.oldest_delayed_position.filter(|_| decision.is_forced);
-        let oldest_pinned =
-            [self.maintenance.pinned_from, report.oldest_half_position, delayed].into_iter().flatten().min();
+        let oldest_pinned = [self.maintenance.pinned_from, report.searched_pin, report.oldest_half_position, delayed]
+            .into_iter()
+            .flatten()
+            .min();
         if oldest_pinned.is_some()
             && disk.is_too_small()
             && !std::mem::replace(&mut self.maintenance.has_warned_disk_too_small, true)

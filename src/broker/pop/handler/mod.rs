@@ -9,6 +9,7 @@ pub(crate) mod admin;
 pub mod assignment;
 
 use super::PopEffect;
+use super::replica_pin;
 use super::revive::needed_log_start;
 use super::revive_log_reader::ReviveLogReader;
 use super::service::RETRY_MILLIS;
@@ -24,7 +25,7 @@ use crate::broker::responses::waiters::Durability;
 use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
-use crate::store::Appended;
+use crate::store::{Appended, PinSearch};
 
 /// How long a request waits for the revive topic to be replayed. This is shorter than the clients' request timeout.
 const DEFERRED_TIMEOUT_MILLIS: i64 = 1_500;
@@ -167,19 +168,26 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
 /// Returns the lowest commit log offset that retention must keep for in-flight messages.
 pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
     let Some(service) = core.pop.service.as_ref().filter(|service| service.is_replay_complete) else {
-        // Without a loaded POP service, this broker does not know which messages are in flight. A slave that follows a
-        // master need not keep any files, because the master copies in-flight messages to the end of the log before
-        // their file expires. Any other broker may serve consumers next, so it keeps the whole log while the revive
-        // topic has unfinished records.
-        let may_serve = core.ha.performs_master_duties(&core.context) || core.ha.links.leader_address.is_none();
+        // A broker that is still loading the service does not know which messages are in flight, so it keeps the whole
+        // log. Any other broker relies on `retention_pin_search`.
+        let is_loading = core.ha.performs_master_duties(&core.context);
         let has_unfinished_revive_records = || {
             ReviveLogReader::new(&core.context).has_unfinished_records(&core.context.view, &core.consumer_state.offsets)
         };
-        return (may_serve && has_unfinished_revive_records()).then_some(PhysicalOffset(0));
+        return (is_loading && has_unfinished_revive_records()).then_some(PhysicalOffset(0));
     };
     let checkpoints = service.leases.checkpoints().values();
     let in_flight = checkpoints.filter_map(|checkpoint| needed_log_start(checkpoint, &core.context.view));
     in_flight.chain(service.offset_commits.retention_pin()).min()
+}
+
+/// Returns the search for in-flight messages that retention must run before it deletes files, if this broker does not
+/// track those messages itself.
+pub fn retention_pin_search(core: &Core) -> Option<PinSearch> {
+    if core.ha.performs_master_duties(&core.context) {
+        return None;
+    }
+    replica_pin::search(&core.context, &core.consumer_state.offsets)
 }
 
 fn respond_after_durable(
