@@ -19,8 +19,6 @@ use crate::protocol::json;
 #[derive(Debug)]
 pub(super) struct Heartbeat {
     pub(super) client_id: Arc<str>,
-    /// The client's hash of its heartbeat data, or 0 if the client does not use heartbeat V2 (Java: `useHeartbeatV2`).
-    pub(super) fingerprint: i32,
     pub(super) consumer_groups: Vec<GroupHeartbeat>,
     pub(super) producer_groups: Vec<ProducerData>,
 }
@@ -29,21 +27,15 @@ impl Heartbeat {
     pub(super) fn decode(command: &Command) -> Result<Heartbeat, Error> {
         let data: HeartbeatData = json::from_request(&command.body.to_bytes())
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
-        let fingerprint = data.heartbeat_fingerprint;
         // Only a version 2 heartbeat may omit unchanged subscriptions, which it indicates with `without_sub`. A
         // fingerprint of 0 means version 1.
-        let has_subscriptions = !data.without_sub || fingerprint == 0;
+        let has_subscriptions = !data.without_sub || data.heartbeat_fingerprint == 0;
         let to_group_heartbeat = |mut data: ConsumerData| {
             let subscriptions = std::mem::take(&mut data.subscription_data_set);
-            GroupHeartbeat {
-                data,
-                fingerprint,
-                subscriptions: has_subscriptions.then(|| index_by_topic(subscriptions)),
-            }
+            GroupHeartbeat { data, subscriptions: has_subscriptions.then(|| index_by_topic(subscriptions)) }
         };
         Ok(Heartbeat {
             client_id: data.client_id.into(),
-            fingerprint,
             consumer_groups: data.consumer_data_set.into_iter().map(to_group_heartbeat).collect(),
             producer_groups: data.producer_data_set,
         })

@@ -174,9 +174,6 @@ pub struct ConsumerGroup {
     pub members: ClientsByConnection,
     /// The client ids of `members`.
     pub client_ids: ClientIds,
-    /// The fingerprint (the client's hash of its heartbeat data) of the group's last heartbeat, or 0 for a version 1
-    /// heartbeat.
-    pub fingerprint: i32,
 }
 
 impl ConsumerGroup {
@@ -203,33 +200,23 @@ pub struct Consumers {
 pub struct GroupHeartbeat {
     /// The group's name and settings. Its own list of subscriptions is ignored in favour of `subscriptions`.
     pub data: ConsumerData,
-    /// The heartbeat's fingerprint, 0 for version 1.
-    pub fingerprint: i32,
     /// `None` if the client omits its unchanged subscriptions, as RocketMQ's heartbeat V2 allows. The broker then keeps
     /// the ones that it already has.
     pub subscriptions: Option<Subscriptions>,
 }
 
-/// The changes that a heartbeat made to a consumer group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupChanges {
-    /// Whether the group has a new member or client id, or subscribes to different topics.
-    pub needs_rebalance: bool,
-    /// Whether the heartbeat's fingerprint differs from that of the group's previous heartbeat.
-    pub fingerprint_changed: bool,
-}
-
 impl Consumers {
-    /// Adds or refreshes a consumer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached.
+    /// Adds or refreshes a consumer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached. Returns
+    /// whether the group must rebalance, because it has a new member or client id, or subscribes to different topics.
     pub fn register(
         &mut self,
         group: &Arc<str>,
         heartbeat: GroupHeartbeat,
         connection: ConnectionId,
         member: Member,
-    ) -> GroupChanges {
+    ) -> bool {
         if !self.groups.contains_key(group) && self.groups.len() >= GROUPS_MAX {
-            return GroupChanges::default();
+            return false;
         }
         self.offline.remove(group);
         let data = heartbeat.data;
@@ -240,13 +227,10 @@ impl Consumers {
             subscriptions: BTreeMap::new(),
             members: ClientsByConnection::new(),
             client_ids: ClientIds::default(),
-            fingerprint: heartbeat.fingerprint,
         });
         consumer_group.consume_type = data.consume_type;
         consumer_group.message_model = data.message_model;
         consumer_group.consume_from_where = data.consume_from_where;
-        let fingerprint_changed =
-            std::mem::replace(&mut consumer_group.fingerprint, heartbeat.fingerprint) != heartbeat.fingerprint;
         let client_id = Arc::clone(&member.client_id);
         let previous_id = consumer_group.members.insert(connection, member).map(|previous| previous.client_id);
         let joined = previous_id.as_ref() != Some(&client_id);
@@ -260,7 +244,7 @@ impl Consumers {
         let topics_changed = heartbeat
             .subscriptions
             .is_some_and(|listed| update_subscriptions(&mut consumer_group.subscriptions, listed));
-        GroupChanges { needs_rebalance: joined || topics_changed, fingerprint_changed }
+        joined || topics_changed
     }
 
     /// Removes a connection from one consumer group. Returns the group's name if the connection was a member.
@@ -380,8 +364,8 @@ mod tests {
             ((*topic).to_owned(), SubscriptionData { sub_version: *version, ..SubscriptionData::default() })
         };
         let subscriptions = Some(topics.iter().map(subscription).collect());
-        let heartbeat = GroupHeartbeat { data: ConsumerData::default(), fingerprint: 0, subscriptions };
-        consumers.register(&"g".into(), heartbeat, ConnectionId(connection), member).needs_rebalance
+        let heartbeat = GroupHeartbeat { data: ConsumerData::default(), subscriptions };
+        consumers.register(&"g".into(), heartbeat, ConnectionId(connection), member)
     }
 
     #[test]

@@ -8,7 +8,7 @@ header! {
     /// Response to 34 HEART_BEAT.
     HeartbeatResponse = "MixAll#IS_SUPPORT_HEART_BEAT_V2, MixAll#IS_SUB_CHANGE" {
         /// Whether the broker supports version 2 heartbeats, which carry a hash of the subscriptions instead of the
-        /// subscriptions themselves. Always true in mqcontainer.
+        /// subscriptions themselves.
         supports_v2: bool => "IS_SUPPORT_HEART_BEAT_V2" or false,
         /// Whether the client has to send its subscriptions again.
         subscriptions_changed: bool => "IS_SUB_CHANGE" or false,

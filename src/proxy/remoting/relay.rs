@@ -22,6 +22,7 @@ use crate::env::mailbox::{self, Sender, oneshot};
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
+use crate::protocol::headers::client::HeartbeatResponse;
 use crate::protocol::{json, topic_name};
 use crate::proxy::access::Requester;
 use crate::proxy::{Error, Shared, locked};
@@ -265,7 +266,13 @@ impl Relay {
             Destination::RouteQuery => {
                 return reply.respond(self.fetch_and_rewrite_route(command).await.unwrap_or_else(identity));
             }
-            Destination::Heartbeat => return reply.respond(self.broadcast_heartbeat(&requester).await),
+            Destination::Heartbeat => {
+                let mut response = self.broadcast_heartbeat(&requester).await;
+                // Ask for the subscriptions, so that the next heartbeat is complete and can be replayed to any broker.
+                // The client may have begun to leave them out while a Java Proxy had this address.
+                HeartbeatResponse { supports_v2: false, subscriptions_changed: true }.encode(&mut response.ext);
+                return reply.respond(response);
+            }
             Destination::Unregister => return reply.respond(self.unregister(&command, &requester).await),
             Destination::Broker(broker) => Ok(vec![broker]),
             Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await,
@@ -376,8 +383,7 @@ impl Relay {
     }
 
     /// Forwards the stored heartbeat to the client's brokers, if it is new or the client has received routes since its
-    /// last heartbeat. The response does not advertise support for abbreviated (version 2) heartbeats, so every
-    /// heartbeat is complete and can be replayed to a broker that is connected later.
+    /// last heartbeat.
     async fn broadcast_heartbeat(self: &Arc<Self>, requester: &Requester) -> Command {
         let mut brokers = std::mem::take(&mut self.state().routed_brokers);
         let is_new = std::mem::take(&mut self.state().is_heartbeat_new);

@@ -88,29 +88,21 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
         remote: client.remote,
         last_heartbeat: context.time,
     };
-    // The fingerprint is a hash of the subscriptions. A version 1 heartbeat has fingerprint 0 and always counts as
-    // changed.
-    let mut subscriptions_changed = heartbeat.fingerprint == 0;
     for group_heartbeat in heartbeat.consumer_groups {
-        let (group, settings) = match metadata.get_or_create_group(context, &group_heartbeat.data.group_name) {
-            Ok(found) => found,
-            Err(error) => {
-                // If the group could not be created for lack of memory, report a change, so that the client sends its
-                // full subscriptions again in its next heartbeat.
-                subscriptions_changed |= matches!(error, Error::LowMemory(_));
-                continue;
-            }
+        let Ok((group, settings)) = metadata.get_or_create_group(context, &group_heartbeat.data.group_name) else {
+            continue;
         };
         create_retry_topic(metadata, context, &group, settings.retry_queue_nums, &group_heartbeat);
-        let changes = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
-        subscriptions_changed |= changes.fingerprint_changed;
-        clients.notifier.on_changed(changes.needs_rebalance.then_some(group), context.time.steady);
+        let needs_rebalance = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
+        clients.notifier.on_changed(needs_rebalance.then_some(group), context.time.steady);
     }
     for data in &heartbeat.producer_groups {
         clients.producers.register(&data.group_name, client.connection, member.clone());
     }
     let mut response = ok();
-    HeartbeatResponse { supports_v2: true, subscriptions_changed }.encode(&mut response.ext);
+    // Always ask for the subscriptions. A client that left them out would receive nothing after a restart or a broken
+    // connection until its second heartbeat, 30 seconds after the first.
+    HeartbeatResponse { supports_v2: true, subscriptions_changed: true }.encode(&mut response.ext);
     response
 }
 
