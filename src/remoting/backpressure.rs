@@ -4,6 +4,10 @@
 //! once. A store read therefore waits here until the peer has received most of its earlier responses. While a request
 //! waits, no memory is used for its response. "The budget" in this file is the process-wide limit on response bytes
 //! that are not yet written to a socket.
+//!
+//! Peers that have stopped reading can use up the budget until they are disconnected. So that they do not stop everyone
+//! else, a peer for which nothing is held may overdraw the budget for one small response. If the response turns out to
+//! be large, it is discarded and read again when the budget has room ([`ReadThrottle::admit`]).
 
 use std::collections::VecDeque;
 
@@ -12,6 +16,10 @@ use crate::env::mailbox::oneshot;
 
 /// Minimum estimate of a response's size. It bounds the number of concurrent store reads for one peer.
 const RESPONSE_ESTIMATE_MIN: usize = 64 * 1024;
+
+/// The largest response that may overdraw the budget. By default, a pull returns at most 256 KiB unless it returns a
+/// single message.
+const SMALL_RESPONSE_BYTES_MAX: usize = 512 * 1024;
 
 /// Throttles the store reads for one peer.
 #[derive(Debug)]
@@ -67,6 +75,9 @@ impl ReadThrottle {
         let (held, available) = (queued_bytes + self.reserved + self.charged_bytes, limits.shared.available());
         if held >= limits.per_peer_bytes {
             ReadPermission::WaitForPeer
+        } else if held == 0 && self.response_bytes_estimate <= SMALL_RESPONSE_BYTES_MAX && !limits.shared.is_overdrawn()
+        {
+            ReadPermission::Granted
         } else if available == 0 || held > available {
             ReadPermission::WaitForOthers
         } else {
@@ -122,9 +133,15 @@ impl ReadThrottle {
         }
     }
 
-    /// Returns the bytes reserved for the reads in progress.
-    pub(super) fn reserved(&self) -> usize {
-        self.reserved
+    /// Returns whether a read in progress may keep the `bytes` that it has read. It may not if they are a large response
+    /// for which too little was reserved, and others have used up the budget. The next read then reserves enough.
+    pub(super) fn admit(&mut self, bytes: usize, shared: &Budget) -> bool {
+        let is_admitted = bytes <= SMALL_RESPONSE_BYTES_MAX.max(self.reserved / self.in_flight.max(1))
+            || shared.used().saturating_sub(self.reserved) < shared.limit();
+        if !is_admitted {
+            self.response_bytes_estimate = bytes;
+        }
+        is_admitted
     }
 
     /// Charges the budget for a response that has been read but is not in the outbox yet. `refund` reverses this.

@@ -12,6 +12,8 @@ use super::ConnectionId;
 pub(super) struct Budget {
     used: AtomicUsize,
     limit: usize,
+    /// How far some users may exceed `limit`.
+    overdraft: usize,
     has_waiters: AtomicBool,
     /// Waiters are woken when this many bytes have been released, or when usage drops to zero.
     wake_after_bytes: usize,
@@ -26,6 +28,7 @@ impl Budget {
         Budget {
             used: AtomicUsize::new(0),
             limit,
+            overdraft: 0,
             has_waiters: AtomicBool::new(false),
             wake_after_bytes: 0,
             released: AtomicUsize::new(0),
@@ -38,6 +41,11 @@ impl Budget {
     /// as well, because a waiter that needs fewer bytes might otherwise not be woken.
     pub(super) fn with_batched_wakeups(limit: usize) -> Budget {
         Budget { wake_after_bytes: limit / 256, ..Budget::new(limit) }
+    }
+
+    /// Sets how far usage may exceed the limit before the budget counts as overdrawn.
+    pub(super) fn with_overdraft(self, overdraft: usize) -> Budget {
+        Budget { overdraft, ..self }
     }
 
     /// Accounts for `bytes` that are already in memory; this may exceed the limit.
@@ -56,7 +64,7 @@ impl Budget {
     pub(super) fn release(&self, bytes: usize) {
         let used_before = self.used.fetch_sub(bytes, Ordering::SeqCst);
         assert!(used_before >= bytes, "released {bytes} bytes, but only {used_before} were acquired");
-        if self.has_waiters.load(Ordering::SeqCst) && used_before - bytes < self.limit {
+        if self.has_waiters.load(Ordering::SeqCst) && used_before - bytes < self.limit.saturating_add(self.overdraft) {
             let released = self.released.fetch_add(bytes, Ordering::SeqCst) + bytes;
             if released >= self.wake_after_bytes || used_before == bytes {
                 self.wake_waiters();
@@ -70,6 +78,15 @@ impl Budget {
 
     pub(super) fn available(&self) -> usize {
         self.limit.saturating_sub(self.used())
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Returns whether the overdraft is used up too.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.used() > self.limit.saturating_add(self.overdraft)
     }
 
     pub(super) fn is_exhausted(&self) -> bool {

@@ -217,6 +217,16 @@ impl ReplySlot {
         true
     }
 
+    /// Returns whether there is memory for a response of `bytes` that was read with the slot's read permit. If not, the
+    /// permit is released, and the caller must discard the response and acquire another permit.
+    pub(crate) fn admit_response(&mut self, bytes: usize) -> bool {
+        let is_admitted = self.connection().is_none_or(|connection| connection.admit_response(bytes));
+        if !is_admitted {
+            self.release_read_permit();
+        }
+        is_admitted
+    }
+
     /// Returns the connection that receives the response, if there is one.
     pub(crate) fn connection(&self) -> Option<&Connection> {
         if let Some(Target::Connection(connection)) = &self.target { Some(connection) } else { None }

@@ -82,7 +82,7 @@ impl Transport {
             request_budget: Budget::new(limits.request_bytes),
             partial_frame_budget: Budget::with_batched_wakeups(limits.partial_bytes),
             small_buffer_budget: Budget::new(limits.partial_bytes / 2),
-            outbound_budget: Budget::with_batched_wakeups(limits.outbound_bytes),
+            outbound_budget: Budget::with_batched_wakeups(limits.outbound_bytes).with_overdraft(MAX_FRAME),
             log_limiter: LogRateLimiter::default(),
             local_ports: LocalPorts::default(),
             security,

@@ -154,6 +154,7 @@ impl Readers {
             && backlog <= backlog_max
             && slot.try_acquire_read_permit()
             && let Ok(batch) = read_batch(&self.view, &pull, ReadMode::CacheOnly)
+            && slot.admit_response(batch.records.len())
         {
             if batch.result.status != GetStatus::Found {
                 return InlineRead::Empty(TaskResult::PullEmpty { pull, read: batch.result, slot });
@@ -175,6 +176,7 @@ impl Readers {
                     return;
                 }
                 match readers.read_pull_batch(&pull, slot.connection()).await.transpose() {
+                    Some(Ok(batch)) if !slot.admit_response(batch.records.len()) => {}
                     Some(batch) => break batch,
                     None => slot.release_read_permit(),
                 }
@@ -205,15 +207,21 @@ impl Readers {
             if let Query::Message { physical_offset, .. } = &*query {
                 readers.wait_for_dispatch(*physical_offset).await;
             }
-            if !slot.acquire_read_permit().await {
-                return;
+            let query: Arc<Query> = query.into();
+            while slot.acquire_read_permit().await {
+                let queue_count = query.queue_count();
+                let query = Arc::clone(&query);
+                let run = move |view: &View, read_mode| query.run(view, read_mode);
+                let response = if queue_count > INLINE_ITEMS_MAX {
+                    readers.read_many_queues(queue_count, run).await
+                } else {
+                    readers.read(run).await
+                };
+                let response = response.unwrap_or_else(|error| error.to_response());
+                if slot.admit_response(response.body.len()) {
+                    return slot.respond(response);
+                }
             }
-            let queue_count = query.queue_count();
-            let response = match queue_count > INLINE_ITEMS_MAX {
-                true => readers.read_many_queues(queue_count, move |view, read_mode| query.run(view, read_mode)).await,
-                false => readers.read(move |view, read_mode| query.run(view, read_mode)).await,
-            };
-            slot.respond(response.unwrap_or_else(|error| error.to_response()));
         });
     }
 
@@ -284,26 +292,35 @@ impl Readers {
         self.spawn(async move {
             let (mut permits, mut congested) = (Vec::with_capacity(recipients.len()), Vec::new());
             for (connection, permit) in recipients {
-                match permit.filter(ReadPermit::has_outbound_capacity).or_else(|| connection.try_acquire_read_permit())
-                {
+                let permit = permit.filter(|_| !connection.is_outbound_overcommitted());
+                match permit.or_else(|| connection.try_acquire_read_permit()) {
                     Some(permit) => permits.push(permit),
                     None => congested.push(connection),
                 }
             }
-            if !congested.is_empty()
-                && let Some(event) = scan.postponed_event(congested.iter().map(Connection::id).collect())
-            {
-                drop(permits);
-                return readers.report(TaskResult::ScanPostponed { event, congested }).await;
-            }
-            for connection in congested {
-                permits.extend(connection.acquire_read_permit().await);
-            }
-            let event = readers.run_scan(scan).await;
+            let event = loop {
+                if !congested.is_empty()
+                    && let Some(event) = scan.postponed_event(congested.iter().map(Connection::id).collect())
+                {
+                    drop(permits);
+                    return readers.report(TaskResult::ScanPostponed { event, congested }).await;
+                }
+                for connection in congested {
+                    permits.extend(connection.acquire_read_permit().await);
+                }
+                let event = readers.run_scan(Arc::clone(&scan)).await;
+                let is_refused = |permit: &mut ReadPermit| {
+                    !permit.connection().admit_response(event.scanned_bytes_for(permit.connection().id()))
+                };
+                congested = permits.extract_if(.., is_refused).map(|permit| permit.connection().clone()).collect();
+                if congested.is_empty() {
+                    break event;
+                }
+            };
             // Exchange each permit, which reserved an estimated size, for a charge, which counts the bytes actually
             // read against the connection's outbound capacity.
             let charge = |permit: ReadPermit| {
-                let bytes = event.scanned_bytes_for(permit.connection_id());
+                let bytes = event.scanned_bytes_for(permit.connection().id());
                 permit.into_charge(bytes)
             };
             let charges = permits.into_iter().map(charge).collect();

@@ -10,8 +10,7 @@
 //! bytes. Permits and charges count against the same limits as the store reads of pull requests: the peer's own limit
 //! and the process-wide `Limits::outbound_bytes`.
 
-use super::{Connection, ConnectionId, wake};
-use crate::protocol::frame::MAX_FRAME;
+use super::{Connection, wake};
 
 /// Permission for one store read for a peer. It reserves the estimated size of the response until it is dropped.
 #[derive(Debug)]
@@ -50,8 +49,13 @@ impl Connection {
     /// for an estimated size, so this happens when many reads turn out larger. Reads that have a permit but have not
     /// begun should then wait for a new permit.
     pub(crate) fn is_outbound_overcommitted(&self) -> bool {
-        let transport = &self.shared.transport;
-        transport.outbound_budget.used() > transport.limits().outbound_bytes.saturating_add(MAX_FRAME)
+        self.shared.transport.outbound_budget.is_overdrawn()
+    }
+
+    /// Returns whether there is memory for the response of `bytes` that the holder of a permit has read. If not, the
+    /// caller must discard the response, and read it again with a new permit.
+    pub(crate) fn admit_response(&self, bytes: usize) -> bool {
+        self.outbox().throttle.admit(bytes, &self.shared.transport.outbound_budget)
     }
 
     /// Ends a store read. `bytes_read` is the size of its response, if it has one.
@@ -70,17 +74,8 @@ impl Connection {
 }
 
 impl ReadPermit {
-    pub(crate) fn connection_id(&self) -> ConnectionId {
-        self.connection.id()
-    }
-
-    /// Returns whether `Limits::outbound_bytes` still has capacity for this read. Many permits can be granted at once
-    /// because each reserves only a small estimate, so the reads that finish first may use up the capacity that was
-    /// meant for the others.
-    pub(crate) fn has_outbound_capacity(&self) -> bool {
-        let transport = &self.connection.shared.transport;
-        let reserved = self.connection.outbox().throttle.reserved();
-        transport.outbound_budget.used().saturating_sub(reserved) < transport.limits().outbound_bytes
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.connection
     }
 
     /// Releases the permit's reserved estimate, and charges the `bytes` that were actually read instead.

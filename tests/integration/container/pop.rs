@@ -171,7 +171,7 @@ async fn revived_messages_are_counted() -> TestResult<()> {
 
 /// `outbound_bytes` limits the total size of the responses that wait to be written to clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> TestResult<()> {
+async fn no_large_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> TestResult<()> {
     let (port, peer) = (free_port(), TestClient::new());
     let settings = "maxMessageSize = 12000000\n[container.limits]\noutbound_bytes = \"16MiB\"\n";
     let running = TestContainer::start(&format!("{}{NO_FAST_FAILURE}{settings}", broker_table("a", port))).await?;
@@ -181,8 +181,10 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> TestR
     }
     // A response with this message does not fit into the kernel's socket buffers.
     peer.send(&broker, "large", &"x".repeat(10 << 20)).await?;
-    peer.send(&broker, "T", "m").await?;
-    peer.call(&broker, send_command("chat", Some("__LITE_TOPIC\u{1}room"), "m".into())).await?;
+    // These messages are too large for the overdraft that small responses get.
+    let body = "x".repeat(1 << 20);
+    peer.send(&broker, "T", &body).await?;
+    peer.call(&broker, send_command("chat", Some("__LITE_TOPIC\u{1}room"), body.into())).await?;
     let group = r#"{"groupName":"lite","attributes":{"+lite.bind.topic":"chat"}}"#;
     let subscription = r#"{"subscriptionSet":[
         {"action":"PARTIAL_ADD","clientId":"c","group":"lite","topic":"chat","liteTopicSet":["room"]}]}"#;
