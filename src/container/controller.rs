@@ -21,6 +21,7 @@ use crate::observe::recorder::ProcessMetrics;
 use crate::ports::{self, Admission, AdmissionLimits, OpenPort, PortTable, RpcLabels};
 use crate::protocol::codes::response;
 use crate::protocol::requests::Port;
+use crate::quorum::ALL_VOTERS_REMEDY;
 use crate::raft::Role;
 use crate::remoting;
 
@@ -65,13 +66,13 @@ impl Controller {
         let readiness = match (raft.leader, disk_error) {
             _ if !self.handle.is_running() => Err("is not running, see the log".to_owned()),
             (_, Some(reason)) => Err(format!("cannot write {reason}")),
-            (None, _) if raft.needs_all_voters => {
-                Err("has no leader: a member has lost its file, so all members must be running".to_owned())
-            }
-            (None, _) if is_catching_up => {
-                Err("has no leader: it started without a file, and needs the other members for up to ten seconds"
-                    .to_owned())
-            }
+            (None, _) if raft.needs_all_voters => Err(format!(
+                "has no leader: a running member may lack changes, because its directory is new, copied or restored, \
+                 so {ALL_VOTERS_REMEDY}"
+            )),
+            (None, _) if is_catching_up => Err(format!(
+                "has no leader: its directory is new, copied or restored and may lack changes, so {ALL_VOTERS_REMEDY}"
+            )),
             (None, _) => {
                 Err("has no leader: a majority of the members must be running and reach each other".to_owned())
             }

@@ -74,7 +74,10 @@ pub(super) enum Error {
     Busy(usize),
     #[error("this Controller is not the leader; send the request to {0}")]
     NotLeader(String),
-    #[error("the Controllers have no leader now: a majority of them must run and reach each other")]
+    #[error(
+        "the Controllers have no leader now: a majority of them must run and reach each other, or all \
+         of them if one has a new, copied or restored directory"
+    )]
     NoLeader,
     #[error("no broker {0} is known")]
     UnknownBrokerName(String),

@@ -114,6 +114,11 @@ pub struct RaftStatus {
     pub is_duplicate: bool,
 }
 
+/// What an operator must do if only a unanimous election can succeed. An empty replacement is safe, because the most
+/// up-to-date log wins such an election.
+pub const ALL_VOTERS_REMEDY: &str = "start the others too; if one will never return, start a replacement with \
+                                     its id, its address and an empty directory";
+
 /// What an operator must do about two processes with one member id.
 pub const DUPLICATE_REMEDY: &str = "stop one of the two processes; to add a member, start it with a new id and an empty \
                                     directory";
@@ -226,8 +231,8 @@ impl Member {
             self.needs_all_voters = true;
             tracing::warn!(
                 group = %self.group, member = %self.me,
-                "no leader yet: a majority is running, but one of its members may lack committed messages; start \
-                 the other members too"
+                "no leader yet: a majority is running, but one of its members may lack committed data; \
+                 {ALL_VOTERS_REMEDY}"
             );
         }
     }

@@ -38,4 +38,4 @@ pub mod save_tracker;
 pub(crate) mod testing;
 
 pub use log::{LogExtent, ReplicatedLog};
-pub use member::{DUPLICATE_REMEDY, Effect, Member, RaftStatus};
+pub use member::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY, Effect, Member, RaftStatus};

@@ -120,6 +120,9 @@ impl Health {
         } else if let Some(reason) = report.send_refusal() {
             self.problems.push(format!("{broker} accepts no messages, because {reason}"));
         }
+        if let Some(reason) = report.statistic::<String>(runtime_key::WAITS_FOR) {
+            self.problems.push(format!("{broker} {reason}"));
+        }
         if let Ok(runtime) = &report.runtime {
             self.check_held_expiry(broker, runtime);
             self.check_archive(broker, runtime);
@@ -164,7 +167,11 @@ impl Health {
         }
         match &controllers.replicas {
             _ if !views.is_empty() && !views.contains(&true) => {
-                self.problems.push("no broker reaches a Controller that leads, so no failover is possible".to_owned());
+                self.problems.push(
+                    "no broker reaches a Controller that leads, so no failover is possible; /readyz of each \
+                     running Controller says what it waits for and how to go on"
+                        .to_owned(),
+                );
             }
             Ok(_) => {}
             // A refusal shows that the Controller is running, and the brokers have reported the rest.

@@ -12,7 +12,7 @@ use crate::broker::{Handle, LocalLinks, RaftStatus, StartedBroker};
 use crate::config::{self, Peer};
 use crate::env::{Env, ListeningSocket};
 use crate::protocol::raft::{Content, MemberId};
-use crate::quorum::DUPLICATE_REMEDY;
+use crate::quorum::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY};
 use crate::replication::link::tcp::Listener;
 
 use super::peers;
@@ -112,7 +112,10 @@ pub(crate) fn no_leader_reason(raft_status: Option<&RaftStatus>) -> Option<Arc<s
         return Some(format!("another running process has its dLegerSelfId: {DUPLICATE_REMEDY}").into());
     }
     let (role, term) = (crate::container::supervisor::status::raft_role_name(raft_status.role), raft_status.term);
-    let advice =
-        if raft_status.needs_all_voters { ": the running members may lack messages, start the others too" } else { "" };
+    let advice = if raft_status.needs_all_voters {
+        format!(": the running members may lack messages, so {ALL_VOTERS_REMEDY}")
+    } else {
+        String::new()
+    };
     Some(format!("its DLedger group has no leader, {role} in term {term}{advice}").into())
 }

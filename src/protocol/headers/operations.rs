@@ -148,4 +148,6 @@ pub mod runtime_key {
     pub const SLAVES_EXPECTED: &str = "slavesExpected";
     /// In Controller mode, whether the Controllers' leader responds to the broker.
     pub const REACHES_CONTROLLER: &str = "reachesController";
+    /// What a replica waits for and how an operator can end the wait. It is absent unless an operator has to act.
+    pub const WAITS_FOR: &str = "waitsFor";
 }

@@ -267,3 +267,37 @@ fn java_controller_config_files_load_unchanged() {
     check(&format!("{three_peers}controllerDLegerSelfId = n7"), "x.conf:3: controllerDLegerSelfId = n7 is not among");
     check("controllerDLegerPeers = n0-a:1;n0-b:1", "x.conf:1: controllerDLegerPeers has the number 0");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn controllers_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -> TestResult<()> {
+    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let mut controllers = Vec::new();
+    for number in 0..3 {
+        controllers.push(start(TempDir::new()?, &addresses, number).await?);
+    }
+    apply_broker_id(&addresses, "kept").await;
+    for running in &controllers {
+        until_endpoint_contains(running, "/brokers", 200, "kept").await;
+        until_endpoint_contains(running, "/readyz", 200, "in term").await;
+    }
+    let mut dirs = Vec::new();
+    for running in controllers {
+        dirs.push(running.stop().await);
+    }
+    let copy = TempDir::new()?;
+    copy_dir(dirs[0].path(), copy.path())?;
+    let moved = start(copy, &addresses, 0).await?;
+    let intact = start(dirs.remove(1), &addresses, 1).await?;
+    until_endpoint_contains(&moved, "/readyz", 503, "directory is new, copied or restored").await;
+    until_endpoint_contains(&moved, "/readyz", 503, "if one will never return, start a replacement").await;
+    let replacement = start(TempDir::new()?, &addresses, 2).await?;
+    let controllers = [moved, intact, replacement];
+    for running in &controllers {
+        until_endpoint_contains(running, "/readyz", 200, "in term").await;
+        until_endpoint_contains(running, "/brokers", 200, "kept").await;
+    }
+    for running in controllers {
+        running.stop().await;
+    }
+    Ok(())
+}

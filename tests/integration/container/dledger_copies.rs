@@ -11,6 +11,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::container::replica_divergence::copy_dir;
+use crate::support::shell::Shell;
 use crate::support::{TestClient, TestContainer, TestResult, free_port, member_tables, until};
 
 const TOPIC: &str = "Kept";
@@ -178,6 +179,36 @@ async fn leadership_skips_a_preferred_member_that_the_others_cannot_connect_to()
     until("member 1 leads", || async { status(&members[4]).await["role"] == "leader" }).await;
     send(&ports[1..2], "member 1 has followers").await;
     for member in members {
+        member.stop().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -> TestResult<()> {
+    let ports = [(); 3].map(|()| free_port());
+    let mut members = start_group(&ports).await?;
+    send(&ports, "kept").await;
+    members.remove(2).stop().await;
+    send(&ports[..2], "late").await;
+    let dir = members.remove(0).stop().await;
+    let intact = members.remove(0);
+    until_readyz(&intact, 503, "has no leader").await;
+    let copy = tempfile::tempdir()?;
+    copy_dir(dir.path(), copy.path())?;
+    let moved = start(copy, &ports, 0, "").await?;
+    let remedy = "if one will never return, start a replacement";
+    until_readyz(&intact, 503, remedy).await;
+    let shell = Shell::new(&intact.namesrv);
+    until("status names the remedy", || async { shell.run("status").stdout.contains(remedy) }).await;
+    let replacement = start(tempfile::tempdir()?, &ports, 2, "").await?;
+    until_any(&ports, "the leader has the late message", async |peer, member| {
+        let all = peer.pull(member, TOPIC, QueueOffset(0)).await;
+        all.is_ok_and(|all| all.iter().any(|body| body == "late"))
+    })
+    .await;
+    until_readyz(&replacement, 200, "").await;
+    for member in [moved, intact, replacement] {
         member.stop().await;
     }
     Ok(())

@@ -67,6 +67,9 @@ fn add_own_keys(core: &Core, table: &mut RuntimeInfoTable) {
     fields.iter().for_each(|(key, value)| table.insert(key, value));
     table.insert(runtime_key::SEND_REFUSAL, core.send_refusal().unwrap_or_default());
     table.insert(runtime_key::SLAVES_EXPECTED, core.ha.replicas_expected(&core.context));
+    if let Some(reason) = core.ha.waits_for_operator(&core.context) {
+        table.insert(runtime_key::WAITS_FOR, reason);
+    }
     if let Some(replica) = core.ha.controller_replica() {
         table.insert(runtime_key::REACHES_CONTROLLER, replica.status().controller.is_some());
     }

@@ -90,11 +90,13 @@ impl fmt::Display for ReplicaStatus {
         }
         match (self.in_doubt, &self.master) {
             (true, None) => f.write_str(
-                "; it may have lost messages, so start the other replicas too, which \"mqcontainer broker show\" lists",
+                "; it may have lost messages, so start the other replicas too, which \"mqcontainer broker show\" lists; \
+                 if one will never return, choose the master with \"mqcontainer broker elect\"",
             ),
             (true, Some(_)) => f.write_str("; it may have lost messages and is fetching them from the master"),
             (false, None) if !set.is_empty() && !set.contains(&id.0) => {
-                f.write_str("; the group has no master, so start a replica of the SyncStateSet")
+                f.write_str("; the group has no master, so start a replica of the SyncStateSet; if they will never return, \
+                     choose the master with \"mqcontainer broker elect\"")
             }
             (false, _) => Ok(()),
         }

@@ -27,6 +27,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::protocol::ids::{Millis, Now, PhysicalOffset};
+use crate::quorum::ALL_VOTERS_REMEDY;
 use crate::replication::LinkEvent;
 use crate::store::{AppendError, QuarantineKind, ReadMode, Store};
 
@@ -186,6 +187,14 @@ impl HaState {
     #[must_use]
     pub fn divergence_reason(&self) -> Option<&str> {
         self.links.divergence_reason.as_deref()
+    }
+
+    /// Describes a wait of this replica that only an operator can end, as a phrase that follows the broker's name.
+    pub(crate) fn waits_for_operator(&self, context: &BrokerContext) -> Option<String> {
+        if self.dledger_member().is_some_and(|member| member.raft_status().needs_all_voters) {
+            return Some(format!("has no leader: the running members may lack messages, so {ALL_VOTERS_REMEDY}"));
+        }
+        self.divergence_reason().filter(|_| context.is_slave()).map(|reason| format!("does not replicate: {reason}"))
     }
 
     /// Marks the log as diverged, and logs the reason if it has changed. The broker keeps its data.
