@@ -401,6 +401,10 @@ pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: C
     connection.observe_peer_version(command.version);
     let connection = connection.clone();
     let reply = ReplySlot::new(connection.clone(), &command, length);
+    if connection.refuses_requests() {
+        let remark = Some("this server is stopping; try another one".to_owned());
+        return reply.respond(Command { code: response::SERVICE_NOT_AVAILABLE, remark, ..Command::default() });
+    }
     service.request(Request { command, reply, connection });
 }
 

@@ -15,6 +15,12 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::transport::Transport;
 use super::{CloseReason, Connection, ConnectionId, Limits};
 
+/// How long a closing port keeps the connections of consumers open after its last response to them.
+const CONSUMER_LINGER: Duration = Duration::from_millis(250);
+
+/// The interval at which a closing port checks whether those responses have been sent.
+const IN_FLIGHT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
 /// The connections of one port, or the outgoing ones of a client. A set has one timer, so ten thousand idle connections
 /// cost one scan every few seconds instead of a timer each.
 #[derive(Debug, Default)]
@@ -173,11 +179,30 @@ impl OpenConnections {
     }
 
     /// Lets every connection write its responses for at most `timeout`, then closes the rest.
+    ///
+    /// A consumer pulls again as soon as it has a response. If its connection closed on that pull, Java's client might
+    /// leave the queue alone until the pull times out after 30 seconds. The connections of consumers therefore stay
+    /// open a little longer, and respond to further requests with an error, after which a consumer pauses.
     pub(super) async fn drain(&self, timeout: Duration) {
-        for connection in self.connections() {
-            connection.drain();
-        }
-        if tokio::time::timeout(timeout, self.wait_until_empty()).await.is_err() {
+        let (consumers, others): (Vec<_>, Vec<_>) = self.connections().into_iter().partition(Connection::has_polled);
+        consumers.iter().for_each(Connection::refuse_requests);
+        others.iter().for_each(Connection::drain);
+        let drain_consumers = async {
+            while consumers.iter().any(|consumer| consumer.has_requests_in_flight() && !consumer.is_closed()) {
+                tokio::time::sleep(IN_FLIGHT_CHECK_INTERVAL).await;
+            }
+            tokio::time::sleep(CONSUMER_LINGER).await;
+            consumers.iter().for_each(Connection::drain);
+            self.wait_until_empty().await;
+        };
+        let drained = async {
+            tokio::select! {
+                biased;
+                () = self.wait_until_empty() => {}
+                () = drain_consumers => {}
+            }
+        };
+        if tokio::time::timeout(timeout, drained).await.is_err() {
             for connection in self.connections() {
                 connection.close_with_reason(CloseReason::Stopped);
             }

@@ -309,6 +309,11 @@ impl Follower {
         if self.term.is_some() { ELECTED_LEADER_RECONNECT_DELAY_MAX_MILLIS } else { RECONNECT_DELAY_MAX_MILLIS }
     }
 
+    /// Delays the next connection attempt as far as possible, because this leader is unlikely to accept it.
+    pub fn postpone_reconnect(&mut self, now: Moment) {
+        self.state = State::Disconnected { retry_at: now.plus(RECONNECT_DELAY_MAX_MILLIS) };
+    }
+
     /// Schedules a reconnect after the link was lost or could not be opened.
     pub fn on_disconnected(&mut self, now: Moment) {
         let delay = match self.consecutive_failures {

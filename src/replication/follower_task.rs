@@ -155,6 +155,10 @@ impl<T> FollowerTask<T> {
                     self.notify_broker(LinkEvent::LeaderRestored { from: *from }).await?;
                 }
                 DisconnectReason::Closed(LinkCloseReason::FollowerMustResync { first, .. }) => {
+                    // A DLedger member resyncs by itself, but a replica in Controller mode waits for an operator.
+                    if state.controller_mode.is_some() {
+                        follower.postpone_reconnect(self.now());
+                    }
                     if let Some(term) = leader.term {
                         self.notify_broker(LinkEvent::LogGap { term, leader_start: *first }).await?;
                     }

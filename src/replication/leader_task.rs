@@ -15,6 +15,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 use super::LinkEvent;
+use super::failing_followers::FailingFollowers;
 use super::link::security::{LinkKind, LinkSecurity};
 use super::link::tcp::{self, FollowerHello, Listener};
 use super::link::{Frame, FrameSink, LinkError, ReportSource, auto_switch, local};
@@ -89,6 +90,7 @@ pub struct LeaderTask {
 pub struct Sessions {
     next_id: AtomicU64,
     slave_ids: Mutex<SlaveIds>,
+    failing_followers: Mutex<FailingFollowers>,
     limit: Arc<ConnectionLimit>,
 }
 
@@ -98,6 +100,7 @@ impl Default for Sessions {
         Sessions {
             next_id: AtomicU64::new(0),
             slave_ids: Mutex::default(),
+            failing_followers: Mutex::default(),
             limit: ConnectionLimit::new(SESSIONS_MAX, when_full),
         }
     }
@@ -321,6 +324,10 @@ impl LeaderTask {
         self.sessions.slave_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn failing_followers(&self) -> MutexGuard<'_, FailingFollowers> {
+        self.sessions.failing_followers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Passes a slave's hello to the broker in plain master-slave mode, where hellos carry no term. A starting master
     /// may be waiting to hear from its slaves before it goes online.
     async fn forward_hello_to_broker(&self, hello: Hello, host: IpAddr) {
@@ -386,6 +393,7 @@ impl LeaderTask {
             sender: Sender::new(options, dialect, term, self.now()),
             traffic: Arc::default(),
             is_announced_to_broker: false,
+            has_acknowledged: false,
         };
         let reason = match session.run(first_report, &mut reports, &mut frames).await {
             Ok(never) => match never {},
@@ -398,14 +406,16 @@ impl LeaderTask {
             DisconnectReason::Closed(closed) => !matches!(closed, LinkCloseReason::TermMismatch { .. }),
             other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
         };
+        let is_news =
+            session.has_acknowledged || self.failing_followers().on_failure(self.now(), replica, is_unexpected);
         let replica = self.name_in_log(replica, term);
-        match is_unexpected {
-            true => {
-                tracing::warn!(broker = %self.broker_label, %replica, remote = remote.map(tracing::field::display), %reason, "slave rejected")
-            }
-            false => {
-                tracing::info!(broker = %self.broker_label, %replica, remote = remote.map(tracing::field::display), %reason, "slave disconnected")
-            }
+        let remote = remote.map(tracing::field::display);
+        if !is_news {
+            tracing::debug!(broker = %self.broker_label, %replica, remote, %reason, "slave still cannot replicate");
+        } else if is_unexpected {
+            tracing::warn!(broker = %self.broker_label, %replica, remote, %reason, "slave rejected");
+        } else {
+            tracing::info!(broker = %self.broker_label, %replica, remote, %reason, "slave disconnected");
         }
         if was_announced {
             // The event does not matter if the broker has stopped.
@@ -460,6 +470,8 @@ struct ActiveSession<'a> {
     traffic: Arc<Traffic>,
     /// Whether `LinkEvent::FollowerSessionOpened` was sent, which happens on the follower's first report.
     is_announced_to_broker: bool,
+    /// Whether the follower has sent a report after its first, which shows that it accepts this leader's frames.
+    has_acknowledged: bool,
 }
 
 impl ActiveSession<'_> {
@@ -528,15 +540,27 @@ impl ActiveSession<'_> {
         let end = self.sender.on_report(now, report, log)?;
         self.publish_next_offset();
         let event = if self.is_announced_to_broker {
+            if !std::mem::replace(&mut self.has_acknowledged, true)
+                && self.leader.failing_followers().remove(self.peer.replica)
+            {
+                self.log_start();
+            }
             LinkEvent::FollowerAcked { session: self.id, end }
         } else {
             self.is_announced_to_broker = true;
             let SessionPeer { replica, remote, term, .. } = self.peer;
-            tracing::info!(broker = %self.leader.broker_label, replica = %self.leader.name_in_log(replica, term), remote = remote.map(tracing::field::display), from = %self.traffic.next_offset(), "slave started replicating");
+            if !self.leader.failing_followers().contains(replica) {
+                self.log_start();
+            }
             let session = Session { replica, remote, opened_at: now, start_offset: end, acknowledged: end, term };
             LinkEvent::FollowerSessionOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };
         self.leader.link_events.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
+    }
+
+    fn log_start(&self) {
+        let SessionPeer { replica, remote, term, .. } = self.peer;
+        tracing::info!(broker = %self.leader.broker_label, replica = %self.leader.name_in_log(replica, term), remote = remote.map(tracing::field::display), from = %self.traffic.next_offset(), "slave started replicating");
     }
 
     fn publish_next_offset(&self) {

@@ -29,6 +29,7 @@
 
 pub mod ack;
 pub mod epochs;
+mod failing_followers;
 pub mod follower;
 pub mod follower_task;
 pub mod leader_task;

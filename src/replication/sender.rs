@@ -123,8 +123,8 @@ pub enum LinkCloseReason {
     },
     /// Retention deleted what the follower needs next.
     #[error(
-        "the follower's log ends at {follower}, but this log begins at {first}: empty the follower's store so that \
-         it resyncs"
+        "the follower's log ends at {follower}, but this log begins at {first}: to resync, touch give-way in the \
+         follower's storePathRootDir and restart it"
     )]
     FollowerTooFarBehind {
         /// The follower's end.

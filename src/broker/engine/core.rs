@@ -269,6 +269,7 @@ impl Core {
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
             Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, None, actions),
             Event::MetadataCompared(fetched, diff) => self.adopt_table(now, fetched, Some(diff), actions),
+            Event::MasterLogStart(start) => self.ha.on_master_log_start(&self.context, start),
             Event::MasterStatus(upstream_status) => self.ha.on_upstream_status(upstream_status),
             Event::MembersUpdated(members) => on_live_members_reported(
                 &mut self.consumer_state,
@@ -288,6 +289,7 @@ impl Core {
                 result,
                 actions,
             ),
+            Event::AwaitingStop => self.release_long_polls(actions),
             Event::Stopping => self.on_stopping(now, actions),
         }
         append_metadata_changes(&mut self.metadata, &self.ha, &self.context, now, first_new_action, actions);
@@ -578,9 +580,15 @@ impl Core {
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
         self.stop_controller_replica(actions);
         self.pop.begin_shutdown(&self.context, actions);
-        // Release the long polls for lite topics. `None` stands for all connections.
-        lite::handler::on_connection_closed(self, None, actions);
         self.release_watches_and_pulls(actions);
+        self.release_long_polls(actions);
+    }
+
+    fn release_long_polls(&mut self, actions: &mut Vec<Action>) {
+        self.pop.cancel_polls(&self.context, actions);
+        // `None` stands for all connections.
+        lite::handler::on_connection_closed(self, None, actions);
+        self.release_pulls(actions);
     }
 
     fn run_housekeeping(&mut self, actions: &mut Vec<Action>) {

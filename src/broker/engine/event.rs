@@ -163,6 +163,8 @@ pub enum Event {
     MetadataCompared(FetchedTable, Differences),
     /// This slave learned the max offset of its master's commit log, or that the master is unreachable.
     MasterStatus(UpstreamStatus),
+    /// This slave learned the min offset of its master's commit log.
+    MasterLogStart(PhysicalOffset),
     /// The NameServers reported the members of the broker group.
     MembersUpdated(Members),
     /// A request to another broker of the group finished.
@@ -179,6 +181,8 @@ pub enum Event {
         /// Success, or the error text.
         result: Result<(), String>,
     },
+    /// The broker is about to stop but still waits for its replicas, so long polls get their responses now.
+    AwaitingStop,
     /// The broker is stopping, so waiting requests get their responses now.
     Stopping,
 }

@@ -181,6 +181,11 @@ impl Core {
         let watches = self.responses.slave_sync.take_all_watches();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
         self.end_slave_waits(true, actions);
+        self.release_pulls(actions);
+    }
+
+    /// Responds to all suspended pulls.
+    pub(crate) fn release_pulls(&mut self, actions: &mut Vec<Action>) {
         for pull in self.consumer_state.pending_pulls.release_all(None) {
             actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.context, &pull) });
         }

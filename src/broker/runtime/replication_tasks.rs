@@ -72,7 +72,12 @@ impl ReplicationTaskSpawner<'_> {
         self.spawn(TaskKind::SlaveMetadataSync, sync_task.run());
         if self.config.dledger.is_none() {
             let master = (resources.peers.client.clone(), resources.replication.upstream.subscribe());
-            let poller = MasterOffsetPoller::new(self.config, master, resources.task_result_sender.clone());
+            let poller = MasterOffsetPoller::new(
+                self.config,
+                master,
+                resources.task_result_sender.clone(),
+                resources.readers.view().clone(),
+            );
             self.spawn(TaskKind::SlaveMetadataSync, poller.run());
         }
     }

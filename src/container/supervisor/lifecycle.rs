@@ -543,9 +543,11 @@ impl LifecycleTask {
                 started.handle.hand_over().await;
                 self.shared.registrar.remove(&self.config.identity).await;
                 // Start closing the ports before stopping the broker, so that accepted requests get a response and no
-                // new ones are read.
-                tokio::join!(ports.close(), started.handle.stop());
-                stop_replication.await;
+                // new ones are accepted. The ports wait for consumers, which must not delay the failover.
+                tokio::join!(ports.close(), async {
+                    started.handle.stop().await;
+                    stop_replication.await;
+                });
                 StopReason::Requested
             }
             Some(reason) => {

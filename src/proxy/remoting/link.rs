@@ -204,6 +204,10 @@ impl Link {
                         biased;
                         response = poll => Ok(response.map_or_else(to_failure_response, attribute)),
                         refusal = shared.access.wait_until_revoked(&requester, Some(&master)) => Err(refusal),
+                        // The broker would hold the poll until after the client's connection has closed.
+                        () = shared.env.tasks.cancelled() => {
+                            Ok(error_response(response::SERVICE_NOT_AVAILABLE, "this Proxy is stopping; try another one"))
+                        }
                     };
                     // An access right may have been revoked just before the messages arrived.
                     let outcome = match outcome {

@@ -15,6 +15,10 @@ pub(super) struct Exemptions {
     long_polls: AtomicU32,
     /// Whether memory has been reserved for the frame that is being received.
     has_reservation: AtomicBool,
+    /// Whether the peer has ever sent a pull or pop, which makes it a consumer.
+    has_polled: AtomicBool,
+    /// Whether the port is closing, so that requests get an error instead of reaching the service.
+    refuses_requests: AtomicBool,
     is_on_probation: AtomicBool,
     has_unlimited_calls: AtomicBool,
     is_from_proxy: AtomicBool,
@@ -30,7 +34,20 @@ impl Connection {
     /// Counts a request in flight as a long poll, and charges `overhead_bytes` to the process's budget for requests.
     pub(in crate::remoting) fn begin_long_poll(&self, overhead_bytes: usize) {
         self.shared.exemptions.long_polls.fetch_add(1, Ordering::SeqCst);
+        self.shared.exemptions.has_polled.store(true, Ordering::Relaxed);
         self.shared.transport.request_budget.acquire(overhead_bytes);
+    }
+
+    pub(in crate::remoting) fn has_polled(&self) -> bool {
+        self.shared.exemptions.has_polled.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::remoting) fn refuse_requests(&self) {
+        self.shared.exemptions.refuses_requests.store(true, Ordering::SeqCst);
+    }
+
+    pub(in crate::remoting) fn refuses_requests(&self) -> bool {
+        self.shared.exemptions.refuses_requests.load(Ordering::SeqCst)
     }
 
     /// Reverses `begin_long_poll`. Call it only once the request no longer counts as in flight. Otherwise the request

@@ -4,11 +4,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use mqcontainer::ports::Error;
-use mqcontainer::protocol::codes::response::SYSTEM_ERROR;
+use mqcontainer::env::SystemClock;
+use mqcontainer::ports::{Admission, AdmissionLimits, Error};
+use mqcontainer::protocol::codes::request::PULL_MESSAGE;
+use mqcontainer::protocol::codes::response::{SERVICE_NOT_AVAILABLE, SYSTEM_ERROR};
 use mqcontainer::protocol::command::FLAG_RESPONSE;
+use mqcontainer::protocol::requests::Port;
 use mqcontainer::remoting::{CloseReason, Limits, ReplySlot, Service};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -72,6 +75,28 @@ async fn closing_port_drains_pending_responses() {
     with_deadline(closing).await.unwrap();
     assert_eq!(port_table.ports().len(), 0);
     assert_eq!(service.closed.load(Ordering::SeqCst), 2);
+}
+
+#[tokio::test]
+async fn a_closing_port_responds_to_the_next_pull_of_a_consumer() {
+    let admission = Admission::new(Port::Broker, AdmissionLimits::default(), Arc::new(SystemClock::new()));
+    let server = Server::start_with(Limits { drain: DEADLINE, ..Limits::default() }, Some(&admission));
+    let mut idle = server.peer().await;
+    let mut consumer = server.peer().await;
+    consumer.send_bytes(&encode_frames(&[request(PULL_MESSAGE, 1, b""), request(HOLD, 2, b"")])).await;
+    assert_eq!(consumer.receive().await.map(|response| response.opaque), Some(1));
+    until("the request is held", || server.service.held() == 1).await;
+    let Server { service, port, .. } = server;
+    let closing = tokio::spawn(port.close());
+    idle.expect_closed().await;
+    consumer.send(&request(PULL_MESSAGE, 3, b"")).await;
+    assert_eq!(consumer.receive().await.map(|response| response.code), Some(SERVICE_NOT_AVAILABLE));
+    let released_at = Instant::now();
+    service.release(1);
+    consumer.expect_echo(2, b"").await;
+    consumer.expect_closed().await;
+    assert!(released_at.elapsed() >= Duration::from_millis(250), "the consumer had no time to pull again");
+    with_deadline(closing).await.unwrap();
 }
 
 #[tokio::test]

@@ -194,6 +194,7 @@ impl Core {
     pub(in crate::broker) fn on_epoch_marker_appended(&mut self, term: Term, actions: &mut Vec<Action>) {
         if self.ha.controller_replica.as_mut().is_some_and(|replica| replica.on_marker_appended(term)) {
             self.ha.links.divergence_reason = None;
+            self.ha.links.is_behind_retention = false;
             self.metadata.topics.become_master(self.context.time.wall, term.0.into());
             self.metadata.groups.version_state_mut().begin_epoch(term.0.into());
             // Consumer offsets are synced separately from the commit log, so they may be ahead of this replica's

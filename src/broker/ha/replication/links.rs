@@ -29,6 +29,9 @@ pub struct ReplicationLinks {
     /// This broker may be either of the two. Also set while a master that started with an empty log waits for a slave
     /// that may have older messages.
     pub divergence_reason: Option<String>,
+    /// Whether the master has deleted the part of the log that this slave needs next. The handshake still succeeds, so
+    /// only data from a master ends this state.
+    pub is_behind_retention: bool,
     /// The offset set by `mqadmin resetMasterFlushOffset`. The broker only reports it in its HA status.
     pub master_flush_offset: PhysicalOffset,
     /// The rate of bytes received from the leader.

@@ -1,5 +1,6 @@
 //! The task with which a slave polls the max offset of its master's commit log, so that the slave knows whether it has
-//! caught up (`catch_up.rs`). The task itself replicates nothing.
+//! caught up (`catch_up.rs`). While the slave lags and makes no progress, the task also polls the min offset, which shows
+//! whether the master has deleted what the slave needs. The task itself replicates nothing.
 
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json;
 use crate::remoting::Client;
+use crate::store::View;
 
 /// The pause between two queries.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +36,8 @@ pub(crate) struct MasterOffsetPoller {
     /// The slave's own address, which is never polled. Just after a master has become a slave, a NameServer may still
     /// report its address as the master's.
     own_address: String,
+    /// The slave's store.
+    view: View,
 }
 
 impl MasterOffsetPoller {
@@ -41,9 +45,10 @@ impl MasterOffsetPoller {
         config: &Broker,
         (client, upstream): (Client, watch::Receiver<MasterAddresses>),
         actor_mailbox: Sender<TaskResult>,
+        view: View,
     ) -> MasterOffsetPoller {
         let own_address = config.client_endpoint();
-        MasterOffsetPoller { client, upstream, actor_mailbox, own_address }
+        MasterOffsetPoller { client, upstream, actor_mailbox, own_address, view }
     }
 
     pub(in crate::broker) async fn run(mut self) {
@@ -54,15 +59,27 @@ impl MasterOffsetPoller {
         }
     }
 
+    async fn report(&self, event: Event) {
+        // Sending fails only if the slave's actor has ended.
+        let _send_result = self.actor_mailbox.send(TaskResult::Event(event)).await;
+    }
+
     /// Polls the current master. Returns when the sender of master addresses is dropped.
     async fn poll_loop(&mut self) {
+        let mut previous_end = None;
         loop {
             let master =
                 self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
             let pause = if let Some(master) = master {
                 let status = query_master(&self.client, &master).await;
-                // Sending fails only if the slave's actor has ended.
-                let _send_result = self.actor_mailbox.send(TaskResult::Event(Event::MasterStatus(status))).await;
+                self.report(Event::MasterStatus(status)).await;
+                let end = self.view.log_range().1;
+                if previous_end.replace(end) == Some(end)
+                    && matches!(status, UpstreamStatus::EndsAt(master_end) if master_end > end)
+                    && let Some(start) = query_runtime_offset(&self.client, &master, "commitLogMinOffset").await
+                {
+                    self.report(Event::MasterLogStart(start)).await;
+                }
                 POLL_INTERVAL
             } else {
                 Duration::MAX
@@ -78,14 +95,11 @@ impl MasterOffsetPoller {
 /// Queries the max offset of the master's commit log. The result is `Unreachable` if the request fails, but also if the
 /// response is invalid or its HA status shows that the broker is a slave.
 async fn query_master(client: &Client, master: &str) -> UpstreamStatus {
-    let call = |code| client.call(master, Command { code, ..Command::default() }, RESPONSE_TIMEOUT);
-    let end = match call(request::GET_BROKER_HA_STATUS).await {
+    let query = Command { code: request::GET_BROKER_HA_STATUS, ..Command::default() };
+    let end = match client.call(master, query, RESPONSE_TIMEOUT).await {
         Ok(response) if response.code == response::SUCCESS => max_offset_from_ha_status(&response),
         // Masters older than 5.0 do not support GET_BROKER_HA_STATUS, so fall back to this more expensive request.
-        Ok(_) => match call(request::GET_BROKER_RUNTIME_INFO).await {
-            Ok(response) => max_offset_from_runtime_info(&response),
-            Err(_) => None,
-        },
+        Ok(_) => query_runtime_offset(client, master, "commitLogMaxOffset").await,
         Err(_) => None,
     };
     end.map_or(UpstreamStatus::Unreachable, UpstreamStatus::EndsAt)
@@ -97,7 +111,10 @@ fn max_offset_from_ha_status(response: &Command) -> Option<PhysicalOffset> {
     status.master.then_some(PhysicalOffset(status.master_commit_log_max_offset))
 }
 
-fn max_offset_from_runtime_info(response: &Command) -> Option<PhysicalOffset> {
+/// Queries the commit log offset that has the name `key` in the master's runtime statistics.
+async fn query_runtime_offset(client: &Client, master: &str, key: &str) -> Option<PhysicalOffset> {
+    let query = Command { code: request::GET_BROKER_RUNTIME_INFO, ..Command::default() };
+    let response = client.call(master, query, RESPONSE_TIMEOUT).await.ok()?;
     let table = json::from_java::<KvTable>(&response.body.to_bytes()).ok()?.table;
-    table.get("commitLogMaxOffset")?.parse().ok().map(PhysicalOffset)
+    table.get(key)?.parse().ok().map(PhysicalOffset)
 }

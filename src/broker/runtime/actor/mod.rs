@@ -247,6 +247,11 @@ impl Actor {
                 let _send_result = done.send(());
                 return exit;
             }
+            if stop_waiter.is_some() {
+                // The ports may close before the wait for the replicas ends.
+                self.inputs.push(Input::Event(Event::AwaitingStop));
+                self.run_turn();
+            }
         }
     }
 

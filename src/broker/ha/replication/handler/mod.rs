@@ -83,10 +83,10 @@ impl Core {
                     Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
                         tracing::info!(broker = %self.context.label, leader, reason, "stopped replicating from the leader");
                     }
-                    Some(_) => {
+                    Some(_) if !self.ha.links.is_behind_retention => {
                         tracing::warn!(broker = %self.context.label, leader, reason, "lost the replication link to the leader")
                     }
-                    None => {
+                    _ => {
                         tracing::debug!(broker = %self.context.label, leader, reason, "cannot replicate from the leader yet")
                     }
                 }
@@ -174,18 +174,34 @@ impl HaState {
     /// Records that this follower's link to its leader is established.
     fn on_leader_connected(&mut self, context: &BrokerContext, now: Millis, leader: String, dialect: Dialect) {
         // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.
-        tracing::info!(broker = %context.label, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
+        let has_epochs = dialect == Dialect::Ours;
+        if !self.links.is_behind_retention {
+            tracing::info!(broker = %context.label, leader, has_epochs, "replicating from the leader");
+        }
         self.links.leader_address = Some(leader);
         // At this point, a Java master has not sent anything that shows whether the logs match.
-        self.links.logs_match = dialect == Dialect::Ours;
+        self.links.logs_match = has_epochs && !self.links.is_behind_retention;
         if self.links.logs_match {
             self.links.divergence_reason = None;
         }
         self.record_contact(now);
     }
 
+    /// Handles the start of the master's log, as polled by a slave that makes no progress. A statically configured
+    /// master closes the link of a slave that is behind retention without telling it why.
+    pub(crate) fn on_master_log_start(&mut self, context: &BrokerContext, start: PhysicalOffset) {
+        let is_static_slave = context.is_slave() && !context.config.uses_elections();
+        if is_static_slave
+            && self.links.divergence_reason.is_none()
+            && is_behind_retention(context.view.log_range().1, start)
+        {
+            self.on_log_gap(context, start);
+        }
+    }
+
     /// Marks this slave as diverged, because the master has deleted the part of the log that the slave needs next.
     fn on_log_gap(&mut self, context: &BrokerContext, leader_start: PhysicalOffset) {
+        self.links.is_behind_retention = true;
         let marker_path = context.config.store.resync_marker();
         self.mark_diverged(context, format!("diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication has \
              stopped. To resync: touch {}, and restart this broker", marker_path.display()));
@@ -200,6 +216,7 @@ impl HaState {
     /// that the logs match.
     fn on_logs_match(&mut self, now: Millis) {
         self.links.logs_match = true;
+        self.links.is_behind_retention = false;
         self.links.divergence_reason = None;
         self.record_contact(now);
     }
