@@ -402,6 +402,7 @@ pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: C
     let connection = connection.clone();
     let reply = ReplySlot::new(connection.clone(), &command, length);
     if connection.refuses_requests() {
+        connection.on_request_refused();
         let remark = Some("this server is stopping; try another one".to_owned());
         return reply.respond(Command { code: response::SERVICE_NOT_AVAILABLE, remark, ..Command::default() });
     }

@@ -15,10 +15,10 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::transport::Transport;
 use super::{CloseReason, Connection, ConnectionId, Limits};
 
-/// How long a closing port keeps the connections of consumers open after its last response to them.
+/// How long a closing port keeps the connections of consumers open after none of them is busy any more.
 const CONSUMER_LINGER: Duration = Duration::from_millis(250);
 
-/// The interval at which a closing port checks whether those responses have been sent.
+/// The interval at which a closing port checks whether a consumer is still busy.
 const IN_FLIGHT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The connections of one port, or the outgoing ones of a client. A set has one timer, so ten thousand idle connections
@@ -188,7 +188,7 @@ impl OpenConnections {
         consumers.iter().for_each(Connection::refuse_requests);
         others.iter().for_each(Connection::drain);
         let drain_consumers = async {
-            while consumers.iter().any(|consumer| consumer.has_requests_in_flight() && !consumer.is_closed()) {
+            while consumers.iter().any(Connection::is_busy_consumer) {
                 tokio::time::sleep(IN_FLIGHT_CHECK_INTERVAL).await;
             }
             tokio::time::sleep(CONSUMER_LINGER).await;

@@ -120,10 +120,8 @@ impl Health {
         } else if let Some(reason) = report.send_refusal() {
             self.problems.push(format!("{broker} accepts no messages, because {reason}"));
         }
-        if let Some(reason) = report.statistic::<String>(runtime_key::WAITS_FOR) {
-            self.problems.push(format!("{broker} {reason}"));
-        }
         if let Ok(runtime) = &report.runtime {
+            self.problems.extend(runtime.0.get(runtime_key::WAITS_FOR).map(|reason| format!("{broker} {reason}")));
             self.check_held_expiry(broker, runtime);
             self.check_archive(broker, runtime);
         }

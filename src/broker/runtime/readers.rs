@@ -153,6 +153,7 @@ impl Readers {
         if pull.sql_search.is_none()
             && backlog <= backlog_max
             && slot.try_acquire_read_permit()
+            && slot.connection().is_none_or(|recipient| has_memory_for(&self.view, &pull, recipient))
             && let Ok(batch) = read_batch(&self.view, &pull, ReadMode::CacheOnly)
             && slot.admit_response(batch.records.len())
         {
@@ -354,7 +355,7 @@ impl Readers {
     /// responses since `recipient`, the consumer's connection, granted the read permit.
     async fn read_pull_batch(&self, pull: &Pull, recipient: Option<&Connection>) -> Result<Option<ReadBatch>, Error> {
         let read = |view: &View, pull: &Pull, recipient: Option<&Connection>, read_mode| {
-            let has_memory = !recipient.is_some_and(Connection::is_outbound_overcommitted);
+            let has_memory = recipient.is_none_or(|recipient| has_memory_for(view, pull, recipient));
             has_memory.then(|| read_batch(view, pull, read_mode)).transpose()
         };
         match read(&self.view, pull, recipient, ReadMode::CacheOnly) {
@@ -422,6 +423,21 @@ impl Readers {
         // The task is detached, because it delivers its own result.
         drop(self.tasks.spawn(TaskKind::Read, &self.broker_label, read));
     }
+}
+
+/// Returns whether a pull that has a read permit should be read now. While memory is short, this looks up the size of
+/// the first message, so that a large one is not read only to be discarded.
+fn has_memory_for(view: &View, pull: &Pull, recipient: &Connection) -> bool {
+    if recipient.is_outbound_overcommitted() {
+        return false;
+    }
+    if !recipient.is_outbound_exhausted() || pull.sql_search.is_some() {
+        return true;
+    }
+    let first = view.queue_entry(&pull.topic, pull.queue, pull.from, ReadMode::CacheOnly).ok().flatten();
+    first
+        .filter(|entry| pull.tags.matches(entry.tags_code))
+        .is_none_or(|entry| recipient.admit_response(usize::try_from(entry.size).unwrap_or(0)))
 }
 
 fn to_broker_error(error: ReadError) -> Error {

@@ -19,6 +19,8 @@ pub(super) struct Exemptions {
     has_polled: AtomicBool,
     /// Whether the port is closing, so that requests get an error instead of reaching the service.
     refuses_requests: AtomicBool,
+    /// Whether the peer had a poll in flight when the port began to close, and has sent no request since.
+    will_poll_again: AtomicBool,
     is_on_probation: AtomicBool,
     has_unlimited_calls: AtomicBool,
     is_from_proxy: AtomicBool,
@@ -43,11 +45,22 @@ impl Connection {
     }
 
     pub(in crate::remoting) fn refuse_requests(&self) {
+        self.shared.exemptions.will_poll_again.store(self.long_polls_in_flight() > 0, Ordering::SeqCst);
         self.shared.exemptions.refuses_requests.store(true, Ordering::SeqCst);
     }
 
     pub(in crate::remoting) fn refuses_requests(&self) -> bool {
         self.shared.exemptions.refuses_requests.load(Ordering::SeqCst)
+    }
+
+    pub(in crate::remoting) fn on_request_refused(&self) {
+        self.shared.exemptions.will_poll_again.store(false, Ordering::SeqCst);
+    }
+
+    /// Returns whether the peer of a closing port waits for a response, or is about to send its next poll.
+    pub(in crate::remoting) fn is_busy_consumer(&self) -> bool {
+        let will_poll_again = self.shared.exemptions.will_poll_again.load(Ordering::SeqCst);
+        (will_poll_again || self.has_requests_in_flight()) && !self.is_closed()
     }
 
     /// Reverses `begin_long_poll`. Call it only once the request no longer counts as in flight. Otherwise the request

@@ -52,6 +52,11 @@ impl Connection {
         self.shared.transport.outbound_budget.is_overdrawn()
     }
 
+    /// Returns whether the process holds `Limits::outbound_bytes` of unsent responses, or more.
+    pub(crate) fn is_outbound_exhausted(&self) -> bool {
+        self.shared.transport.outbound_budget.is_exhausted()
+    }
+
     /// Returns whether there is memory for the response of `bytes` that the holder of a permit has read. If not, the
     /// caller must discard the response, and read it again with a new permit.
     pub(crate) fn admit_response(&self, bytes: usize) -> bool {

@@ -57,7 +57,11 @@ fn tables(mode: Mode, dir: &Path) -> String {
             slave_table("g", 1, free_port(), dir)
         ),
         Mode::Controller => group_tables(dir, 2, &settings),
-        Mode::DLedger => member_tables("g", &[(); 3].map(|()| free_port()), dir).join(&settings) + &settings,
+        Mode::DLedger => {
+            // The leader must not change just because the machine is busy.
+            let settings = settings + "raft.election_timeout_millis = \"5000;6000\"\n";
+            member_tables("g", &[(); 3].map(|()| free_port()), dir).join(&settings) + &settings
+        }
     }
 }
 
@@ -77,11 +81,15 @@ impl Group {
     }
 
     /// Sends enough messages to close the current commit log file.
-    pub async fn fill_file(&self) -> TestResult<()> {
+    pub async fn fill_file(&self) {
+        let body = "x".repeat(7_000);
         for _ in 0..=FILE_BYTES / 7_000 {
-            self.peer.send(&self.master.address, "filler", &"x".repeat(7_000)).await?;
+            // Sends fail while a slave that has stopped is still in the SyncStateSet.
+            until("the master accepts a message", || async {
+                self.peer.send(&self.master.address, "filler", &body).await.is_ok()
+            })
+            .await;
         }
-        Ok(())
     }
 
     /// Sends a message, and returns the start of its commit log file.
@@ -163,10 +171,10 @@ async fn check_slaves_keep_pending_work(mode: Mode) -> TestResult<()> {
         ("half", Some("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}shop\u{2}UNIQ_KEY\u{1}1\u{2}"), TRANSACTION_PREPARED),
         ("ordered", None, 0),
     ] {
-        group.fill_file().await?;
+        group.fill_file().await;
         files.push(group.send(topic, properties, sys_flag).await?);
     }
-    group.fill_file().await?;
+    group.fill_file().await;
     assert!(!peer.call(&master.address, pop("plain", false, 600_000)).await?.body.is_empty());
     // An ordered message stays in flight when its invisible time has ended.
     assert!(!peer.call(&master.address, pop("ordered", true, 100)).await?.body.is_empty());
@@ -221,9 +229,9 @@ async fn a_dledger_follower_keeps_pending_work() -> TestResult<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purged_message_in_flight_pins_no_file() -> TestResult<()> {
     let group = Group::start(Mode::MasterSlave).await?;
-    group.fill_file().await?;
+    group.fill_file().await;
     let file = group.send("plain", None, 0).await?;
-    group.fill_file().await?;
+    group.fill_file().await;
     assert!(!group.peer.call(&group.master.address, pop("plain", false, 600_000)).await?.body.is_empty());
     group.until_replicated().await?;
     let slave = &group.slaves[0];

@@ -12,7 +12,7 @@ async fn check_slave_names_the_cause_and_waits_quietly(mode: Mode) -> TestResult
     let group = Group::start(mode).await?;
     group.until_replicated().await?;
     assert_eq!(group.peer.remove_broker_id(&group.running.admin, "g", group.slaves[0].id).await?.code, 0);
-    group.fill_file().await?;
+    group.fill_file().await;
     group.master.expire_files(0)?;
     until("the master has deleted its first file", || async { group.master.files()[0] > 0 }).await;
     let dir = group.running.stop().await;
