@@ -121,6 +121,7 @@ impl Health {
             self.problems.push(format!("{broker} accepts no messages, because {reason}"));
         }
         if let Ok(runtime) = &report.runtime {
+            self.problems.extend(runtime.0.get(runtime_key::WAITS_FOR).map(|reason| format!("{broker} {reason}")));
             self.check_held_expiry(broker, runtime);
             self.check_archive(broker, runtime);
         }
@@ -164,7 +165,11 @@ impl Health {
         }
         match &controllers.replicas {
             _ if !views.is_empty() && !views.contains(&true) => {
-                self.problems.push("no broker reaches a Controller that leads, so no failover is possible".to_owned());
+                self.problems.push(
+                    "no broker reaches a Controller that leads, so no failover is possible; /readyz of each \
+                     running Controller says what it waits for and how to go on"
+                        .to_owned(),
+                );
             }
             Ok(_) => {}
             // A refusal shows that the Controller is running, and the brokers have reported the rest.
