@@ -49,6 +49,7 @@ pub use record_rights::{RECORD_RIGHTS_FIELD, RecordActions, RecordRights};
 pub use refusal::{mark_record_refusal, record_refusal_reason, refuses_credentials, take_record_refusal};
 pub use resource::{Action, Actions, ParseError, Resource, ResourceKind, ResourcePattern, Right};
 pub use rights::{Rights, RightsError, required_rights};
+pub(crate) use scope::destination;
 pub use scope::{RecordScope, Selection, possible_group_topic_pairs, require_topic_match};
 pub use secret::{Credentials, OldPassword, Secret};
 pub use shared::SharedAccessTable;

@@ -63,7 +63,7 @@ fn claimed_pop_owner<'r>(retry_topic: &'r str, properties: &'r [u8]) -> Option<(
 }
 
 /// Returns the topic in which a message is or will be delivered.
-fn destination<'r>(stored_in: &'r str, properties: &'r [u8]) -> &'r str {
+pub(crate) fn destination<'r>(stored_in: &'r str, properties: &'r [u8]) -> &'r str {
     let is_waiting = stored_in != topic_name::POP_KEPT && HOLDING_TOPICS.contains(&stored_in);
     is_waiting.then(|| get_stored(properties, key::REAL_TOPIC)).flatten().unwrap_or(stored_in)
 }

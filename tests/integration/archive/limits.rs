@@ -23,8 +23,10 @@ async fn purged_and_deleted_messages_leave_the_archive_and_never_return(minio: O
     broker.shell.ok("topic update sized --max-size 9KiB --yes");
     broker.until_min_offset("sized", 33).await;
     broker.shell.ok("topic update sized --max-size none");
+    assert!(broker.shell.ok("read recreated --key key39").starts_with("39 "));
     broker.shell.ok("topic delete recreated --yes");
     broker.shell.ok("topic create recreated --queues 1 --retention 30d");
+    assert_eq!(broker.shell.ok("read recreated --key key39"), "");
     broker.send("recreated", 100..103).await;
     // The records of the floors and of the deletion leave the log, and the queues are rebuilt without them.
     broker.expire_log().await;
@@ -36,6 +38,7 @@ async fn purged_and_deleted_messages_leave_the_archive_and_never_return(minio: O
     assert_eq!(broker.numbers("sized").await, range(33..40));
     assert_eq!((broker.min_offset("purged").await, broker.numbers("purged").await), (40, vec![]));
     assert_eq!(broker.numbers("recreated").await, range(100..103));
+    assert_eq!(broker.shell.ok("read recreated --key key39"), "");
     let lookup = broker.call(request::VIEW_MESSAGE_BY_ID, &[("offset", &old[39].position.to_string())]).await;
     assert!(lookup.code != 0 && lookup.body.is_empty(), "{lookup:?}");
 

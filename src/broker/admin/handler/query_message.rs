@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::auth::RecordScope;
+use crate::auth::{RecordScope, destination};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
@@ -18,6 +18,7 @@ use crate::protocol::headers::offset::{
 use crate::protocol::headers::query::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::lite;
+use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::{KeyQuery, MessageLookup, PeerRequest, ReadError, ReadMode, View};
 
 /// Maximum number of messages returned for a unique key (Java: `defaultQueryMaxNum`).
@@ -148,6 +149,7 @@ impl Query {
                 let not_found =
                     || Error::Failed { reason: format!("can not find message by the offset, {physical_offset}") };
                 Ok(match view.message_at(*physical_offset, read_mode)? {
+                    MessageLookup::Found(record) if waits_for_deleted_topic(view, &record) => not_found().to_response(),
                     MessageLookup::Found(record) if scope.contains_record(&record) => {
                         Command { body: record.into(), ..ok() }
                     }
@@ -177,6 +179,15 @@ impl Query {
     }
 }
 
+/// Returns whether a record is a timer, delayed or half message whose topic has been deleted since. Such a record stays
+/// in the queue of a system topic.
+pub(in crate::broker) fn waits_for_deleted_topic(view: &View, record: &[u8]) -> bool {
+    RecordView::parse(record, BodyCrc::Trust).is_ok_and(|record| {
+        let topic = destination(record.topic, record.properties);
+        topic != record.topic && view.is_deleted_after(topic, record.physical_offset) == Some(true)
+    })
+}
+
 fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<Command, ReadError> {
     if read_mode == ReadMode::CacheOnly {
         // An index lookup reads from all over the index file, so assume that it needs disk I/O.
@@ -185,7 +196,7 @@ fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<
     let KeyLookup { topic, key, by_tag, messages_max, begin_time: begin, end_time: end, scope } = lookup;
     let query = KeyQuery { topic, key, is_tag: *by_tag, max: *messages_max, begin: *begin, end: *end };
     let mut found = view.query_key_with_archive(&query)?;
-    found.records.retain(|record| scope.contains_record(record));
+    found.records.retain(|record| scope.contains_record(record) && !waits_for_deleted_topic(view, record));
     let mut response = if found.records.is_empty() {
         let reason = "can not find message, maybe time range not correct".to_owned();
         Error::NotFound { reason }.to_response()

@@ -87,7 +87,7 @@ impl TraceScan {
             Place::Topic | Place::Retry | Place::DeadLetter => record.topic,
             _ => record.property(key::REAL_TOPIC).unwrap_or_default(),
         };
-        // The index still has the records of a deleted topic. Its dead letters outlive it.
+        // Other topics still hold the timers and retries of a deleted topic. Its dead letters outlive it.
         let owner = if place == Place::DeadLetter { record.topic } else { &self.topic };
         let is_deleted = |topic| view.is_deleted_after(topic, record.physical_offset) == Some(true);
         if is_deleted(owner) || !self.scope.contains(record.topic, record.properties) {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::auth::{ACCESS_KEY_FIELD, CODE_FIELD, RECORD_RIGHTS_FIELD, RecordScope, SIGNATURE_FIELD};
+use crate::broker::admin::handler::query_message::waits_for_deleted_topic;
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::BrokerContext;
@@ -124,6 +125,7 @@ pub struct DirectConsumption {
 impl Scan for DirectConsumption {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let record = view.message_at(self.physical_offset, read_mode)?.into_record();
+        let record = record.filter(|record| !waits_for_deleted_topic(view, record));
         Ok(Event::DirectMessageRead { consumption: Box::new(self.clone()), record: Ok(record) })
     }
 

@@ -77,17 +77,30 @@ impl View {
         if self.shared.archive.knowledge().may_lack_uploads() { Err(incomplete()) } else { Ok(lookup) }
     }
 
-    /// Like [`View::query_key`], but searches the archive if the log has no match. Tags are not indexed there, and the
-    /// oldest matches are returned instead of the newest.
+    /// Like [`View::query_key`], but leaves out the messages of deleted topics, and searches the archive if the log has
+    /// no match. Tags are not indexed there, and the oldest matches are returned instead of the newest.
     ///
     /// # Errors
     /// As [`View::record_at`] with `ReadMode::Blocking`.
     pub fn query_key_with_archive(&self, query: &KeyQuery<'_>) -> Result<KeyRecords, ReadError> {
         let mut found = self.query_key(query)?;
+        for record in std::mem::take(&mut found.records) {
+            if self.is_in_its_queue(&record)? {
+                found.records.push(record);
+            }
+        }
         if found.records.is_empty() && !query.is_tag && self.uses_archive() {
             found.records = self.query_archived_key(query)?;
         }
         Ok(found)
+    }
+
+    /// Returns whether a consume queue entry points to a record of the log. The key index keeps the messages of a
+    /// deleted topic, but its queues do not, whichever way it was deleted.
+    fn is_in_its_queue(&self, record: &[u8]) -> Result<bool, ReadError> {
+        let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return Ok(false) };
+        let entry = self.queue_entry_in_log(record.topic, record.queue_id, record.queue_offset, ReadMode::Blocking)?;
+        Ok(entry.is_some_and(|entry| entry.physical_offset == record.physical_offset))
     }
 
     fn query_archived_key(&self, query: &KeyQuery<'_>) -> Result<Vec<Bytes>, ReadError> {

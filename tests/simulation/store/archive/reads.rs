@@ -130,10 +130,7 @@ impl<'w> TopicReader<'w> {
         check("offset", self.view.message_at(message.position, ReadMode::Blocking)?.into_record());
         let query =
             KeyQuery { topic, key: &message.key, is_tag: false, max: 8, begin: Millis(0), end: Millis(i64::MAX) };
-        // The log's key index keeps the messages of a deleted topic until their file is deleted.
-        if !(self.is_in_log(message) && self.history.is_deleted(message)) {
-            check("key", self.view.query_key_with_archive(&query)?.records.pop());
-        }
+        check("key", self.view.query_key_with_archive(&query)?.records.pop());
         if is_required && self.view.queue_range(topic, queue).max.0 > 0 {
             for boundary in [Boundary::Lower, Boundary::Upper] {
                 let found = self.view.offset_by_time(topic, queue, store_time, boundary, ReadMode::Blocking)?;
