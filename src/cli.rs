@@ -15,6 +15,7 @@ use std::time::Duration;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
 
+use crate::admin;
 use crate::config::{self, Config, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
 use crate::env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, probe_bucket};
@@ -33,7 +34,7 @@ const EXIT_CONFIG: u8 = 1;
 const EXIT_FAILED: u8 = 2;
 /// The process shut down on request, but some data could not be saved.
 const EXIT_UNSAVED: u8 = 3;
-/// A shell command did only part of its work, usually because a broker is down.
+/// A shell command did only part of its work, usually because a broker is down, or it needed a missing broker.
 const EXIT_INCOMPLETE: u8 = 4;
 /// A shell command found a problem in the cluster.
 const EXIT_UNHEALTHY: u8 = 5;
@@ -211,6 +212,9 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
         Ok(commands::Outcome::Incomplete) => ExitCode::from(EXIT_INCOMPLETE),
         Ok(commands::Outcome::Unhealthy) => ExitCode::from(EXIT_UNHEALTHY),
         Err(error @ commands::Error::Output(_)) => fail(&error, EXIT_CONFIG),
+        Err(error @ commands::Error::Admin(admin::Error::BrokerMissing { .. })) => {
+            fail(&commands::escape(&error.to_string()), EXIT_INCOMPLETE)
+        }
         Err(error) => fail(&commands::escape(&error.to_string()), EXIT_FAILED),
     };
     logs::flush();

@@ -10,7 +10,7 @@ use super::client::{command, malformed_response_error};
 use super::error::none_if_rejected_with;
 use super::{AdminClient, Error, Partial};
 use crate::protocol::body::connection::{Connection, ConsumerConnection, ProducerTable};
-use crate::protocol::body::route::ClusterInfo;
+use crate::protocol::body::route::BrokerData;
 use crate::protocol::body::stats::{HaRuntimeInfo, KvTable};
 use crate::protocol::codes::{language, own, request, response, version};
 use crate::protocol::command::ExtFields;
@@ -40,11 +40,21 @@ impl Broker {
         Broker { cluster: String::new(), name: String::new(), id: BrokerId::MASTER.0, address: address.to_owned() }
     }
 
+    /// Returns the host of the broker's address.
+    pub(crate) fn host(&self) -> &str {
+        host_of(&self.address)
+    }
+
     /// Returns whether the broker is registered as a master.
     #[must_use]
     pub fn is_master(&self) -> bool {
         self.id == BrokerId::MASTER.0
     }
+}
+
+/// Returns the host of a `host:port`.
+pub(super) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 impl fmt::Display for Broker {
@@ -174,8 +184,8 @@ impl ClientConnection {
 }
 
 /// Converts a NameServer's cluster information into replica groups, sorted by broker name.
-pub(super) fn replica_groups(info: ClusterInfo) -> Vec<ReplicaGroup> {
-    let groups = info.broker_addr_table.into_values().filter_map(|data| {
+pub(super) fn replica_groups(brokers: BTreeMap<String, BrokerData>) -> Vec<ReplicaGroup> {
+    let groups = brokers.into_values().filter_map(|data| {
         let broker =
             |(id, address)| Broker { cluster: data.cluster.clone(), name: data.broker_name.clone(), id, address };
         let mut members = data.broker_addrs.clone().into_iter().map(broker);
@@ -184,12 +194,13 @@ pub(super) fn replica_groups(info: ClusterInfo) -> Vec<ReplicaGroup> {
     groups.collect()
 }
 
-/// Returns the primary of each group: its master, or else its first slave. Each group without a master also yields a
-/// `NoMaster` error.
-fn primaries(groups: impl IntoIterator<Item = ReplicaGroup>) -> Partial<Vec<Broker>> {
+/// Returns the primary of each group: its master, or else its first slave. Each group without a master adds a
+/// `NoMaster` error to `errors`.
+fn primaries(groups: Vec<ReplicaGroup>, mut errors: Vec<Error>) -> Partial<Vec<Broker>> {
     let value: Vec<Broker> = groups.into_iter().map(|group| group.primary).collect();
     let slaves = value.iter().filter(|broker| !broker.is_master());
-    Partial { errors: slaves.map(|broker| Error::NoMaster { broker: broker.name.clone() }).collect(), value }
+    errors.extend(slaves.map(|broker| Error::NoMaster { broker: broker.name.clone() }));
+    Partial { value, errors }
 }
 
 impl AdminClient {
@@ -198,26 +209,31 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn replica_groups(&self) -> Result<Vec<ReplicaGroup>, Error> {
-        let broker_count =
-            |info: &ClusterInfo| info.broker_addr_table.values().map(|data| data.broker_addrs.len()).sum();
-        self.query_namesrvs(&command(request::GET_BROKER_CLUSTER_INFO, |_| ()), broker_count).await.map(replica_groups)
+        Ok(self.membership(None).await?.groups)
     }
 
     /// Returns the broker to query for each broker name: the master, or else a slave. In the latter case, the result
-    /// also contains a `NoMaster` error.
+    /// also contains a `NoMaster` error. It has a `BrokerMissing` error for each name without a registered replica.
     ///
     /// # Errors
     /// No NameServer responds, or no broker is registered.
     pub async fn brokers_to_query(&self) -> Result<Partial<Vec<Broker>>, Error> {
-        Ok(primaries(self.replica_groups_in(&Scope::default()).await?))
+        self.primaries_in(&Scope::default()).await
     }
 
-    /// Returns the masters in `scope`. For each broker name without a master, the result contains a `NoMaster` error.
+    async fn primaries_in(&self, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
+        let membership = self.membership_in(scope, None).await?;
+        let errors = membership.errors();
+        Ok(primaries(membership.groups, errors))
+    }
+
+    /// Returns the masters in `scope`. For each broker name without a master, the result contains a `NoMaster` or
+    /// `BrokerMissing` error.
     ///
     /// # Errors
     /// No NameServer responds, or the scope names a broker or cluster that is not registered.
     pub async fn masters(&self, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
-        let mut masters = primaries(self.replica_groups_in(scope).await?);
+        let mut masters = self.primaries_in(scope).await?;
         masters.value.retain(Broker::is_master);
         Ok(masters)
     }
@@ -240,30 +256,21 @@ impl AdminClient {
         // A route lists an acting master under id 0, so take the real broker ids from the cluster information. Query
         // the cluster information first: a NameServer at its connection limit still admits admin tools, but it treats a
         // peer whose first request is a route query as an ordinary client and rejects it.
-        let mut groups = self.replica_groups_in(scope).await?;
+        let membership = self.membership_in(scope, Some(topic)).await?;
+        let errors = membership.errors();
+        let mut groups = membership.groups;
         let route = self.route(topic).await?.unwrap_or_default();
         groups.retain(|group| route.queue_datas.iter().any(|queues| queues.broker_name == group.primary.name));
-        if groups.is_empty() { Err(Error::not_found("topic", topic)) } else { Ok(primaries(groups)) }
+        if groups.is_empty() {
+            return Err(errors.into_iter().next().unwrap_or_else(|| Error::not_found("topic", topic)));
+        }
+        Ok(primaries(groups, errors))
     }
 
-    /// Returns the replica groups in `scope`. Fails if there are none, or if the scope names an unknown cluster or
-    /// broker.
+    /// Returns the replica groups in `scope`, and ignores the missing ones. Fails if there are none, or if the scope
+    /// names an unknown cluster or broker.
     pub(crate) async fn replica_groups_in(&self, scope: &Scope) -> Result<Vec<ReplicaGroup>, Error> {
-        let mut groups = self.replica_groups().await?;
-        if groups.is_empty() {
-            return Err(Error::Invalid(format!("no broker is registered at {}", self.namesrvs().join(";"))));
-        }
-        if let Some(cluster) = &scope.cluster {
-            groups.retain(|group| group.primary.cluster == *cluster);
-            if groups.is_empty() {
-                return Err(Error::not_found("cluster", cluster));
-            }
-        }
-        if let Some(name) = scope.brokers.iter().find(|name| groups.iter().all(|group| group.primary.name != **name)) {
-            return Err(Error::not_found("broker", name));
-        }
-        groups.retain(|group| scope.brokers.is_empty() || scope.brokers.contains(&group.primary.name));
-        Ok(groups)
+        Ok(self.membership_in(scope, None).await?.groups)
     }
 
     /// Returns the registered brokers of one name.
@@ -271,7 +278,11 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or no broker of that name is registered.
     pub async fn replica_group(&self, name: &str) -> Result<ReplicaGroup, Error> {
-        let group = self.replica_groups().await?.into_iter().find(|group| group.primary.name == name);
+        let membership = self.membership(None).await?;
+        if membership.missing_names().any(|broker| broker.name == name) {
+            return Err(Error::BrokerMissing { broker: name.to_owned() });
+        }
+        let group = membership.groups.into_iter().find(|group| group.primary.name == name);
         group.ok_or_else(|| Error::not_found("broker", name))
     }
 

@@ -205,12 +205,17 @@ impl AdminClient {
     }
 
     /// Sends a query to all NameServers and returns the most complete response: the one for which `size` is largest.
-    /// Responses that arrive more than `NAMESRV_GRACE_PERIOD` after the first are ignored.
     pub(super) async fn query_namesrvs<T: DeserializeOwned>(
         &self,
         command: &Command,
         size: fn(&T) -> usize,
     ) -> Result<T, Error> {
+        self.query_each_namesrv(command).await?.into_iter().max_by_key(size).ok_or_else(|| namesrv_error(Vec::new()))
+    }
+
+    /// Sends a query to all NameServers and returns their results, or fails if there is none. Responses that arrive
+    /// more than `NAMESRV_GRACE_PERIOD` after the first are ignored.
+    pub(super) async fn query_each_namesrv<T: DeserializeOwned>(&self, command: &Command) -> Result<Vec<T>, Error> {
         let mut pending = FuturesUnordered::new();
         for address in self.namesrvs.iter() {
             pending.push(async move {
@@ -228,8 +233,8 @@ impl AdminClient {
         }
         results.extend(pending.take_until(tokio::time::sleep(NAMESRV_GRACE_PERIOD)).collect::<Vec<_>>().await);
         let mut errors = Vec::new();
-        let largest = super::error::split_off_errors(results, &mut errors).into_iter().max_by_key(size);
-        largest.ok_or_else(|| namesrv_error(errors))
+        let values = super::error::split_off_errors(results, &mut errors);
+        if values.is_empty() { Err(namesrv_error(errors)) } else { Ok(values) }
     }
 
     /// Returns the route of a topic, or `None` if no registered broker has the topic.

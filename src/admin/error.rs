@@ -60,6 +60,15 @@ pub enum Error {
         /// The broker name.
         broker: String,
     },
+    /// No replica of this broker is registered any more. Only an mqcontainer NameServer remembers such a broker.
+    #[error(
+        "{broker} is missing: none of its replicas is registered; start it, or run \"mqcontainer broker forget \
+         {broker}\" if it will not return"
+    )]
+    BrokerMissing {
+        /// The broker name.
+        broker: String,
+    },
     /// An operation needs a Controller, but the broker uses none.
     #[error("{broker} is not in Controller mode")]
     NoController {

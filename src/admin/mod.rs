@@ -15,8 +15,8 @@
 //! ```
 //!
 //! Invariants:
-//! - An operation that involves several brokers returns a [`Partial`]. Every registered broker that did not contribute
-//!   to the value is named in its errors.
+//! - An operation that involves several brokers returns a [`Partial`]. Every broker that did not contribute to the
+//!   value is named in its errors, including those that a NameServer remembers as missing.
 //! - Changes go to masters only. A query uses a slave only if there is no master, and then adds an error to its result.
 //!   Operations on users and policies are the exception and include slaves, because Java does not replicate that data.
 //! - The client sends no heartbeats, so it never joins a consumer group or causes a rebalance.
@@ -39,6 +39,7 @@ mod inventory;
 mod kv_config;
 mod lag;
 mod lookup;
+mod membership;
 mod message;
 mod pending_work;
 mod producer;

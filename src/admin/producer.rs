@@ -203,6 +203,10 @@ impl AdminClient {
             }
             return Ok(producer);
         }
+        // A topic whose brokers are all down must not be created again elsewhere, with default settings.
+        if let Some(missing) = self.membership(Some(topic)).await?.errors().into_iter().next() {
+            return Err(missing);
+        }
         // The topic does not exist yet. Send to only one broker, so that only that broker creates it. This producer
         // then has the same queues as the route that later producers get, so all map a message group to the same queue.
         let candidates = writable_queues(&self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default());

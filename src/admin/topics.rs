@@ -20,6 +20,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::DeleteTopicRequest;
 use crate::protocol::headers::operations::{ArchiveDeletionFields, ArchivedRetentionFields, TopicHistoryFields};
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
+use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
 /// The attribute that holds the type of a topic's messages.
@@ -56,6 +57,10 @@ pub struct TopicOnBroker {
     pub write_queues: i32,
     /// The permission bits of [`crate::protocol::sys_flag::perm`].
     pub permission: i32,
+    /// Whether producers may send to the topic here. Unlike `permission`, this also requires a master that is neither
+    /// drained nor read-only. Only [`AdminClient::topic`] checks it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_writable: Option<bool>,
     /// Attributes, such as `message.type`.
     pub attributes: BTreeMap<String, String>,
     /// Messages stored per second during the last minute.
@@ -266,8 +271,12 @@ impl AdminClient {
     /// No NameServer responds, or the topic does not exist.
     pub async fn topic(&self, topic: &str) -> Result<Partial<Topic>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
+        let route = &self.route(topic).await?.unwrap_or_default();
         let describe = |broker| async move {
             let mut on_broker = self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await?;
+            let queues = route.queue_datas.iter().find(|queues| queues.broker_name == broker.name);
+            let is_open = queues.is_some_and(|queues| perm::is_writable(queues.perm & on_broker.permission));
+            on_broker.is_writable = Some(is_open && broker.is_master());
             if on_broker.pending == PendingWork::default() {
                 // A Java broker reports only its timers by topic, and only to a user who may list all topics.
                 let timers = self.timers_by_topic(broker).await.ok();
@@ -337,6 +346,7 @@ impl AdminClient {
             read_queues: config.read_queue_nums,
             write_queues: config.write_queue_nums,
             permission: config.perm,
+            is_writable: None,
             retention: retention_rules.map(|rules| rules.retention(&config.attributes)),
             retention_rules,
             archived_bytes: history.archived_bytes,
@@ -538,7 +548,7 @@ impl AdminClient {
         } else if !applied.is_empty() {
             // The route stays, because a second deletion needs it to find the remaining brokers.
             errors.push(Error::Invalid(format!(
-                "the route of {topic} is kept, so a send can create the topic again; repeat the deletion"
+                "{topic} remains on some brokers, and a send can create it again on the others; repeat the deletion"
             )));
         }
         Partial { value: applied, errors }

@@ -252,13 +252,16 @@ impl AdminClient {
         name: Option<&str>,
         scope: &Scope,
     ) -> Result<Partial<Vec<UsersOnBroker>>, Error> {
-        let (groups, mut errors) = (self.replica_groups_in(scope).await?, Vec::new());
+        let membership = self.membership_in(scope, None).await?;
+        let groups = &membership.groups;
+        let mut errors = Vec::new();
         let members = groups.iter().flat_map(ReplicaGroup::members);
         let results = concurrently(members.map(|broker| self.fetch_broker_users(broker, name)).collect()).await;
         let value = split_off_errors(results, &mut errors);
         if value.is_empty() {
             return not_found(errors, "broker", "");
         }
+        errors.extend(membership.errors());
         let masterless_groups = groups.iter().filter(|group| !group.primary.is_master());
         errors.extend(masterless_groups.map(|group| Error::NoMaster { broker: group.primary.name.clone() }));
         Ok(Partial { value, errors })
@@ -519,7 +522,9 @@ impl AdminClient {
         query: &ExplainRequest<'_>,
         scope: &Scope,
     ) -> Result<Partial<Vec<Explanation>>, Error> {
-        let (groups, mut errors) = (self.replica_groups_in(scope).await?, Vec::new());
+        let membership = self.membership_in(scope, None).await?;
+        let groups = &membership.groups;
+        let mut errors = Vec::new();
         let explain = |broker| async move {
             let response = self.call(broker, command(own::EXPLAIN_ACCESS, |ext| query.encode(ext))).await?;
             let ExplainResponse { is_allowed, reason, source_ip } =
@@ -533,6 +538,7 @@ impl AdminClient {
         };
         let results = concurrently(groups.iter().flat_map(ReplicaGroup::members).map(explain).collect()).await;
         let value = split_off_errors(results, &mut errors);
+        errors.extend(membership.errors());
         if value.is_empty() { not_found(errors, "broker", "") } else { Ok(Partial { value, errors }) }
     }
 }

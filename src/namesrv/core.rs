@@ -14,7 +14,7 @@ use super::settings::Settings;
 use super::table::{
     self, KvConfig, Limits, MinBrokerChanged, ORDER_TOPICS, Registration, RemovedBrokers, Table, WritePermission,
 };
-use crate::protocol::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ClusterInfo};
+use crate::protocol::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ExtendedClusterInfo};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::body::topic::TopicList;
 use crate::protocol::command::ExtFields;
@@ -104,7 +104,7 @@ impl Core {
     pub fn topics_visited_by(&self, request: &Request) -> usize {
         match request {
             Request::Broker(BrokerRequest::Register(registration))
-                if !self.settings.rules.delete_topic_with_registration =>
+                if !self.settings.rules.delete_topic_with_registration && !registration.lists_all_topics =>
             {
                 registration.topics.len()
             }
@@ -137,12 +137,23 @@ impl Core {
     ) -> Result<Response, Error> {
         match request {
             Request::Route { topic, zone } => self.route(topic, zone.as_deref(), network),
-            Request::Clusters => {
+            Request::Clusters { includes_missing, topic } => {
                 let (mut broker_addr_table, cluster_addr_table) = self.table.clusters();
                 for broker in broker_addr_table.values_mut() {
                     self.table.translate_addresses(broker, network.as_deref());
                 }
-                Ok(Response::json(&ClusterInfo { broker_addr_table, cluster_addr_table }))
+                let mut info =
+                    ExtendedClusterInfo { broker_addr_table, cluster_addr_table, missing_brokers: Vec::new() };
+                if includes_missing {
+                    info.missing_brokers = self.table.missing_brokers(topic.as_deref(), network.as_deref());
+                }
+                Ok(Response::json(&info))
+            }
+            Request::ForgetBroker(name) => {
+                if self.table.forget_missing(&name) {
+                    effects.log_lines.push(format!("broker forgotten on request: {name}"));
+                }
+                Ok(Response::default())
             }
             Request::Broker(request) => self.handle_broker(request, connection, now, effects),
             Request::Topics(request) => Ok(self.handle_topics(request, network.as_deref(), effects)),
@@ -235,6 +246,8 @@ impl Core {
                 let mut response = registered_version.as_ref().map(Response::json).unwrap_or_default();
                 header::QueryDataVersionResponse { changed: registered_version != Some(version) }
                     .encode(&mut response.ext);
+                header::DrainedResponse { is_drained: self.table.is_unwritable(&name).then_some(true) }
+                    .encode(&mut response.ext);
                 Ok(response)
             }
             BrokerRequest::Heartbeat(broker) => {
@@ -283,6 +296,7 @@ impl Core {
         let order_topics = self.settings.rules.return_order_topics.then(|| self.kv.namespace(ORDER_TOPICS)).flatten();
         let mut response =
             order_topics.map(|table| Response::json(&KvTable { table: table.clone() })).unwrap_or_default();
+        header::DrainedResponse { is_drained: is_unwritable.then_some(true) }.encode(&mut response.ext);
         let (address, ha_address) = registered.master.unzip();
         header::RegisterBrokerResponse { ha_server_address: ha_address.as_deref(), master_address: address.as_deref() }
             .encode(&mut response.ext);

@@ -12,7 +12,7 @@ use super::table::{Registration, UnitTopicFilter, WritePermission};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::body::route::{QueueData, TopicRouteData};
-use crate::protocol::codes::request as code;
+use crate::protocol::codes::{own, request as code};
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv as header;
 use crate::protocol::headers::topic_admin::TopicRequest;
@@ -35,7 +35,14 @@ pub enum Request {
         zone: Option<String>,
     },
     /// GET_BROKER_CLUSTER_INFO (106).
-    Clusters,
+    Clusters {
+        /// Whether to list the brokers that are no longer registered too.
+        includes_missing: bool,
+        /// Limits that list to the broker names that had this topic.
+        topic: Option<String>,
+    },
+    /// FORGET_BROKER, with the broker name.
+    ForgetBroker(String),
     /// A request sent by a broker.
     Broker(BrokerRequest),
     /// An admin request that lists or changes topics.
@@ -144,12 +151,13 @@ pub struct BrokerAddress {
     pub address: String,
 }
 
-/// Returns the broker name of a registration, unregistration or change of write permission, and otherwise `None`.
+/// Returns the broker name of a request that must stay in order with the registrations of that name.
 #[must_use]
 pub fn affected_broker_name(command: &Command) -> Option<&str> {
     match command.code {
         code::REGISTER_BROKER
         | code::UNREGISTER_BROKER
+        | own::FORGET_BROKER
         | code::WIPE_WRITE_PERM_OF_BROKER
         | code::ADD_WRITE_PERM_OF_BROKER => command.ext.get("brokerName"),
         _ => None,
@@ -182,7 +190,14 @@ pub fn estimate_topic_count(command: &Command) -> usize {
 pub fn parse(command: &Command) -> Result<Request, Error> {
     match command.code {
         code::GET_ROUTEINFO_BY_TOPIC => return parse_route(command),
-        code::GET_BROKER_CLUSTER_INFO => return Ok(Request::Clusters),
+        code::GET_BROKER_CLUSTER_INFO => {
+            let header = header::MissingBrokersRequest::decode(&command.ext)?;
+            let includes_missing = header.includes_missing == Some(true);
+            return Ok(Request::Clusters { includes_missing, topic: header.topic.map(str::to_owned) });
+        }
+        own::FORGET_BROKER => {
+            return Ok(Request::ForgetBroker(header::BrokerNameRequest::decode(&command.ext)?.broker_name.to_owned()));
+        }
         code::UPDATE_NAMESRV_CONFIG => {
             return Ok(Request::UpdateSettings(settings::parse_properties(&command.body.to_bytes())?));
         }
@@ -326,6 +341,7 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
         acting_master: header.enable_acting_master,
         version: topics.data_version,
         topics: topics.topic_config_table,
+        lists_all_topics: header::AllTopicsRequest::decode(&command.ext)?.lists_all_topics == Some(true),
         mappings: topics.topic_queue_mapping_info_map,
         filter_servers: body.filter_server_list,
     })

@@ -187,8 +187,8 @@ families! {
         "1 while the broker fulfils its role, otherwise 0: a master accepts messages, a DLedger member accepts them \
          or knows the leader, a slave serves clients.";
     BROKER_WRITABLE = "mqcontainer_broker_writable" Gauge Broker []
-        "1 while the broker accepts messages: it is a master or leader with free disk space and the required \
-         replicas. The maximum by node_id shows whether a broker name accepts messages.";
+        "1 while the broker accepts messages: it is a master or leader with free disk space, the required replicas \
+         and write permission. A drain shows after the next registration, by default within 30 s. The maximum by node_id shows whether a broker name accepts messages.";
     BROKER_STATE = "mqcontainer_broker_state" Gauge Broker ["state"]
         "1 for the state the broker is in: starting, joining, serving, failed, stopping, stopped.";
     BROKER_RESTARTS = "mqcontainer_broker_restarts_total" Counter Broker []

@@ -56,6 +56,9 @@ pub mod own {
     /// Query for the number of messages that the same [`PURGE_TOPIC`] request would remove.
     pub const PREVIEW_PURGE: i32 = 990_431;
 
+    /// Makes a NameServer forget a broker name that has no registered replica (namesrv/table/missing.rs).
+    pub const FORGET_BROKER: i32 = 990_440;
+
     /// A message from one Controller to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;
     /// Query for the reason why a user may or may not do something on a broker (ports/access/explain.rs).

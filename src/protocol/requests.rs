@@ -350,6 +350,7 @@ table! {
         DELETE_TOPIC_IN_NAMESRV            | ClusterUpdate;
         WIPE_WRITE_PERM_OF_BROKER          | ClusterUpdate;
         ADD_WRITE_PERM_OF_BROKER           | ClusterUpdate;
+        own::FORGET_BROKER                 | ClusterUpdate;
         PUT_KV_CONFIG                      | ClusterUpdate;
         GET_KV_CONFIG                      | ClusterGet;
         DELETE_KV_CONFIG                   | ClusterUpdate;

@@ -32,7 +32,10 @@ const EXIT_CODES: [(u8, &str); 7] = [
     ),
     (2, "The command line is invalid, the server could not start, or another command failed. See stderr."),
     (3, "The server shut down, but something could not be saved. The log has the details."),
-    (4, "A shell command did only part of its work, usually because a broker is down. See the warnings on stderr."),
+    (
+        4,
+        "A shell command did only part of its work, usually because a broker is down, or it needed a missing broker. See stderr.",
+    ),
     (
         5,
         "`status` or `doctor` found a problem, `archive verify` a damaged object, `definitions diff` a difference, or `acl explain` a refused right.",

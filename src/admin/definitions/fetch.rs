@@ -22,7 +22,7 @@ use crate::protocol::topic_name;
 /// The definitions of all registered masters and slaves of one cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterDefinitions {
-    /// The names of the registered brokers.
+    /// The names of the brokers, including the missing ones.
     pub broker_names: BTreeSet<String>,
     pub snapshots: Vec<Snapshot>,
     /// The brokers whose definitions are unknown, including the masters that are not registered, with the reasons.
@@ -60,9 +60,15 @@ impl AdminClient {
             return Err(Error::Invalid(format!("there are several clusters; select one of {names}")));
         }
         let whole_cluster = Scope { cluster: clusters.first().map(|name| (*name).to_owned()), brokers: Vec::new() };
-        let groups = self.replica_groups_in(&whole_cluster).await?;
+        let membership = self.membership_in(&whole_cluster, None).await?;
+        let groups = &membership.groups;
         let mut cluster = ClusterDefinitions::default();
-        for ReplicaGroup { primary, .. } in &groups {
+        for missing in membership.missing_names() {
+            cluster.broker_names.insert(missing.name.clone());
+            let master = Broker { id: BrokerId::MASTER.0, ..missing.clone() };
+            cluster.failures.push((master, Error::BrokerMissing { broker: missing.name.clone() }));
+        }
+        for ReplicaGroup { primary, .. } in groups {
             cluster.broker_names.insert(primary.name.clone());
             if !primary.is_master() {
                 let master = Broker { id: BrokerId::MASTER.0, ..primary.clone() };

@@ -3,19 +3,20 @@
 mod archive;
 mod clock;
 mod drift;
+mod missing;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::brokers::replica_groups;
-use super::client::{command, concurrently, decode_body};
+use super::client::{concurrently, decode_body};
 use super::controllers::configured_controllers;
-use super::{AdminClient, Broker, Error, Partial, PendingWork, ReplicaGroup, RuntimeInfo};
+use super::membership::{self, Membership};
+use super::{AdminClient, Broker, Error, Partial, PendingWork, RuntimeInfo};
 use crate::protocol::body::controller::ReplicasInfo;
+use crate::protocol::body::route::ExtendedClusterInfo;
 use crate::protocol::body::stats::HaRuntimeInfo;
-use crate::protocol::codes::request;
 use crate::protocol::headers::operations::ProcessStatus;
 pub(crate) use drift::describe_drift;
 
@@ -33,6 +34,11 @@ pub struct Health {
     pub namesrvs: Vec<NameServerHealth>,
     /// The registered masters and slaves, sorted by name and id.
     pub brokers: Vec<BrokerHealth>,
+    /// The masters and slaves that should be registered but are not, as a NameServer last saw them, sorted by name.
+    pub missing_brokers: Vec<Broker>,
+    /// The host of the NameServer or Controller for each problem that says that it does not respond.
+    #[serde(skip)]
+    unreachable_hosts: BTreeMap<String, String>,
     /// The broker name for each problem or warning that concerns only one.
     #[serde(skip)]
     subjects: BTreeMap<String, String>,
@@ -58,6 +64,9 @@ impl Health {
             }
             selected.value.extend(broker);
         }
+        selected
+            .errors
+            .extend(self.missing_names().into_iter().map(|name| Error::BrokerMissing { broker: name.into() }));
         selected
     }
 
@@ -140,16 +149,16 @@ struct ControllersReport {
 
 impl AdminClient {
     /// Checks every NameServer, every registered broker and their Controllers. A broker that has stopped is no longer
-    /// registered, so it is noticed only if a Controller or another replica of its name remembers it.
+    /// registered, so it is noticed only if an mqcontainer NameServer, a Controller or another replica remembers it.
     ///
     /// # Errors
     /// No NameServer responds.
     pub async fn health(&self) -> Result<Health, Error> {
         let namesrv_views =
-            concurrently(self.namesrvs().iter().map(|address| self.fetch_registered_groups(address)).collect()).await;
-        let count_brokers = |groups: &Vec<ReplicaGroup>| groups.iter().flat_map(ReplicaGroup::members).count();
+            concurrently(self.namesrvs().iter().map(|address| self.fetch_membership(address)).collect()).await;
+        let count_brokers = |view: &Membership| view.registered().count();
         // The NameServer that lists the most brokers is the reference for the others.
-        let Some(groups) = namesrv_views.iter().flatten().max_by_key(|groups| count_brokers(groups)) else {
+        let Some(membership) = Membership::merge(namesrv_views.iter().flatten()) else {
             return Err(super::client::namesrv_error(namesrv_views.into_iter().filter_map(Result::err).collect()));
         };
         let mut health = Health::default();
@@ -158,8 +167,11 @@ impl AdminClient {
                 .namesrvs
                 .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
             match view {
-                Err(error) => health.problems.push(error.to_string()),
-                Ok(view) if view != groups => {
+                Err(error) => {
+                    health.problems.push(error.to_string());
+                    health.note_unreachable_server(error);
+                }
+                Ok(view) if view.groups != membership.groups => {
                     health
                         .problems
                         .push(format!("NameServer {address} lists other brokers than the other NameServers"));
@@ -167,26 +179,34 @@ impl AdminClient {
                 Ok(_) => {}
             }
         }
-        if groups.is_empty() {
+        if membership.groups.is_empty() && membership.missing_replicas.is_empty() {
             health.problems.push("no broker is registered".to_owned());
         }
-        let members = groups.iter().flat_map(ReplicaGroup::members);
-        let reports = concurrently(members.map(|broker| self.fetch_report(broker)).collect()).await;
+        let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect()).await;
         // The loss of a NameServer is reported above.
         let permissions = self.write_permissions().await.value;
         let mut replicas = BTreeMap::new();
         for (addresses, users) in reports_by_controllers(&reports) {
             let controllers = self.fetch_controllers_report(&addresses, &users).await;
             health.check_controllers(&controllers, &users);
+            controllers.unreachable.iter().for_each(|error| health.note_unreachable_server(error));
             replicas.extend(controllers.replicas.unwrap_or_default());
         }
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
             let is_drained = !permissions.is_writable(name) || permissions.is_disputed(name);
+            let counted_before = health.missing_replicas;
             health.add_group(reports, Some(is_drained), |health| {
                 health.check_group(reports, replicas.remove(name).as_ref(), &permissions);
             });
+            if let Some(missing) = membership.missing_replicas.get(name) {
+                health.add_missing_replicas(reports, missing, health.missing_replicas - counted_before);
+            }
         }
+        for Broker { name, .. } in membership.missing_names() {
+            health.add_missing_name(name, &membership.missing_replicas[name], replicas.remove(name).as_ref());
+        }
+        health.missing_brokers.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         replicas.iter().for_each(|(name, info)| health.check_unregistered_group(name, info));
         health.check_processes(&reports, self.now());
         Ok(health)
@@ -210,10 +230,10 @@ impl AdminClient {
         health
     }
 
-    /// Returns the replica groups that are registered with one NameServer.
-    async fn fetch_registered_groups(&self, namesrv: &str) -> Result<Vec<ReplicaGroup>, Error> {
-        let response = self.call_namesrv(namesrv, command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?;
-        decode_body(&namesrv, &response).map(replica_groups)
+    /// Returns the brokers that one NameServer knows.
+    async fn fetch_membership(&self, namesrv: &str) -> Result<Membership, Error> {
+        let response = self.call_namesrv(namesrv, membership::query(None)).await?;
+        decode_body::<ExtendedClusterInfo>(&namesrv, &response).map(Membership::from)
     }
 
     /// Queries one broker. If it does not respond to one of the queries, the report's `runtime` holds that error.

@@ -42,7 +42,7 @@ impl Report {
     }
 
     /// Returns the number of replicas, including itself, that a master knows of.
-    fn known_replicas(&self) -> Option<usize> {
+    pub(super) fn known_replicas(&self) -> Option<usize> {
         self.statistic(runtime_key::SLAVES_EXPECTED).map(|slaves: usize| slaves.saturating_add(1))
     }
 }

@@ -159,7 +159,9 @@ impl AdminClient {
         let mut reader = Reader::new(Arc::clone(&context), follow, new_queue_start);
         let Partial { value: brokers, mut errors } = match self.brokers_to_query_for(topic, &Scope::default()).await {
             // A light message queue never gets a route, so there is nothing to wait for.
-            Err(error @ Error::NotFound { .. }) if follow && !topic_name::is_lmq(topic) => {
+            Err(error @ (Error::NotFound { .. } | Error::BrokerMissing { .. }))
+                if follow && !topic_name::is_lmq(topic) =>
+            {
                 Partial { value: Vec::new(), errors: vec![error] }
             }
             result => result?,

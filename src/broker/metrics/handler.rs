@@ -67,7 +67,8 @@ impl Core {
             started_at: self.context.started.wall,
             permission: i32::from(self.context.config.requests.permission),
             failure: self.store_failure.clone(),
-            accepts_messages: self.accepts_messages(),
+            accepts_messages: self.accepts_messages()
+                && perm::is_writable(i32::from(self.context.config.requests.permission)),
             fulfills_role: self.fulfills_role(),
             aggregated_series_count: self.stats.aggregated_series_count(),
             topics: self.metadata.topics.len(),

@@ -16,8 +16,9 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::frame::MAX_FRAME;
 use crate::protocol::headers::namesrv::{
-    BrokerHeartbeatRequest, BrokerMemberGroupRequest, BrokerRequest, KnownNetworksResponse, NetworkAddressesRequest,
-    QueryDataVersionResponse, RegisterBrokerRequest, RegisterBrokerResponse, RouteRequest, SecondMasterResponse,
+    AllTopicsRequest, BrokerHeartbeatRequest, BrokerMemberGroupRequest, BrokerRequest, DrainedResponse,
+    KnownNetworksResponse, NetworkAddressesRequest, QueryDataVersionResponse, RegisterBrokerRequest,
+    RegisterBrokerResponse, RouteRequest, SecondMasterResponse,
 };
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::{json, topic_name};
@@ -142,6 +143,7 @@ fn register_request(registration: &Registration, body: &EncodedBody) -> Command 
         zone_name: registration.zone.as_deref(),
     };
     header.encode(&mut command.ext);
+    AllTopicsRequest { lists_all_topics: Some(true) }.encode(&mut command.ext);
     if !registration.network_addresses.is_empty() {
         let addresses = registration.network_addresses.to_string();
         NetworkAddressesRequest { addresses: Some(&addresses) }.encode(&mut command.ext);
@@ -156,6 +158,12 @@ pub(super) fn undefined_networks(registration: &Registration, response: &Command
     let known = KnownNetworksResponse::decode(&response.ext).ok().and_then(|header| header.names).unwrap_or_default();
     let names = registration.network_addresses.names();
     names.filter(|name| known.split(';').all(|known| known != *name)).map(str::to_owned).collect()
+}
+
+/// Returns whether the NameServer keeps producers away from the broker, if `response` can tell.
+pub(super) fn is_drained(kind: CallKind, response: &Command) -> Option<bool> {
+    let can_tell = matches!(kind, CallKind::Register | CallKind::Query) && response.code == response::SUCCESS;
+    can_tell.then(|| DrainedResponse::decode(&response.ext).is_ok_and(|header| header.is_drained == Some(true)))
 }
 
 fn broker_request(code: i32, registration: &Registration) -> Command {
@@ -300,6 +308,7 @@ mod tests {
         check(CallKind::Members, true, 105, &topic, false);
         let mut register = with_field("heartbeatTimeoutMillis", "10000");
         register.extend([("compressed", "false"), ("enableActingMaster", "true"), ("haServerAddr", "h:2")]);
+        register.push(("listsAllTopics", "true"));
         register.sort_unstable();
         check(CallKind::Register, true, 103, &register, true);
     }

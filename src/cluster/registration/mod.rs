@@ -12,7 +12,8 @@
 //! catching up) is not registered anywhere.
 //!
 //! Every registration lists all topics, because a Java NameServer refuses an incremental registration of one topic from
-//! a broker that it does not know. The body is JSON, or in Java's compressed form if the JSON would exceed a frame.
+//! a broker that it does not know. It says so in its header, and an mqcontainer NameServer then removes the routes of
+//! the topics that a master no longer has. The body is JSON, or in Java's compressed form if the JSON would exceed a frame.
 
 mod calls;
 mod dns_lookup;

@@ -36,6 +36,9 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The reason why a registration exceeds a size limit, by broker and NameServer address.
 type SizeLimitErrors = BTreeMap<(BrokerIdentity, String), String>;
 
+/// The brokers whose write permission is wiped, each with the address of the NameServer that has said so.
+type Drains = BTreeSet<(BrokerIdentity, String)>;
+
 /// Handle to the registrar; clones share the same task.
 #[derive(Clone)]
 pub struct Registrar {
@@ -45,6 +48,7 @@ pub struct Registrar {
     members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
     duplicate_masters: watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     size_limit_errors: watch::Receiver<SizeLimitErrors>,
+    drains: watch::Receiver<Drains>,
     /// With `fetchNameSrvAddrByDnsLookup`, the host names that a background task resolves to the list of NameServers.
     names_to_resolve: Option<Arc<watch::Sender<Vec<String>>>>,
     tasks: Tasks,
@@ -75,6 +79,8 @@ struct CallResult {
     undefined_networks: Vec<String>,
     /// If a registration failed because of a size limit, the text that names the limit.
     size_limit_error: Option<String>,
+    /// Whether the NameServer has wiped the broker's write permission, if the response tells.
+    is_drained: Option<bool>,
 }
 
 impl Registrar {
@@ -94,6 +100,7 @@ impl Registrar {
         let (members_sender, members) = watch::channel(BTreeMap::new());
         let (duplicates_sender, duplicates) = watch::channel(BTreeMap::new());
         let (size_limit_errors_sender, size_limit_errors) = watch::channel(BTreeMap::new());
+        let (drains_sender, drains) = watch::channel(Drains::new());
         let actor = RegistrarActor {
             plan,
             clock: Arc::clone(&env.clock),
@@ -110,6 +117,7 @@ impl Registrar {
             members_sender,
             duplicates_sender,
             size_limit_errors_sender,
+            drains_sender,
             tasks: tasks.clone(),
             owner: Arc::clone(&owner),
         };
@@ -121,6 +129,7 @@ impl Registrar {
             members,
             duplicate_masters: duplicates,
             size_limit_errors,
+            drains,
             names_to_resolve: None,
             tasks,
         }
@@ -206,6 +215,16 @@ impl Registrar {
         let errors = self.size_limit_errors.borrow();
         let ((_, server), reason) = errors.iter().find(|((broker, _), _)| broker == identity)?;
         Some(format!("cannot register with the NameServer {server}: {reason}"))
+    }
+
+    /// Returns whether every NameServer with which a broker is registered keeps producers away from it. A change shows
+    /// after the broker's next registration.
+    #[must_use]
+    pub fn is_drained(&self, identity: &BrokerIdentity) -> bool {
+        let status = self.status.borrow();
+        let drains = self.drains.borrow();
+        let mut servers = status.iter().filter(|server| server.registered.contains(identity)).peekable();
+        servers.peek().is_some() && servers.all(|server| drains.contains(&(identity.clone(), server.address.clone())))
     }
 
     /// Returns a function that yields the current NameServer addresses, reachable ones first.
@@ -316,6 +335,7 @@ struct RegistrarActor {
     members_sender: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
     duplicates_sender: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     size_limit_errors_sender: watch::Sender<SizeLimitErrors>,
+    drains_sender: watch::Sender<Drains>,
     tasks: Tasks,
     /// The owner name under which the actor spawns its tasks.
     owner: Arc<str>,
@@ -360,6 +380,7 @@ impl RegistrarActor {
             Event::Remove(identity, done) => {
                 self.plan.remove(&identity);
                 self.size_limit_errors_sender.send_modify(|errors| errors.retain(|(broker, _), _| *broker != identity));
+                self.drains_sender.send_modify(|drains| drains.retain(|(broker, _)| *broker != identity));
                 self.removal_waiters.push((vec![identity], done));
             }
             Event::AbandonUnregister(identity) => self.plan.abandon_unregister(&identity),
@@ -377,6 +398,7 @@ impl RegistrarActor {
                 self.warned_networks.retain(|(server, _)| list.contains(server));
                 self.size_limit_errors_sender
                     .send_modify(|errors| errors.retain(|(_, server), _| list.contains(server)));
+                self.drains_sender.send_modify(|drains| drains.retain(|(_, server)| list.contains(server)));
                 self.plan.set_name_servers(&list, now);
             }
             Event::CallCompleted { call, result } => self.complete_call(&call, result, now),
@@ -388,9 +410,16 @@ impl RegistrarActor {
         if self.plan.status().iter().all(|server| server.address != call.server) {
             return;
         }
-        let CallResult { outcome, connection, undefined_networks, size_limit_error } = result;
+        let CallResult { outcome, connection, undefined_networks, size_limit_error, is_drained } = result;
         self.update_size_limit_error(call, &outcome, size_limit_error);
         let identity = &call.payload.registration.identity;
+        if let Some(is_drained) = is_drained {
+            let key = (identity.clone(), call.server.clone());
+            // The broker may have been removed during the call.
+            let is_drained = is_drained && self.plan.brokers().contains(identity);
+            self.drains_sender
+                .send_if_modified(|drains| if is_drained { drains.insert(key) } else { drains.remove(&key) });
+        }
         for network in undefined_networks {
             if self.warned_networks.insert((call.server.clone(), network.clone())) {
                 tracing::warn!(
@@ -505,11 +534,18 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
 
 async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) -> CallResult {
     let (mut undefined_networks, mut size_limit_error) = (Vec::new(), None);
+    let mut is_drained = None;
     let unreachable = |error: &dyn std::fmt::Display| Outcome::Unreachable(error.to_string());
     let connection = match client.connect(&call.server).await {
         Ok(connection) => connection,
         Err(error) => {
-            return CallResult { outcome: unreachable(&error), connection: None, undefined_networks, size_limit_error };
+            return CallResult {
+                outcome: unreachable(&error),
+                connection: None,
+                undefined_networks,
+                size_limit_error,
+                is_drained,
+            };
         }
     };
     let registration = &call.payload.registration;
@@ -529,6 +565,7 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
                 if call.kind == CallKind::Register && response.code == response::SUCCESS {
                     undefined_networks = calls::undefined_networks(registration, &response);
                 }
+                is_drained = calls::is_drained(call.kind, &response);
                 size_limit_error = response.remark.clone().filter(|remark| remark.starts_with(TABLE_FULL));
                 calls::parse_response(call.kind, registration, &response)
             }
@@ -541,7 +578,7 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
         // next registration attempt sends another.
         let _push_result = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
     }
-    CallResult { outcome, connection: Some(connection), undefined_networks, size_limit_error }
+    CallResult { outcome, connection: Some(connection), undefined_networks, size_limit_error, is_drained }
 }
 
 /// Publishes a value, waking the watchers only if it has changed.

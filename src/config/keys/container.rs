@@ -201,7 +201,7 @@ pub(super) const NAMESRV: &[Key] = &[
         "deleteTopicWithBrokerRegistration",
         Kind::Bool,
         "false",
-        "Remove a topic that a broker's registration no longer lists.",
+        "Remove a topic that a broker's registration no longer lists. For mqcontainer masters, this is always done.",
     ),
     Key::new(
         "configBlackList",

@@ -79,6 +79,8 @@ impl Scraper {
             // writable gauge is omitted.
             let accepts_messages =
                 if is_serving { snapshot.as_ref().map(|snapshot| snapshot.accepts_messages) } else { Some(false) };
+            let accepts_messages =
+                accepts_messages.map(|accepts| accepts && !self.registrar.is_drained(&broker.identity));
             let guard = self.access.broker_guard(&broker.identity);
             sources.push(Box::new(move |out| {
                 add_broker_state_metrics(out, &owner, &broker, is_up);

@@ -158,7 +158,9 @@ impl Supervisor {
     /// Removes the broker that an operator's request refers to (see `find_for_removal`) and returns its last status.
     pub(super) async fn remove_matching(&self, requested: &BrokerIdentity) -> Result<BrokerStatus, Error> {
         let removed = display_name::find_for_removal(requested, self.brokers())?;
+        let config = self.initial_config(&removed.identity).ok_or(Error::NotExist)?;
         self.stop_and_remove(&removed.identity).await?;
+        registration::announce_removal(&self.shared, &config).await;
         Ok(removed)
     }
 

@@ -2,7 +2,9 @@
 //! text for a master that started with an empty store and is not ready yet.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::admin::AdminClient;
 use crate::broker::engine::action::RegistrationInfo;
 use crate::broker::{Members, StartedBroker};
 use crate::config;
@@ -13,6 +15,9 @@ use crate::protocol::ids::BrokerIdentity;
 
 use super::ports::BrokerPorts;
 use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration, RegistrationUpdate};
+
+/// How long the response to REMOVE_BROKER waits for the NameServers to forget the broker.
+const FORGET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds the registration that is sent to the NameServers for a broker. `is_online` is false while the broker is
 /// pre-online, which means that it still waits for the other brokers of its group.
@@ -51,6 +56,20 @@ pub(crate) fn registration(
         body: RegisterBrokerBody { topic_config_serialize_wrapper: topics, ..RegisterBrokerBody::default() },
     };
     RegistrationUpdate { registration, topics: Some(info.topics) }
+}
+
+/// Tells the NameServers that a broker was stopped on purpose, so that they do not report its name as missing.
+pub(super) async fn announce_removal(shared: &Shared, config: &config::Broker) {
+    let namesrvs = shared.registrar.status().into_iter().map(|server| server.address).collect();
+    let admin =
+        AdminClient::over(shared.namesrv_and_controller_client(config), namesrvs, Arc::clone(&shared.env.clock));
+    for error in admin.with_timeout(FORGET_TIMEOUT).forget_missing_broker(&config.identity.name).await {
+        tracing::warn!(
+            broker = %config.identity,
+            %error,
+            "a NameServer was not told of the removal; if it reports the broker as missing, run mqcontainer broker forget"
+        );
+    }
 }
 
 /// Applies a run-time change of a broker's advertised address or NameServers, before the broker registers again.

@@ -49,6 +49,8 @@ pub struct Registration {
     pub version: DataVersion,
     /// All of the broker's topics or, in an incremental registration, only those that changed.
     pub topics: BTreeMap<String, TopicConfig>,
+    /// Whether `topics` is known to be complete. Only mqcontainer brokers say so.
+    pub lists_all_topics: bool,
     /// The queue mappings of static topics, by topic.
     pub mappings: BTreeMap<String, TopicQueueMappingInfo>,
     /// The addresses of filter servers, an obsolete feature of old brokers.
@@ -294,6 +296,7 @@ impl Table {
         group.is_acting_master_enabled = is_acting_master_enabled;
 
         // A slave that became master registers the same address under another id.
+        let was_member = group.members.values().any(|other| other.address == member.address);
         let count_before = group.members.len();
         group.members.retain(|id, other| other.address != member.address || *id == registration.id);
         has_route_changed |= count_before != group.members.len();
@@ -308,13 +311,30 @@ impl Table {
                 || previous.filter_servers != registration.filter_servers
         });
         self.revision += u64::from(has_route_changed);
-        (name, previous.is_none())
+        let is_new = previous.is_none();
+        // A new address that takes over an id is the same broker after a move. A member that does so has won an
+        // election, and the former holder is missing until it registers under its new id.
+        match previous {
+            None if !was_member => self.missing.on_joined(&name, registration.id, &registration.address),
+            Some(holder) if holder.address != registration.address => {
+                let has_returned = !was_member && self.missing.remove_address(&name, &registration.address);
+                if was_member || has_returned {
+                    self.missing.add(&registration.cluster, &name, registration.id, holder);
+                    self.missing.enforce_limit();
+                }
+            }
+            _ => {}
+        }
+        (name, is_new)
     }
 
     /// Stores the registration's topics under the broker name `name`. Existing entries are replaced only if
     /// `replaces_existing` is set, which is the case if the broker is new or its topic table has a new version.
     fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, replaces_existing: bool, rules: &Rules) {
-        if rules.delete_topic_with_registration && registration.mappings.is_empty() {
+        // A broker deletes some topics by itself, such as the retry topics of a deleted group, and no tool removes their
+        // routes. A slave's table proves no deletion, because it may be out of date.
+        let has_new_table = registration.lists_all_topics && registration.id == MASTER && replaces_existing;
+        if has_new_table || rules.delete_topic_with_registration && registration.mappings.is_empty() {
             self.retain_topics(name, &registration.topics);
         }
         // The slave with the lowest id acts for an absent master, so its queues are read-only.

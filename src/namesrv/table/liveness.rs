@@ -7,6 +7,7 @@
 //! also removes only one of them. In this table, the decision and the removal are one step, and a closed connection
 //! removes exactly the brokers whose latest registration arrived over it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,9 +101,14 @@ impl Table {
     }
 
     /// Unregisters a broker (UNREGISTER_BROKER). As in Java, it is matched by address, because a Controller may have
-    /// changed its id.
+    /// changed its id. A drained broker name whose last replica leaves like this has been retired, and is not missing.
     pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> RemovedBrokers {
-        self.remove(rules, |group, member| group.name == name && group.cluster == cluster && member.address == address)
+        let removed = self
+            .remove(rules, |group, member| group.name == name && group.cluster == cluster && member.address == address);
+        if self.is_unwritable(name) && !removed.brokers.is_empty() {
+            self.forget_missing(name);
+        }
+        removed
     }
 
     /// Returns whether a broker has registered over one of these connections.
@@ -122,6 +128,7 @@ impl Table {
     /// Removes the brokers whose heartbeat timeout has passed. Their connections stay open, because other brokers may
     /// share them.
     pub fn expire(&mut self, now: Duration, rules: &Rules) -> RemovedBrokers {
+        self.missing.expire(now);
         self.remove(rules, |_, member| member.last_seen.saturating_add(member.timeout) < now)
     }
 
@@ -145,7 +152,8 @@ impl Table {
             group.members.retain(|id, member| {
                 let is_leaving = should_remove(&group_name, member);
                 if is_leaving {
-                    departed.push((*id, std::mem::take(&mut member.address)));
+                    departed.push((*id, member.address.clone()));
+                    self.missing.add(&group.cluster, name, *id, member.clone());
                 }
                 !is_leaving
             });
@@ -168,7 +176,10 @@ impl Table {
                 }
             }
         }
-        self.revision += u64::from(!removed.brokers.is_empty());
+        if !removed.brokers.is_empty() {
+            self.revision += 1;
+            self.missing.enforce_limit();
+        }
         self.remove_groups(&empty_groups);
         self.wipe_write_permission(&masterless_groups);
         removed
@@ -182,11 +193,16 @@ impl Table {
         for name in empty_groups {
             self.groups.remove(name);
         }
-        for topic in self.topics.values_mut() {
-            for name in empty_groups {
-                self.queue_data_count -= usize::from(topic.queues.remove(name).is_some());
+        let mut topics_by_name: BTreeMap<_, _> = empty_groups.iter().map(|name| (name, Vec::new())).collect();
+        for (topic, entry) in &mut self.topics {
+            for (name, topics) in &mut topics_by_name {
+                if entry.queues.remove(*name).is_some() {
+                    self.queue_data_count -= 1;
+                    topics.push(Arc::clone(topic));
+                }
             }
         }
+        self.missing.set_topics(topics_by_name);
         self.topics.retain(|_, topic| !topic.queues.is_empty());
     }
 

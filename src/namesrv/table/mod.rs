@@ -22,6 +22,7 @@
 mod brokers;
 mod kv;
 mod liveness;
+mod missing;
 mod networks;
 mod routes;
 mod topics;
@@ -111,6 +112,7 @@ pub struct Table {
     /// Broker names whose write permission an operator has removed with `mqadmin wipeWritePerm`; registrations do not
     /// restore the permission.
     unwritable: BTreeSet<Arc<str>>,
+    missing: missing::MissingBrokers,
     /// Incremented whenever a route or another query result may have changed.
     revision: u64,
 }

@@ -71,6 +71,27 @@ pub struct ClusterInfo {
     pub cluster_addr_table: BTreeMap<String, BTreeSet<String>>,
 }
 
+/// A [`ClusterInfo`] to which an mqcontainer NameServer adds, on request, the brokers that are no longer registered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct ExtendedClusterInfo {
+    pub broker_addr_table: BTreeMap<String, BrokerData>,
+    pub cluster_addr_table: BTreeMap<String, BTreeSet<String>>,
+    /// Sorted by name. Among those of one name, the one that left last comes first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_brokers: Vec<MissingBroker>,
+}
+
+/// A master or slave as it was last registered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct MissingBroker {
+    pub broker_addr: String,
+    pub broker_id: i64,
+    pub broker_name: String,
+    pub cluster: String,
+}
+
 /// Java: `BrokerMemberGroup`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -65,6 +65,34 @@ header! {
 }
 
 header! {
+    /// Extra field that an mqcontainer broker adds to 103 REGISTER_BROKER. Other NameServers ignore it.
+    AllTopicsRequest = "RegisterBrokerRequestHeader" {
+        /// Whether the body lists all topics of the broker. That of a Java broker may list only those that changed.
+        lists_all_topics: Option<bool> => "listsAllTopics",
+    }
+}
+
+header! {
+    /// Extra field that an mqcontainer NameServer adds to its responses to 103 REGISTER_BROKER and 322
+    /// QUERY_DATA_VERSION.
+    DrainedResponse = "RegisterBrokerResponseHeader, QueryDataVersionResponseHeader" {
+        /// Whether an operator has wiped the write permission of the broker name.
+        is_drained: Option<bool> => "drained",
+    }
+}
+
+header! {
+    /// Extra fields with which 106 GET_BROKER_CLUSTER_INFO asks for the brokers that are no longer registered. Other
+    /// NameServers ignore them.
+    MissingBrokersRequest<'a> = "GetBrokerClusterInfoRequestHeader" {
+        /// Whether the response lists those brokers.
+        includes_missing: Option<bool> => "includeMissing",
+        /// If set, it lists only the broker names that have no registered replica and had this topic.
+        topic: Option<&'a str> => "missingWithTopic",
+    }
+}
+
+header! {
     /// Extra field in the response to a registration with [`NetworkAddressesRequest`].
     KnownNetworksResponse<'a> = "RegisterBrokerResponseHeader" {
         /// The names of the client networks that are configured on the NameServer, separated by `;`.
@@ -148,7 +176,8 @@ header! {
 }
 
 header! {
-    /// Identifies a replica group by broker name: 205 WIPE_WRITE_PERM_OF_BROKER, 327 ADD_WRITE_PERM_OF_BROKER.
+    /// Identifies a replica group by broker name: 205 WIPE_WRITE_PERM_OF_BROKER, 327 ADD_WRITE_PERM_OF_BROKER, 990440
+    /// FORGET_BROKER.
     BrokerNameRequest<'a> = "WipeWritePermOfBrokerRequestHeader, AddWritePermOfBrokerRequestHeader" {
         /// The broker name.
         broker_name: &'a str => "brokerName",

@@ -19,7 +19,7 @@ pub struct Arguments {
     /// Wait until the cluster is healthy, for at most this long if a duration is given
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Option<Duration>>,
-    /// Require at least this many masters and slaves in total; the NameServers forget a broker that has stopped
+    /// Require at least this many masters and slaves in total; a NameServer cannot miss a broker that it has never seen
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     brokers: usize,
 }

@@ -376,7 +376,10 @@ fn print_topic(
     let mut settings = Table::new(&["BROKER", "TYPE", ">QUEUES", ">WRITE QUEUES", "PERMISSION", "ATTRIBUTES"]);
     let mut queues = Table::new(&["BROKER", ">QUEUE", ">MIN OFFSET", ">MAX OFFSET", ">MESSAGES", "LAST MESSAGE"]);
     for on_broker in &topic.brokers {
+        let is_broker_closed = on_broker.is_writable == Some(false);
         let permission = match (perm::is_readable(on_broker.permission), perm::is_writable(on_broker.permission)) {
+            (true, true) if is_broker_closed => "read (broker not writable)",
+            (false, true) if is_broker_closed => "none (broker not writable)",
             (true, true) => "read-write",
             (true, false) => "read",
             (false, true) => "write",

@@ -29,7 +29,7 @@ pub(super) struct UpdateArguments {
 }
 
 pub(super) async fn get(arguments: GetArguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let brokers = arguments.brokers.masters_and_slaves(admin).await?;
+    let brokers = arguments.brokers.masters_and_slaves(admin, out).await?;
     for (broker, config) in
         brokers::request_each(&brokers, out, async |broker| admin.broker_config(broker).await).await?
     {
@@ -54,7 +54,7 @@ fn role_title(broker: &Broker, cluster: &[Broker]) -> String {
 
 pub(super) async fn update(arguments: UpdateArguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let brokers = match arguments.includes_slaves {
-        Some(true) => arguments.brokers.masters_and_slaves(admin).await?,
+        Some(true) => arguments.brokers.masters_and_slaves(admin, out).await?,
         _ => arguments.brokers.masters(admin, out).await?,
     };
     let update = async |broker: &Broker| admin.update_broker_config(broker, &arguments.key, &arguments.value).await;

@@ -4,7 +4,7 @@
 use clap::Args;
 use futures_util::future::join_all;
 
-use crate::admin::{self, AdminClient, Broker, Scope};
+use crate::admin::{self, AdminClient, Broker, Partial, Scope};
 use crate::tools::commands::{Error, Output};
 
 // The brokers on which a command acts.
@@ -34,12 +34,15 @@ impl BrokerSelection {
         Ok(if masters.value.is_empty() { masters.into_complete()? } else { out.warn_and_take_value(masters) })
     }
 
-    /// Returns the broker of `-b`, or else all brokers of the cluster, each master before its slaves.
-    pub async fn masters_and_slaves(&self, admin: &AdminClient) -> Result<Vec<Broker>, Error> {
+    /// Returns the broker of `-b`, or else all brokers of the cluster, each master before its slaves. Warns about
+    /// each missing broker name.
+    pub async fn masters_and_slaves(&self, admin: &AdminClient, out: &mut Output) -> Result<Vec<Broker>, Error> {
         if let Some(address) = &self.address {
             return Ok(vec![Broker::from_address(address)]);
         }
-        Ok(admin.replica_groups_in(&self.scope()).await?.iter().flat_map(|group| group.members().cloned()).collect())
+        let membership = admin.membership_in(&self.scope(), None).await?;
+        let value = membership.groups.iter().flat_map(|group| group.members().cloned()).collect();
+        Ok(out.warn_and_take_value(Partial { value, errors: membership.errors() }))
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) async fn run(
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
-    let brokers = BrokerSelection { address, cluster }.masters_and_slaves(admin).await?;
+    let brokers = BrokerSelection { address, cluster }.masters_and_slaves(admin, out).await?;
     brokers::request_each(&brokers, out, async |broker| admin.delete_expired_commit_log(broker).await).await?;
     out.line("success")
 }

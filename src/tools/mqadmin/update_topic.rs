@@ -140,7 +140,8 @@ async fn put_queue_order_for_cluster(
     out: &mut Output,
 ) -> Result<String, Error> {
     let entry = |broker: Broker| (broker.name.clone(), format!("{}:{}", broker.name, config.write_queue_nums));
-    let entries: BTreeMap<String, String> = cluster.masters_and_slaves(admin).await?.into_iter().map(entry).collect();
+    let entries: BTreeMap<String, String> =
+        cluster.masters_and_slaves(admin, out).await?.into_iter().map(entry).collect();
     // Brokers that are already in the stored order keep their relative positions. An order stored by Java's tool may be
     // unsorted, and sorting it would move message groups to other queues.
     let stored_order = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();

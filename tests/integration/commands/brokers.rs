@@ -218,6 +218,16 @@ async fn a_lost_replica_is_reported_until_it_is_forgotten_and_lost_controllers_a
     until("h is forgotten", || async { shell.run(&forget).code == 0 }).await;
     shell.ok("status --wait 60s");
 
+    // The NameServer misses a name that was not removed, and one command makes both servers forget it.
+    let keys = format!("enableControllerMode = true\ncontrollerAddr = {:?}\n", cluster.controller_addresses.join(";"));
+    let peer = cluster.brokers.start_peer(&(broker_table("i", free_port()) + &keys), |env| env).await?;
+    shell.ok("status --wait 60s --brokers 3");
+    peer.stop().await;
+    cluster.until_problem("i has no master, so its messages are unavailable").await;
+    let forget = format!("broker forget i --all --controller {controller} --yes");
+    until("i is forgotten", || async { shell.run(&forget).code == 0 }).await;
+    shell.ok("status --wait 60s");
+
     cluster.controllers.remove(2).stop().await;
     cluster.until_problem(&format!("Controller {controller}")).await;
     cluster.controllers.remove(1).stop().await;

@@ -13,6 +13,7 @@ mod expiry;
 mod failures;
 mod groups;
 mod messages;
+mod missing_brokers;
 mod mqadmin;
 mod top;
 mod topics;

@@ -8,5 +8,6 @@
 
 mod duplicate_master;
 mod harness;
+mod missing_brokers;
 mod registrar;
 mod requests;

@@ -283,23 +283,24 @@ async fn wiped_write_permission_survives_restart() {
     let read_only_route = ROUTE.replace("\"perm\":6", "\"perm\":4");
     // In this file, the NameServer saves the names of the brokers whose write permission is wiped.
     let file = home.path().join("kvConfig.json.unwritable");
-    // Starts a NameServer, registers the broker, sends `changes` and compares the route with `expected`.
-    let restart_and_check_route = async |changes: &[(Command, &str)], expected: &str| {
+    // Starts a NameServer, expects `registered` as the response to the broker's registration, sends `changes` and
+    // compares the route with `expected`.
+    let restart_and_check_route = async |registered: &str, changes: &[(Command, &str)], expected: &str| {
         let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
-        assert_eq!(harness.call_formatted(&server, register()).await, "0");
+        assert_eq!(harness.call_formatted(&server, register()).await, registered);
         for (change, response) in changes {
             assert_eq!(harness.call_formatted(&server, change.clone()).await, *response);
         }
         assert_eq!(harness.call_formatted(&server, route()).await, expected);
         server.stop().await;
     };
-    restart_and_check_route(&[(wipe(), "0 | wipeTopicCount=2")], &read_only_route).await;
-    restart_and_check_route(&[], &read_only_route).await;
-    restart_and_check_route(&[(add(), "0 | addTopicCount=2")], ROUTE).await;
-    restart_and_check_route(&[], ROUTE).await;
+    restart_and_check_route("0", &[(wipe(), "0 | wipeTopicCount=2")], &read_only_route).await;
+    restart_and_check_route("0 | drained=true", &[], &read_only_route).await;
+    restart_and_check_route("0 | drained=true", &[(add(), "0 | addTopicCount=2")], ROUTE).await;
+    restart_and_check_route("0", &[], ROUTE).await;
     // A corrupt file loses the saved permissions, but the NameServer still starts.
     std::fs::write(&file, "[\"a").unwrap();
-    restart_and_check_route(&[], ROUTE).await;
+    restart_and_check_route("0", &[], ROUTE).await;
 
     // If the directory cannot be created, the change lasts only until shutdown, as in Java.
     let blocked_dir = home.path().join("nowhere");

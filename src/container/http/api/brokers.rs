@@ -99,14 +99,14 @@ fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRo
         restarts: broker.restarts,
         replication_lag_bytes,
         pending: snapshot.and(sample.pending.get(&broker.identity)).copied(),
-        metrics: snapshot.map(metrics),
+        metrics: snapshot.map(|snapshot| metrics(snapshot, sample.drained.contains(&broker.identity))),
     }
 }
 
-fn metrics(snapshot: &Snapshot) -> BrokerMetrics {
+fn metrics(snapshot: &Snapshot, is_drained: bool) -> BrokerMetrics {
     let history = &snapshot.rate_history[snapshot.rate_history.len().saturating_sub(HISTORY_LEN)..];
     BrokerMetrics {
-        writable: snapshot.accepts_messages,
+        writable: snapshot.accepts_messages && !is_drained,
         in_per_second: round_rate(snapshot.rates.stored),
         out_per_second: round_rate(snapshot.rates.delivered),
         in_history: history.iter().map(|rates| round_rate(rates.stored)).collect(),

@@ -96,7 +96,7 @@ const BROKERS: &[(&str, &str)] = &[
     ("replication_lag_bytes", "For a replica, how far it is behind. For a master, how far its slowest replica is."),
     ("pending", "The pending work of a master."),
     ("metrics", "`null` unless the broker is running and responds."),
-    ("metrics.writable", "Whether the broker accepts messages."),
+    ("metrics.writable", "Whether the broker accepts messages and has write permission."),
     ("metrics.in_per_second", "Messages stored per second. Replicated messages do not count."),
     ("metrics.out_per_second", "Messages delivered per second."),
     ("metrics.in_history", "Messages stored per second in the last five minutes."),

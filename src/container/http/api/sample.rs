@@ -1,7 +1,7 @@
 //! The metrics sample behind the JSON API: a snapshot of every broker, and the totals that are computed from those
 //! snapshots. The sample is cached and shared between requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub(super) struct MetricsSample {
     snapshots: BTreeMap<BrokerIdentity, Arc<Snapshot>>,
     /// The pending work of the masters.
     pub(super) pending: BTreeMap<BrokerIdentity, PendingWork>,
+    /// The brokers from which the NameServers keep producers away.
+    pub(super) drained: BTreeSet<BrokerIdentity>,
     /// The consumer groups, summed over all snapshots.
     pub(super) groups: Rows<GroupRow>,
     /// The sum of the brokers' rate histories, oldest first.
@@ -51,7 +53,8 @@ impl MetricsSample {
         groups.is_complete &= is_complete;
         let rate_history = sum_histories(snapshots.values().map(|snapshot| &snapshot.rate_history[..]));
         let pending = collect_pending_work(components).await;
-        (MetricsSample { snapshots, pending, groups, rate_history }, cost)
+        let drained = snapshots.keys().filter(|broker| components.registrar.is_drained(broker)).cloned().collect();
+        (MetricsSample { snapshots, pending, drained, groups, rate_history }, cost)
     }
 
     /// Returns a broker's snapshot, unless the broker has stopped or hung since it was taken.

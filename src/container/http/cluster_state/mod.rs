@@ -15,7 +15,7 @@
 mod refresh;
 mod rights;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -163,6 +163,7 @@ impl ClusterState {
             let Partial { value: brokers, errors } = health.brokers_to_query();
             let mut inventory = for_tables(&admin, &health).inventory(&brokers, INVENTORY_ITEMS_MAX).await;
             inventory.errors.extend(errors);
+            mark_closed_brokers(&mut inventory.value, &health);
             let cost = CollectionCost { brokers: brokers.len(), entries: inventory.value.items };
             state.reading(inventory, cost.reuse_time())
         });
@@ -236,7 +237,8 @@ impl ClusterState {
             }
             health => health?,
         };
-        let brokers = health.brokers.iter().map(|state| state.broker.clone()).collect();
+        let brokers =
+            health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers).cloned().collect();
         *self.last_seen.lock().unwrap_or_else(PoisonError::into_inner) = brokers;
         Ok(health)
     }
@@ -289,6 +291,14 @@ impl ClusterState {
     fn reading<T>(&self, value: T, reuse_time: Duration) -> Reading<T> {
         Reading { value, collected_at: self.env.clock.monotonic(), reuse_time }
     }
+}
+
+/// Marks the topics of the broker names that are drained, read-only or without a master as not writable.
+fn mark_closed_brokers(inventory: &mut Inventory, health: &Health) {
+    let masters = health.brokers.iter().filter(|state| state.broker.is_master() && state.is_drained != Some(true));
+    let open: BTreeSet<&String> = masters.map(|state| &state.broker.name).collect();
+    let parts = inventory.topics.values_mut().flat_map(|topic| &mut topic.brokers);
+    parts.filter(|part| !open.contains(&part.broker)).for_each(|part| part.is_writable = Some(false));
 }
 
 /// Returns a client with the time limit for topics and groups. The health check keeps the usual limit, so that it notices

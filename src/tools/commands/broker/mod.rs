@@ -35,7 +35,7 @@ enum Action {
     Remove(container::Remove),
     /// Make a replica the master, in Controller mode
     Elect(replicas::Elect),
-    /// Remove a lost replica from the Controller
+    /// Stop reporting a broker name or a replica that is lost for good
     Forget(replicas::Forget),
     /// Stop new sends to a broker name, and show what remains on it
     Drain(drain::Drain),
@@ -96,7 +96,11 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 
 /// Returns the state of all brokers or of those with one name, and warns about those that did not report it.
 async fn brokers(name: Option<&str>, admin: &AdminClient, out: &mut Output) -> Result<Vec<BrokerHealth>, Error> {
-    let mut brokers = admin.health().await?.brokers;
+    let health = admin.health().await?;
+    for missing in health.missing_names().into_iter().filter(|missing| name.is_none_or(|name| name == *missing)) {
+        out.warn_incomplete(admin::Error::BrokerMissing { broker: missing.to_owned() });
+    }
+    let mut brokers = health.brokers;
     brokers.retain(|state| name.is_none_or(|name| state.broker.name == name));
     for state in brokers.iter().filter(|state| !state.is_reachable) {
         out.warn_incomplete(format_args!("{} did not report its state; \"mqcontainer status\" says why", state.broker));
@@ -109,6 +113,10 @@ async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: 
     let controller = match (controller, &group) {
         (Some(address), _) => admin.controller(address).await,
         (None, Ok(group)) => admin.controller_of(group).await,
+        (None, Err(error @ admin::Error::BrokerMissing { .. })) => {
+            out.note("In Controller mode, name a --controller to list the replicas.");
+            return Err(error.clone().into());
+        }
         (None, Err(error)) => return Err(replicas::unregistered(error)),
     };
     let replicas = match controller {

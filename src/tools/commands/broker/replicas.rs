@@ -1,7 +1,9 @@
-//! `mqcontainer broker elect` and `mqcontainer broker forget`, which ask the Controller.
+//! `mqcontainer broker elect` and `mqcontainer broker forget`, which ask the Controller. `forget` also makes the
+//! NameServers forget a missing broker name.
 
 use clap::{Args, value_parser};
 use serde::Serialize;
+use serde_json::json;
 
 use super::Confirmation;
 use crate::admin::{self, AdminClient, Controller};
@@ -40,10 +42,10 @@ pub(super) struct Elect {
 pub(super) struct Forget {
     #[command(flatten)]
     target: Target,
-    /// The replica's id, as "broker show" lists it under REPLICA; can be repeated
-    #[arg(long = "id", value_name = "ID", required_unless_present = "all", value_parser = value_parser!(i64).range(0..))]
+    /// Remove this replica from the Controller, by the id that "broker show" lists under REPLICA; can be repeated
+    #[arg(long = "id", value_name = "ID", value_parser = value_parser!(i64).range(0..))]
     ids: Vec<i64>,
-    /// Forget the whole broker name
+    /// Remove the whole broker name from the Controller too
     #[arg(long, conflicts_with = "ids")]
     all: bool,
     #[command(flatten)]
@@ -162,6 +164,22 @@ pub(super) async fn elect(
 
 pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Forget { target, ids, all, confirmation } = arguments;
+    let registered = admin.replica_group(&target.name).await;
+    let is_missing = matches!(registered, Err(admin::Error::BrokerMissing { .. }));
+    if ids.is_empty() && !all {
+        return match registered {
+            _ if target.controller.is_some() => Err(Error::Failed("--controller needs --id or --all".to_owned())),
+            Ok(group) => Err(Error::Failed(format!(
+                "{} is still registered; stop it first, or name a lost replica with --id",
+                group.primary
+            ))),
+            Err(_) if is_missing => forget_missing(&target.name, &confirmation, admin, out).await,
+            Err(error) => Err(error.into()),
+        };
+    }
+    if all && is_missing && !is_known_to_controller(&target, admin).await? {
+        return forget_missing(&target.name, &confirmation, admin, out).await;
+    }
     let group = ControlledGroup::find(target, admin).await?;
     let name = &group.name;
     let selected: Vec<&Replica> = match all {
@@ -186,5 +204,38 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
     }
     let includes_living = false;
     group.controller.forget(&group.cluster, name, &ids, includes_living).await?;
+    if is_missing && selected.len() == group.replicas.len() {
+        forget_at_namesrvs(name, admin, out).await?;
+    }
     out.show(&selected, |out| out.line(format!("The Controller has forgotten {list} of {name}.")))
+}
+
+/// Returns whether `target` names a Controller that knows the broker name.
+async fn is_known_to_controller(target: &Target, admin: &AdminClient) -> Result<bool, admin::Error> {
+    let Some(address) = &target.controller else { return Ok(false) };
+    Ok(admin.controller(address).await?.replicas(&[&target.name]).await?.contains_key(&target.name))
+}
+
+/// Forgets a broker name that has no registered replica, without asking a Controller.
+async fn forget_missing(
+    name: &str,
+    confirmation: &Confirmation,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    if !confirmation.allows(&format!("forget {name}, so that no command reports it as missing any more"), out)? {
+        return Ok(());
+    }
+    forget_at_namesrvs(name, admin, out).await?;
+    out.show(&json!({ "name": name }), |out| out.line(format!("The NameServers have forgotten {name}.")))
+}
+
+/// Warns about each NameServer that may still remember the broker name, and fails if all may.
+async fn forget_at_namesrvs(name: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let mut errors = admin.forget_missing_broker(name).await;
+    let failure = if errors.len() == admin.namesrvs().len() { errors.pop() } else { None };
+    for error in errors {
+        out.warn_incomplete(format_args!("a NameServer may still miss {name}; repeat the command later: {error}"));
+    }
+    failure.map_or(Ok(()), |error| Err(error.into()))
 }

@@ -152,7 +152,7 @@ pub(super) fn describe(request: &InventoryRequest<'_>) -> Result<String, ApiErro
     let placement = |part: &TopicOnBroker| Placement {
         name: part.broker.clone(),
         readable: perm::is_readable(part.permission),
-        writable: perm::is_writable(part.permission),
+        writable: perm::is_writable(part.permission) && part.is_writable != Some(false),
         retention_ms: part.retention.map(|retention| retention.millis),
         retention_source: part.retention.map(|retention| retention.source),
         max_bytes: part.retention.and_then(|retention| retention.max_bytes),
