@@ -153,6 +153,34 @@ async fn a_hung_broker_is_reported_and_the_others_are_still_listed() -> TestResu
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_machine_is_one_problem_and_its_brokers_keep_their_rows() -> TestResult<()> {
+    let viewer = TestContainer::start(&(broker_table("a", free_port()) + "totalReplicas = 2\n")).await?;
+    let tables =
+        broker_table("a", free_port()) + SLAVE + &broker_table("b", free_port()) + &broker_table("c", free_port());
+    let machine = viewer.start_peer(&tables, |env| env).await?;
+    let overview = until_value(&viewer, "cluster/overview", "/brokers_serving", json!(4)).await?;
+    assert_eq!(overview["rates_complete"], true);
+    until_value(&viewer, "cluster/overview", "/lag_complete", json!(true)).await?;
+    machine.stop().await;
+
+    until_value(&viewer, "cluster/brokers?sort=name", "/items/1/state", json!("missing")).await?;
+    until_value(&viewer, "cluster/brokers?sort=name", "/items/2/state", json!("missing")).await?;
+    let brokers = until_value(&viewer, "cluster/brokers?sort=name", "/items/3/state", json!("missing")).await?;
+    let rows = brokers["items"].as_array().unwrap().iter().map(|row| values(row, &["name", "id", "health"]));
+    let expected = json!([["a", 0, "error"], ["a", 1, "error"], ["b", 0, "error"], ["c", 0, "error"]]);
+    assert_eq!(rows.collect::<Value>(), expected);
+    until_value(&viewer, "cluster/overview", "/lag_complete", json!(false)).await?;
+    let overview = until_value(&viewer, "cluster/overview", "/problem_count", json!(1)).await?;
+    assert_eq!(values(&overview, &["brokers", "brokers_serving"]), json!([4, 1]));
+    assert!(!overview["not_checked"].to_string().contains("is missing"), "{overview}");
+    assert_eq!(values(&overview["problems"][0], &["kind", "subject"]), json!(["machine", "127.0.0.1"]));
+    let text = descriptions(&overview).to_string();
+    assert!(text.contains("only 1 of the 2 replicas of a") && text.contains("broker forget c"), "{text}");
+    viewer.stop().await;
+    Ok(())
+}
+
 /// Returns the tables of a container that requires TLS and credentials. `security` is added to `[security]`.
 fn secured(certificate_dir: &Path, brokers: &str, security: &str) -> String {
     format!(

@@ -185,6 +185,26 @@ const checks = {
     await see('.tile', /^Retained1,200/);
   },
 
+  async lagIsDrawn() {
+    await page.waitForFunction(() => /L.*L/.test(document.querySelector('.tile.lag .line').getAttribute('d')));
+  },
+
+  async deadMachine() {
+    await see('.health.error', /1 problem1 of 3 brokers serving.*127\.0\.0\.1servers on this machine are down/);
+    for (const row of [/^b#0.*missing/, /^c#0.*missing/]) await see('table.brokers tr.error', row);
+    await see('.tile.lag .value', /^–/);
+    // The line ends well before the right edge of the chart.
+    await page.waitForFunction(() => {
+      const line = document.querySelector('.tile.lag .line').getAttribute('d');
+      return Number(line.match(/([\d.]+),[\d.]+$/)?.[1]) < 70;
+    });
+  },
+
+  async gapInTheLag() {
+    await see('.health.ok', '3 of 3 brokers serving');
+    await page.waitForFunction(() => /M.*M/.test(document.querySelector('.tile.lag .line').getAttribute('d')));
+  },
+
   async onlyThisContainer() {
     await see('.health.idle', /No problems found.*only this container is shown: access control is on/);
     await follow('table.topics a', 'orders');

@@ -115,6 +115,7 @@ async fn status_page_follows_the_cluster() -> TestResult<()> {
     let Some(mut browser) = Browser::start() else { return Ok(()) };
     check_failures_and_clients(&mut browser).await?;
     check_cluster_from_a_slave(&mut browser).await?;
+    check_dead_machine(&mut browser).await?;
     check_withheld_cluster(&mut browser).await?;
     check_large_container(&mut browser).await
 }
@@ -219,6 +220,22 @@ async fn check_cluster_from_a_slave(browser: &mut Browser) -> TestResult<()> {
     masters.stop().await;
     browser.check("withoutMasters", json!(null));
     slave.stop().await;
+    Ok(())
+}
+
+async fn check_dead_machine(browser: &mut Browser) -> TestResult<()> {
+    let viewer = TestContainer::start(&broker_table("a", free_port())).await?;
+    let tables = broker_table("b", free_port()) + &broker_table("c", free_port());
+    let machine = viewer.start_peer(&tables, |env| env).await?;
+    browser.open(&viewer);
+    browser.check("healthy", json!("3 of 3 brokers serving"));
+    browser.check("lagIsDrawn", json!(null));
+    machine.stop().await;
+    browser.check("deadMachine", json!(null));
+    let machine = viewer.start_peer(&tables, |env| env).await?;
+    browser.check("gapInTheLag", json!(null));
+    machine.stop().await;
+    viewer.stop().await;
     Ok(())
 }
 

@@ -38,7 +38,16 @@
 
 /** @typedef {Summary & ContainerFacts} Overview */
 
-/** @typedef {Summary & {not_checked: string[], remote_brokers: number, fullest_broker: ?string}} ClusterOverview */
+/**
+ * @typedef {object} ClusterFacts
+ * @property {string[]} not_checked
+ * @property {number} remote_brokers
+ * @property {?string} fullest_broker
+ * @property {boolean} rates_complete
+ * @property {boolean} lag_complete
+ */
+
+/** @typedef {Summary & ClusterFacts} ClusterOverview */
 
 /**
  * @typedef {object} ClusterBroker

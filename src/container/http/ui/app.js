@@ -8,7 +8,7 @@ import { VIEWS } from './views.js';
 
 /** @import { ClusterOverview, Health, Problem, Summary } from './api.js' */
 /** @import { Route } from './route.js' */
-/** @import { Context } from './views.js' */
+/** @import { Context, Totals } from './views.js' */
 
 const POLL_INTERVAL_MS = 2000;
 const TYPING_DELAY_MS = 150;
@@ -19,6 +19,9 @@ const SAMPLE_GAP_MAX_MS = 30_000;
 const PROBLEMS_BRIEF = 3;
 
 const HEALTH_ICONS = { ok: '✓', warning: '!', error: '✕', idle: '?' };
+
+/** @type {Totals} */
+const UNKNOWN_TOTALS = { in_per_second: null, out_per_second: null, lag_messages: null };
 
 /** @type {Record<'cluster' | 'container', Context['samples']>} */
 const samples = { cluster: [], container: [] };
@@ -61,6 +64,7 @@ function problemItem({ health, kind, subject, description }) {
   /** @type {Record<string, string>} */
   const links = {
     broker: link('container/brokers', { q: subject }),
+    machine: link('brokers', { q: subject }),
     broker_name: link('broker', { name: subject }),
     group: link('group', { name: subject }),
   };
@@ -126,14 +130,29 @@ function showTabs(route) {
 }
 
 /**
+ * Returns the totals to which all brokers have contributed.
+ *
+ * @param {Summary & Partial<ClusterOverview>} overview
+ * @returns {Totals}
+ */
+function knownTotals(overview) {
+  const isAnyServing = overview.brokers_serving > 0 || overview.brokers === 0;
+  const { rates_complete: hasRates = isAnyServing, lag_complete: hasLag = isAnyServing } = overview;
+  return {
+    in_per_second: hasRates ? overview.in_per_second : null,
+    out_per_second: hasRates ? overview.out_per_second : null,
+    lag_messages: hasLag ? overview.lag_messages : null,
+  };
+}
+
+/**
  * Adds the current totals to the history of a scope, and returns that history.
  *
  * @param {keyof samples} scope
- * @param {Summary} overview
+ * @param {Totals} totals
  */
-function recordSample(scope, { in_per_second, out_per_second, lag_messages }) {
+function recordSample(scope, totals) {
   const at = performance.now();
-  const totals = { in_per_second, out_per_second, lag_messages };
   // The chart needs evenly spaced points. An extra update therefore replaces the last value, and a long pause, such as
   // while the page was hidden, starts a new history.
   const last = samples[scope].at(-1);
@@ -182,7 +201,8 @@ async function update() {
   try {
     const [container, { cluster, notChecked }] = await Promise.all([get('overview'), fetchCluster(route)]);
     if (!isLatest()) return;
-    const recorded = cluster ? recordSample('cluster', cluster) : recordSample('container', container);
+    if (!cluster) recordSample('cluster', UNKNOWN_TOTALS);
+    const recorded = recordSample(cluster ? 'cluster' : 'container', knownTotals(cluster ?? container));
     const context = { container, cluster, samples: recorded };
     showHealth(route, context, notChecked);
     const content = await renderView(route, context);
@@ -194,6 +214,8 @@ async function update() {
     document.body.classList.remove('stale');
   } catch (error) {
     if (!isLatest()) return;
+    recordSample('cluster', UNKNOWN_TOTALS);
+    recordSample('container', UNKNOWN_TOTALS);
     showFailure(error);
     document.body.classList.add('stale');
   }

@@ -9,12 +9,12 @@ import * as format from './format.js';
 import * as lists from './lists.js';
 import { card, listView, searchField, summary } from './table.js';
 
-/** @import { ClusterOverview, Overview, Summary } from './api.js' */
+/** @import { ClusterOverview, Overview } from './api.js' */
 /** @import { Child } from './dom.js' */
 /** @import { Route } from './route.js' */
 /** @import { List } from './table.js' */
 
-/** @typedef {Pick<Summary, 'in_per_second' | 'out_per_second' | 'lag_messages'>} Totals */
+/** @typedef {Record<'in_per_second' | 'out_per_second' | 'lag_messages', ?number>} Totals Null if unknown. */
 
 /**
  * @typedef {object} Context
@@ -32,13 +32,14 @@ import { card, listView, searchField, summary } from './table.js';
 
 const HISTORY_STEP_MS = 10_000;
 
-/** @type {(title: string, values: number[], spanMs: number, toText: (value: number) => string) => Child[]} */
+/** @type {(title: string, values: (?number)[], spanMs: number, toText: (value: number) => string) => Child[]} */
 const history = (title, values, spanMs, toText) => [
   areaChart(values, `History of ${title}`),
   div(
     'axis',
     span('', spanMs > 0 ? `last ${format.duration(spanMs)}` : 'now'),
-    span('', `peak ${toText(Math.max(0, ...values))}`),
+    values.some((value) => value !== null) &&
+      span('', `peak ${toText(Math.max(...values.map((value) => value ?? 0)))}`),
   ),
 ];
 
@@ -46,24 +47,36 @@ const history = (title, values, spanMs, toText) => [
 function tiles({ container, cluster, samples }) {
   const totals = cluster ?? container;
   const sampledMs = (samples.at(-1)?.at ?? 0) - (samples[0]?.at ?? 0);
-  /** @type {(field: keyof Totals) => number[]} */
-  const sampled = (field) => samples.flatMap((sample) => sample[field] ?? []);
+  /** @type {(field: keyof Totals) => (?number)[]} */
+  const sampled = (field) => samples.map((sample) => sample[field]);
+  /** @type {(field: keyof Totals) => boolean} */
+  const isKnown = (field) => typeof samples.at(-1)?.[field] === 'number';
+  /**
+   * A total to which some brokers have not contributed is a lower bound, and is left out if it is zero.
+   *
+   * @type {(field: keyof Totals, toText: (value: number) => string) => string}
+   */
+  const total = (field, toText) => {
+    const value = totals[field] ?? 0;
+    if (isKnown(field)) return toText(value);
+    return value > 0 ? `≥ ${toText(value)}` : '–';
+  };
   /** @type {(tone: string, title: string, field: 'in_per_second' | 'out_per_second', past: number[]) => Element} */
   const rateTile = (tone, title, field, past) => {
-    // Only the brokers of this container provide their history.
+    // Only the running brokers of this container provide their history.
     const chart =
-      cluster && cluster.remote_brokers > 0
+      (cluster && cluster.remote_brokers > 0) || !isKnown(field)
         ? history(title, sampled(field), sampledMs, format.rate)
         : history(title, [...past, totals[field]], past.length * HISTORY_STEP_MS, format.rate);
-    return tile(tone, title, format.rate(totals[field]), '/ s', ...chart);
+    return tile(tone, title, total(field, format.rate), '/ s', ...chart);
   };
-  const { lag_messages: lag, disk_used_ratio: disk } = totals;
+  const disk = totals.disk_used_ratio;
   const lagChart = history('consumer lag', sampled('lag_messages'), sampledMs, format.count);
   return div(
     'tiles',
     rateTile('incoming', 'Messages in', 'in_per_second', container.in_history),
     rateTile('outgoing', 'Messages out', 'out_per_second', container.out_history),
-    tile('lag', 'Consumer lag', lag === null ? '–' : format.count(lag), 'messages', ...lagChart),
+    tile('lag', 'Consumer lag', total('lag_messages', format.count), 'messages', ...lagChart),
     tile(
       'disk',
       'Fullest disk',

@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/brokers`: every registered master and slave.
+//! `/api/v1/cluster/brokers`: every master and slave that is registered or missing.
 
 use serde::Serialize;
 
@@ -39,25 +39,38 @@ impl Row for BrokerRow {
 
 /// Returns the rows of all brokers, or of those called `name`.
 pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<&str>) -> Vec<BrokerRow> {
+    let missing_row = |broker: &admin::Broker| BrokerRow {
+        broker: broker.clone(),
+        role: if broker.is_master() { "master" } else { "slave" },
+        state: "missing",
+        health: health_of(&broker.name, health),
+        display_name: local.iter().find(|local| local.endpoint == broker.address).map(BrokerStatus::display_name),
+        in_per_second: None,
+        out_per_second: None,
+        replication_lag_bytes: None,
+        disk_used_ratio: None,
+        pending: None,
+    };
     let row = |state: &BrokerHealth| BrokerRow {
-        broker: state.broker.clone(),
-        role: if state.broker.is_master() { "master" } else { "slave" },
         state: match state {
             BrokerHealth { is_denied: true, .. } => "denied",
             BrokerHealth { is_reachable: false, .. } => "unreachable",
             BrokerHealth { is_drained: Some(true), .. } => "drained",
             _ => "serving",
         },
-        health: health_of(&state.broker.name, health),
-        display_name: local.iter().find(|local| local.endpoint == state.broker.address).map(BrokerStatus::display_name),
         in_per_second: state.put_rate.map(round_rate),
         out_per_second: state.get_rate.map(round_rate),
         replication_lag_bytes: state.replication_lag_bytes,
         disk_used_ratio: state.disk_used_ratio,
         // A slave would repeat the timers of its master.
         pending: state.broker.is_master().then_some(state.pending),
+        ..missing_row(&state.broker)
     };
-    health.brokers.iter().filter(|state| name.is_none_or(|name| name == state.broker.name)).map(row).collect()
+    let is_selected = |broker: &admin::Broker| name.is_none_or(|name| name == broker.name);
+    let mut rows: Vec<_> = health.brokers.iter().filter(|state| is_selected(&state.broker)).map(row).collect();
+    rows.extend(health.missing_brokers.iter().filter(|broker| is_selected(broker)).map(missing_row));
+    rows.sort_by(|a, b| a.broker.name.cmp(&b.broker.name));
+    rows
 }
 
 /// Returns the severity of the worst finding about a broker name.

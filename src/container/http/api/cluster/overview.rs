@@ -2,7 +2,7 @@
 //! lagging groups, and what only this container knows about its own brokers, such as why one has failed.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
@@ -12,6 +12,15 @@ use crate::admin::{self, BrokerHealth, Inventory};
 use crate::container::http::api::brokers::{Health, find_problem};
 use crate::container::http::api::overview::{NameServer, PROBLEMS_MAX, Problem, controller_problem, group_problem};
 use crate::container::http::api::{Api, ApiError, round_rate, truncate_name};
+
+/// Maximum number of findings that the problem of one machine quotes.
+const FINDINGS_PER_MACHINE_MAX: usize = 5;
+
+/// A problem, with the host of the failed servers that it reports.
+struct Finding<'a> {
+    problem: Problem,
+    failed_host: Option<&'a str>,
+}
 
 #[derive(Serialize)]
 pub(super) struct Overview {
@@ -25,7 +34,9 @@ pub(super) struct Overview {
     remote_brokers: usize,
     in_per_second: f64,
     out_per_second: f64,
+    rates_complete: bool,
     lag_messages: Option<i64>,
+    lag_complete: bool,
     disk_used_ratio: Option<f64>,
     fullest_broker: Option<String>,
     name_servers: Vec<NameServer>,
@@ -34,19 +45,22 @@ pub(super) struct Overview {
 pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     let reading = api.cluster.health().await?;
     let health = &reading.value;
-    let (inventory, drift, mut problems) =
+    let (inventory, drift, mut findings) =
         tokio::join!(api.cluster.inventory(health), api.cluster.drift_warnings(health), local_problems(api, health));
     let mut not_checked = health.not_checked.clone();
-    problems.extend(health.problems.iter().map(|text| finding(Health::Error, text, health)));
-    problems.extend(health.warnings.iter().map(|text| finding(Health::Warning, text, health)));
+    findings.extend(health.problems.iter().map(|text| finding(Health::Error, text, health)));
+    findings.extend(health.warnings.iter().map(|text| finding(Health::Warning, text, health)));
+    let mut problems = merge_by_machine(findings);
     match drift {
-        Ok(warnings) => problems.extend(warnings.iter().map(|text| finding(Health::Warning, text, health))),
+        Ok(warnings) => problems.extend(warnings.iter().map(|text| finding(Health::Warning, text, health).problem)),
         Err(reason) => not_checked.push(format!("the definitions have not been compared: {reason}")),
     }
     match &inventory {
         Ok(inventory) => {
             problems.extend(lagging_groups(&inventory.value.value));
+            // A missing broker is already among the problems.
             let errors = inventory.value.errors.iter();
+            let errors = errors.filter(|error| !matches!(error, admin::Error::BrokerMissing { .. }));
             not_checked.extend(errors.map(|error| format!("topics and groups may be missing or out of date: {error}")));
         }
         Err(reason) => not_checked.push(format!("the lag is not known: {reason}")),
@@ -65,6 +79,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     };
     let local: BTreeSet<String> =
         api.components.supervisor.brokers().into_iter().map(|broker| broker.endpoint).collect();
+    let all_brokers = health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers);
     Ok(Overview {
         age_ms: api.now().saturating_sub(reading.collected_at).as_millis(),
         health: problems.first().map_or(Health::Ok, |problem| problem.health),
@@ -73,10 +88,12 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
         not_checked,
         brokers: health.brokers.len() + health.missing_replicas,
         brokers_serving: health.reachable_brokers().len(),
-        remote_brokers: health.brokers.iter().filter(|state| !local.contains(&state.broker.address)).count(),
+        remote_brokers: all_brokers.filter(|broker| !local.contains(&broker.address)).count(),
         // Only masters count, so that no replicated message counts twice.
         in_per_second: round_rate(total(|state| state.put_rate.filter(|_| state.broker.is_master()))),
         out_per_second: round_rate(total(|state| state.get_rate)),
+        rates_complete: !health.brokers.is_empty() && health.brokers.iter().all(|state| state.is_reachable),
+        lag_complete: inventory.as_ref().is_ok_and(|inventory| covers_every_name(&inventory.value.errors, health)),
         lag_messages: inventory
             .ok()
             .map(|inventory| inventory.value.value.groups.values().map(|group| group.lag).sum()),
@@ -86,25 +103,74 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     })
 }
 
-fn finding(severity: Health, text: &str, health: &admin::Health) -> Problem {
+/// Returns whether a replica of every broker name has contributed to an inventory that has these errors.
+fn covers_every_name(errors: &[admin::Error], health: &admin::Health) -> bool {
+    let mut groups = health.brokers.chunk_by(|a, b| a.broker.name == b.broker.name);
+    groups.all(|replicas| replicas.iter().any(|state| state.is_reachable))
+        && !errors
+            .iter()
+            .any(|error| matches!(error, admin::Error::Unreachable { .. } | admin::Error::BrokerMissing { .. }))
+}
+
+/// Combines the findings about the failed servers of each host into one problem.
+fn merge_by_machine(findings: Vec<Finding<'_>>) -> Vec<Problem> {
+    let mut by_host: BTreeMap<&str, Vec<Problem>> = BTreeMap::new();
+    let mut others = Vec::new();
+    for Finding { problem, failed_host } in findings {
+        match failed_host {
+            Some(host) => by_host.entry(host).or_default().push(problem),
+            None => others.push(problem),
+        }
+    }
+    let machines = by_host.into_iter().filter_map(|(host, mut problems)| {
+        if problems.len() == 1 { problems.pop() } else { Some(machine_problem(host, problems)) }
+    });
+    machines.chain(others).collect()
+}
+
+fn machine_problem(host: &str, mut problems: Vec<Problem>) -> Problem {
+    problems.sort_by_key(|problem| Reverse(problem.health));
+    let quote = |problem: &Problem| match problem.kind {
+        "broker" => format!("{}: {}", problem.subject, problem.description),
+        _ => problem.description.clone(),
+    };
+    let mut quotes: Vec<String> = problems.iter().take(FINDINGS_PER_MACHINE_MAX).map(quote).collect();
+    if problems.len() > quotes.len() {
+        quotes.push(format!("and {} more; see \"mqcontainer status\"", problems.len() - quotes.len()));
+    }
+    Problem {
+        health: problems.first().map_or(Health::Ok, |problem| problem.health),
+        kind: "machine",
+        subject: host.to_owned(),
+        description: format!("servers on this machine are down: {}", quotes.join(" · ")),
+    }
+}
+
+fn finding<'a>(severity: Health, text: &str, health: &'a admin::Health) -> Finding<'a> {
     let (kind, subject) = health.broker_of(text).map_or(("cluster", "Cluster"), |name| ("broker_name", name));
-    Problem { health: severity, kind, subject: subject.to_owned(), description: text.to_owned() }
+    let problem = Problem { health: severity, kind, subject: subject.to_owned(), description: text.to_owned() };
+    Finding { problem, failed_host: health.failed_host_of(text) }
 }
 
 /// Returns the problems of this container's Controller and brokers, without the warnings about a broker name for which
 /// `health` has a problem, because those usually have the same cause.
-async fn local_problems(api: &Api, health: &admin::Health) -> Vec<Problem> {
+async fn local_problems<'a>(api: &Api, health: &'a admin::Health) -> Vec<Finding<'a>> {
     let sample = api.sample().await;
     let now = api.now();
-    let mut problems = Vec::from_iter(controller_problem(&api.components));
+    let mut findings =
+        Vec::from_iter(controller_problem(&api.components).map(|problem| Finding { problem, failed_host: None }));
     for broker in api.components.supervisor.brokers() {
         if let Some((severity, description)) = find_problem(&broker, sample.value.snapshot_of(&broker, now), now)
             && (severity == Health::Error || health_of(&broker.identity.name, health) != Health::Error)
         {
-            problems.push(Problem { health: severity, kind: "broker", subject: broker.display_name(), description });
+            let problem = Problem { health: severity, kind: "broker", subject: broker.display_name(), description };
+            // A broker that has failed or hangs has a cause of its own.
+            let is_running = broker.state.is_ready() && !broker.state.is_stalled(now);
+            let failed_host = health.host_of_failed_replicas(&broker.identity.name).filter(|_| is_running);
+            findings.push(Finding { problem, failed_host });
         }
     }
-    problems
+    findings
 }
 
 /// Returns a warning for each group that is behind, highest lag first.
