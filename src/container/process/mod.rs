@@ -81,6 +81,10 @@ const BANNER_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// broker with many synchronous producers keeps its neighbors' requests unnoticed for up to a millisecond.
 const SHARED_EVENT_INTERVAL: u32 = 13;
 
+/// How long an extra thread may be idle. A slow append starts many of them, and the computations then take turns on these,
+/// so with tokio's default of ten seconds a busy container would keep them all, and their memory.
+const EXTRA_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
+
 /// Runs a container like [`run_to_end`], but reports unsaved data as `Exit::Forced`.
 #[must_use]
 pub fn run(config: Config, host_env: HostEnv) -> Exit {
@@ -110,6 +114,7 @@ pub(crate) fn run_with_options(config: Config, host_env: HostEnv, options: Proce
     let runtime = builder
         // The extra worker thread is a spare. Commit log appends run on worker threads, so a hung disk can block one.
         .worker_threads(config.container.worker_threads + 1)
+        .thread_keep_alive(EXTRA_THREAD_IDLE_MAX)
         .thread_name("worker")
         .enable_all()
         .build();
