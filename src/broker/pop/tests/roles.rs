@@ -5,12 +5,8 @@
 //! roles in turn. Expected results list message bodies, and each apostrophe marks one earlier delivery.
 
 use super::*;
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;
-use crate::broker::offsets::TopicGroup;
-use crate::broker::pop::Context;
-use crate::broker::pop::inflight::GroupQueue;
 use crate::config::Role;
 use crate::protocol::codes::own;
 use crate::protocol::ids::{BrokerId, QueueOffset};
