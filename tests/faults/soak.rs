@@ -103,7 +103,7 @@ impl Peer<'_> {
             let missing = RefCell::new(expected.clone());
             until(&format!("{} has delivered every acknowledged message (pull: {is_pull})", self.name), || async {
                 let received = if is_pull { self.pull().await } else { self.pop_and_ack().await };
-                received.iter().flatten().for_each(|body| drop(missing.borrow_mut().remove(body)));
+                received.iter().flatten().for_each(|body| _ = missing.borrow_mut().remove(body));
                 missing.borrow().is_empty()
             })
             .await;

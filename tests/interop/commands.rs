@@ -151,7 +151,9 @@ fn exchange_messages(java: &Java, server: &Server) {
     java_client.confirm_step();
     java_client.expect_success(&[server]);
 
-    shell.ok("send shell-out x --count 3");
+    // Only the subscribed tag counts as lag, even after the consumer has gone.
+    shell.ok("send shell-out x --count 2 --tag other");
+    shell.ok("send shell-out x --count 3 --tag shell");
     let group = shell.json_when("group show shell-group", |group| group["lag"] == 3 && group["consumers"] == json!([]));
     assert!((0..600_000).contains(&group["lag_millis"].as_i64().unwrap()), "{group}");
     shell.ok("group reset shell-group --topic shell-out --to 1h --yes");

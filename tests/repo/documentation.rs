@@ -156,7 +156,9 @@ const THIRD_PARTY_NAMES: &[&str] = &[
     "publishNotReadyAddresses",
     "pullBatchSize",
     "pullBatchSizeInBytes",
+    "setConsumeFromWhere",
     "terminationGracePeriodSeconds",
+    "useHeartbeatV2",
 ];
 
 /// Each camel-case name must be a configuration key or a value of the Helm chart, or occur in the source code or in the
