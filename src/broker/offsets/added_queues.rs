@@ -11,8 +11,11 @@ use std::sync::Arc;
 /// The number of topics in one search. Only one search runs at a time.
 const TOPICS_PER_SEARCH_MAX: usize = 64;
 
-/// A topic is given up after this many failed searches, which takes at least an hour.
-const FAILURES_MAX: u32 = 360;
+/// After a failure, a topic waits for one more housekeeping interval than after the last, up to this many.
+const PAUSE_INTERVALS_MAX: u32 = 60;
+
+/// A topic is given up after this many failed searches. That takes about a week, as long as a NameServer misses a broker.
+const FAILURES_MAX: u32 = 1_040;
 
 /// What the other brokers have reported about a topic.
 #[derive(Debug)]
@@ -21,7 +24,7 @@ pub struct ConsumersElsewhere {
     pub topic: Arc<str>,
     /// The groups that have offsets in it.
     pub groups: BTreeSet<String>,
-    /// Whether the NameServer and every broker of the topic have responded.
+    /// Whether the NameServer and every broker of the topic, even one that is missing now, have responded.
     pub is_complete: bool,
 }
 
@@ -29,6 +32,8 @@ pub struct ConsumersElsewhere {
 struct Wanted {
     queue_ids: Range<i32>,
     failures: u32,
+    /// The number of housekeeping intervals until the next search.
+    pause: u32,
 }
 
 /// The topics whose search has not succeeded yet. The topic table limits their number.
@@ -44,7 +49,7 @@ impl AddedQueues {
     pub(super) fn add(&mut self, topic: Arc<str>, queue_ids: Range<i32>) {
         let earlier = self.wanted.get(&topic).map_or(queue_ids.clone(), |wanted| wanted.queue_ids.clone());
         let queue_ids = earlier.start.min(queue_ids.start)..earlier.end.max(queue_ids.end);
-        self.wanted.insert(Arc::clone(&topic), Wanted { queue_ids, failures: 0 });
+        self.wanted.insert(Arc::clone(&topic), Wanted { queue_ids, failures: 0, pause: 0 });
         self.due.insert(topic);
     }
 
@@ -63,6 +68,7 @@ impl AddedQueues {
         let Some(wanted) = self.wanted.get_mut(&found.topic) else { return 0..0 };
         let queue_ids = wanted.queue_ids.clone();
         wanted.failures += u32::from(!found.is_complete);
+        wanted.pause = wanted.failures.min(PAUSE_INTERVALS_MAX);
         if found.is_complete || wanted.failures >= FAILURES_MAX {
             self.wanted.remove(&found.topic);
             self.due.remove(&found.topic);
@@ -70,10 +76,15 @@ impl AddedQueues {
         queue_ids
     }
 
-    /// Makes the failed searches due again, and drops those of the topics that no longer exist.
+    /// Makes the failed searches due whose pause has ended, and drops those of the topics that no longer exist.
     pub(crate) fn repeat_failed(&mut self, exists: impl Fn(&str) -> bool) {
         self.wanted.retain(|topic, _| exists(topic));
-        self.due = self.wanted.keys().cloned().collect();
+        for (topic, wanted) in self.wanted.iter_mut().filter(|(_, wanted)| wanted.pause > 0) {
+            wanted.pause -= 1;
+            if wanted.pause == 0 {
+                self.due.insert(Arc::clone(topic));
+            }
+        }
     }
 }
 
@@ -92,11 +103,13 @@ mod tests {
         added.add("b".into(), 0..1);
         assert_eq!(added.begin_search(), None);
         assert_eq!(added.on_searched(&result("a", true)), 0..4);
-        for _ in 0..FAILURES_MAX {
+        for failures in 1..=FAILURES_MAX {
             assert_eq!(added.begin_search().unwrap(), ["b".into()]);
             added.on_searched(&result("b", false));
-            assert_eq!(added.begin_search(), None);
-            added.repeat_failed(|_| true);
+            for _ in 0..failures.min(PAUSE_INTERVALS_MAX) {
+                assert_eq!(added.begin_search(), None);
+                added.repeat_failed(|_| true);
+            }
         }
         assert_eq!(added.begin_search(), None);
     }

@@ -58,3 +58,24 @@ async fn a_new_group_that_asks_for_the_end_reads_no_queue_from_the_archive() -> 
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_gets_all_of_a_broker_that_was_added_while_its_own_was_down() -> TestResult<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let port = free_port();
+    let old_broker = cluster.running.start_peer(&broker_table("b", port), |env| env).await?;
+    cluster.addresses.push(format!("127.0.0.1:{port}"));
+    cluster.set_topic(1, "t", 1, "").await;
+    let group = Group::new("g", "t", Mode::Pull);
+    cluster.consume(1, &group, 1).await;
+    let old_dir = old_broker.stop().await;
+
+    cluster.set_topic(0, "t", 1, ARCHIVED).await;
+    cluster.send(0, "t", 0, 3).await;
+    cluster.expire_log(0, "t", 1).await;
+    let store = format!("storePathRootDir = {:?}\n", old_dir.path().join("b"));
+    let _returned = cluster.running.start_peer(&(broker_table("b", port) + &store), |env| env).await?;
+    cluster.until_started(0, &group, 0).await;
+    assert_eq!(cluster.consume(0, &group, 1).await, 3);
+    Ok(())
+}

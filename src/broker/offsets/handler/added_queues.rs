@@ -1,6 +1,6 @@
 //! Gives the groups that consume a topic an offset in each queue that is added to it, so that they skip nothing there.
 
-use std::sync::Arc;
+use std::ops::Range;
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
@@ -9,8 +9,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::metadata::topics::NewQueues;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::offsets::added_queues::ConsumersElsewhere;
-use crate::broker::offsets::start::QueueHistory;
-use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
 /// Starts this broker's groups in the queues that this turn has added, and looks for the groups of other brokers.
@@ -22,44 +21,34 @@ pub(crate) fn start_groups(core: &mut Core, actions: &mut Vec<Action>) {
         if context.is_slave() || topic_name::is_retry(&topic) {
             continue;
         }
-        let groups: Vec<Arc<str>> = offsets.groups_of(&topic).cloned().collect();
-        for queue in ids.clone().map(QueueId).filter(|_| !groups.is_empty()) {
-            let first = context.view.queue_range(&topic, queue).min;
-            groups.iter().for_each(|group| commit_if_absent(offsets, context, &topic, group, queue, first));
+        for group in offsets.groups_of(&topic).cloned().collect::<Vec<_>>() {
+            start_at_first(offsets, context, &topic, &group, ids.clone());
         }
         added_queues.add(topic, ids);
     }
     actions.extend(added_queues.begin_search().map(|topics| Action::FindConsumersElsewhere { topics }));
 }
 
-/// Starts the groups of other brokers in the new queues. A late result may name a group that is newer than a queue, so a
-/// group gets only the offset that the broker would offer it anyway.
+/// Starts the groups of other brokers in the new queues. A late result may name a group that is newer than a queue and has
+/// not reached it yet. It too gets all messages, because that is the lesser harm.
 pub(crate) fn on_consumers_found(core: &mut Core, results: &[ConsumersElsewhere]) {
     let Core { metadata, consumer_state, context, .. } = core;
     let ConsumerState { offsets, added_queues, .. } = consumer_state;
     for found in results {
         let ConsumersElsewhere { topic, groups, .. } = found;
         let ids = added_queues.on_searched(found);
-        let Some((_, config)) = metadata.topics.get(topic).filter(|_| !context.is_slave() && !groups.is_empty()) else {
-            continue;
-        };
-        for queue in (ids.start..ids.end.min(config.read_queue_nums)).map(QueueId) {
-            if let Some(offer) = QueueHistory::of(&context.view, topic, queue).offer() {
-                groups.iter().for_each(|group| commit_if_absent(offsets, context, topic, group, queue, offer));
-            }
+        let Some((_, config)) = metadata.topics.get(topic).filter(|_| !context.is_slave()) else { continue };
+        for group in groups {
+            start_at_first(offsets, context, topic, group, ids.start..ids.end.min(config.read_queue_nums));
         }
     }
 }
 
-fn commit_if_absent(
-    offsets: &mut ConsumerOffsets,
-    context: &BrokerContext,
-    topic: &str,
-    group: &str,
-    queue: QueueId,
-    offset: QueueOffset,
-) {
-    if offsets.get(topic, group, queue).is_none() {
-        offsets.commit(context.time.wall, topic, group, queue, offset);
+/// Leaves the offsets that the group already has.
+fn start_at_first(offsets: &mut ConsumerOffsets, context: &BrokerContext, topic: &str, group: &str, ids: Range<i32>) {
+    for queue in ids.map(QueueId) {
+        if offsets.get(topic, group, queue).is_none() {
+            offsets.commit(context.time.wall, topic, group, queue, context.view.queue_range(topic, queue).min);
+        }
     }
 }

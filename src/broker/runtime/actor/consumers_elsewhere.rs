@@ -12,12 +12,12 @@ use crate::broker::engine::event::Event;
 use crate::broker::offsets::added_queues::ConsumersElsewhere;
 use crate::env::TaskKind;
 use crate::protocol::body::group::GroupList;
-use crate::protocol::body::route::{BrokerData, TopicRouteData};
+use crate::protocol::body::route::{BrokerData, ExtendedClusterInfo, TopicRouteData};
 use crate::protocol::body::topic::TopicList;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::GroupRequest;
-use crate::protocol::headers::namesrv::RouteRequest;
+use crate::protocol::headers::namesrv::{MissingBrokersRequest, RouteRequest};
 use crate::protocol::headers::topic_admin::TopicRequest;
 use crate::protocol::json;
 use crate::remoting::Client;
@@ -59,8 +59,10 @@ impl ActorHost {
 
 impl Search {
     async fn consumers_of(&mut self, topic: Arc<str>) -> ConsumersElsewhere {
+        // A broker that returns between the two queries is then in the route.
+        let lacks_broker = self.lacks_broker_of(&topic).await;
         let route = self.route(&topic).await;
-        let mut is_complete = route.is_some() || self.name_servers.is_empty();
+        let mut is_complete = route.is_some() && !lacks_broker || self.name_servers.is_empty();
         let mut groups = BTreeSet::new();
         for broker in route.unwrap_or_default().broker_datas {
             if broker.broker_name != self.own_name {
@@ -70,6 +72,15 @@ impl Search {
             }
         }
         ConsumersElsewhere { topic, groups, is_complete }
+    }
+
+    /// Returns whether a broker that had the topic is not registered now. A Java NameServer does not remember that.
+    async fn lacks_broker_of(&mut self, topic: &str) -> bool {
+        let mut query = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
+        MissingBrokersRequest { includes_missing: Some(true), topic: Some(topic) }.encode(&mut query.ext);
+        let info: Option<ExtendedClusterInfo> =
+            ask_any(&self.namesrv_client, &self.name_servers, &mut self.silent, &query).await;
+        info.is_none_or(|info| info.missing_brokers.iter().any(|broker| broker.broker_name != self.own_name))
     }
 
     /// Returns an empty route for an unknown topic, and `None` if no NameServer responds.
