@@ -118,8 +118,14 @@ impl Lite {
             return Err(Error::TableFull { what: "consumer offsets", limit: TOPIC_GROUPS_MAX });
         }
         for (queue, target) in &resolved {
-            if let Some(offset) = target.offset_if_current(context, queue) {
-                self.move_offset_to(context, &topic_group(queue), offset);
+            let Some(offset) = target.offset_if_current(context, queue) else { continue };
+            let pair = topic_group(queue);
+            // The group would start there anyway, and an offset would make the lite topic count as its lag.
+            let is_needless = !context.offsets.contains(&pair)
+                && self.leases.get(&pair).is_none()
+                && offset <= context.broker.view.queue_range(queue, LMQ_QUEUE_ID).min;
+            if !is_needless {
+                self.move_offset_to(context, &pair, offset);
             }
         }
         // The parent topic's own queues are reset last.

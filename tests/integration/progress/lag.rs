@@ -109,8 +109,8 @@ async fn a_lite_group_has_the_lag_of_its_lite_topics_and_not_that_of_their_paren
     cluster.send_with(0, "chat", 0, 2, Some("__LITE_TOPIC\u{1}one\u{2}")).await;
     cluster.assert_lag("g", 2).await;
     reset("0").await;
-    cluster.assert_lag("g", 9).await;
-    cluster.until_page_shows("g", 9).await;
+    cluster.assert_lag("g", 5).await;
+    cluster.until_page_shows("g", 5).await;
     assert_eq!(cluster.java_diff("g", "chat").await, 0);
     Ok(())
 }
