@@ -80,7 +80,10 @@ fn changed_topic(old: &Topic, new: &Topic, is_on_other_brokers: bool) -> Candida
 fn changed_group(old: &Group, new: &Group) -> Candidates {
     let is_exclusive = |group: &Group| group.attributes.get("lite.sub.model").is_some_and(|it| it == "Exclusive");
     let has_wildcard = |group: &Group| group.attributes.contains_key("lite.sub.wildcard");
+    let old_parent = old.attributes.get("lite.bind.topic");
+    let leaves_parent = old_parent.is_some() && old_parent != new.attributes.get("lite.bind.topic");
     vec![
+        (leaves_parent, "lets its consumers read the whole parent topic instead of their lite topics"),
         (old.ordered && !new.ordered, "ends the ordered delivery to its consumers"),
         (new.consume_enabled && !old.consume_enabled, "lets a disabled group consume again"),
         (new.broadcast_enabled && !old.broadcast_enabled, "lets its consumers broadcast"),
@@ -143,7 +146,7 @@ mod tests {
 
     #[test]
     fn opening_a_topic_or_group_or_ending_its_order_is_a_risk() {
-        let cases: [(&str, &str, &str, &[&str]); 15] = [
+        let cases: [(&str, &str, &str, &[&str]); 16] = [
             ("topic", "readable = false", "readable = true", &["read it"]),
             ("topic", "writable = false", "writable = true", &["write to it"]),
             ("topic", "writable = true", "writable = false", &[]),
@@ -158,6 +161,7 @@ mod tests {
             ("group", "consume_enabled = false", "max_retries = 1", &["consume again"]),
             ("group", "broadcast_enabled = false", "max_retries = 1", &["broadcast"]),
             ("group", "attributes = { 'lite.sub.model' = 'Exclusive' }", "max_retries = 1", &["share a lite topic"]),
+            ("group", "attributes = { 'lite.bind.topic' = 't' }", "max_retries = 1", &["whole parent topic"]),
             ("group", "max_retries = 1", "attributes = { 'lite.sub.wildcard' = 'true' }", &["all lite topics"]),
         ];
         for (kind, before, after, expected) in cases {
