@@ -377,9 +377,9 @@ impl Resender {
                 Ok(topic_name::retry_topic(group))
             }
             Some(ConsumeMode::Pull) => Err(cannot_resend("the group has no retry queues")),
-            None => {
-                Err(cannot_resend("it is unknown whether the group pulls or pops; start a consumer or give the mode"))
-            }
+            None => Err(cannot_resend(
+                "it is unknown whether the group pulls or pops; start a consumer or give the mode with --mode",
+            )),
         }
     }
 

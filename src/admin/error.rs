@@ -62,8 +62,8 @@ pub enum Error {
     },
     /// No replica of this broker is registered any more. Only an mqcontainer NameServer remembers such a broker.
     #[error(
-        "{broker} is missing: none of its replicas is registered; start it, or run \"mqcontainer broker forget \
-         {broker}\" if it will not return"
+        "{broker} is missing: none of its replicas is registered; start it or, if it runs, see what its /readyz waits \
+         for; run \"mqcontainer broker forget {broker}\" only if it will not return"
     )]
     BrokerMissing {
         /// The broker name.

@@ -17,8 +17,8 @@ impl Health {
             let addresses: Vec<&str> = missing.iter().map(|replica| replica.address.as_str()).collect();
             self.missing_replicas += missing.len();
             self.problems.push(format!(
-                "{name} ({}) is missing, so its messages are unavailable; start it, or run \"mqcontainer broker forget \
-                 {name}\" if it will not return",
+                "{name} ({}) is missing, so its messages are unavailable; start it or, if it runs, see what its /readyz \
+                 waits for; run \"mqcontainer broker forget {name}\" only if it will not return",
                 addresses.join(", ")
             ));
         }
