@@ -182,6 +182,7 @@ impl Clock for SlowClock {
 }
 
 async fn check_cluster_from_a_slave(browser: &mut Browser) -> TestResult<()> {
+    const SEARCH_TOPICS: [&str; 2] = ["100%25|odd", "misspelt"];
     let port = free_port();
     let namesrv = TestContainer::start("").await?;
     let tables = [NO_FAST_FAILURE, &broker_table("a", port), &broker_table("b", free_port())].concat();
@@ -201,7 +202,14 @@ async fn check_cluster_from_a_slave(browser: &mut Browser) -> TestResult<()> {
     absent.commit("orders", 0).await;
     absent.send_to_dead_letter_queue(&absent.pull("orders").await[0]).await;
     let connected = Consumer::new(&master, "search");
-    connected.subscribe(MARKUP, &["100%25|odd", "misspelt"]).await;
+    connected.subscribe(MARKUP, &SEARCH_TOPICS).await;
+    // The broker drops a silent consumer after two minutes, and following every link can take longer.
+    let heartbeats = tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            connected.subscribe(MARKUP, &SEARCH_TOPICS).await;
+        }
+    });
     let traffic = tokio::spawn(async move {
         let producer = TestClient::new();
         while producer.send(&master, "clicks", "confidential").await.is_ok() {
@@ -217,6 +225,7 @@ async fn check_cluster_from_a_slave(browser: &mut Browser) -> TestResult<()> {
     namesrv.stop().await;
     absent.commit("orders", 100).await;
     browser.check("withoutNameServers", json!(null));
+    heartbeats.abort();
     masters.stop().await;
     browser.check("withoutMasters", json!(null));
     slave.stop().await;
