@@ -1,4 +1,4 @@
-# docs/deployment/kubernetes.md explains these values.
+# docs/deployment/kubernetes.md shows how to use these values.
 # The templates repeat the defaults of values that chart 0.1.0 lacks, because `--reuse-values` does not read this file.
 
 # single:    one pod with a broker, a NameServer and a Proxy.
