@@ -16,7 +16,7 @@
 //!
 //! `SIM_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and prints its trace.
 //! `SIM_SEEDS=n` runs n seeds, starting at `SIM_FROM`. `SIM_BUG=Name` searches those seeds for the first that
-//! catches the named bug, one of the deliberate bugs in `bugs.rs`. docs/development/simulation.md lists the invariants.
+//! catches the named bug, one of the deliberate bugs in `bugs.rs`. `invariants/` has one file for each invariant.
 
 mod bugs;
 mod coverage;
