@@ -1,4 +1,4 @@
-//! Integration tests: the servers, the load generator and the examples, with real sockets and real files.
+//! Integration tests: the servers, with real sockets and real files.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
@@ -10,22 +10,16 @@ mod integration {
     pub mod archive;
     pub mod bucket;
     pub mod bucket_services;
-    pub mod commands;
     pub mod container;
     pub mod dledger;
-    pub mod examples;
-    pub mod java_commands;
-    pub mod load_generator;
     pub mod log_names;
     pub mod namesrv;
-    pub mod progress;
     pub mod remoting;
     pub mod store_compatibility;
     pub mod wire_format;
 
     // Code that several of the suites above share.
     pub mod application;
-    pub mod child;
 }
 
 use integration::*;

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 
 pub mod archive;
+pub mod child;
 pub mod consumer;
 pub mod faulty_disk;
 pub mod light_queues;

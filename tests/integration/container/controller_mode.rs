@@ -15,7 +15,7 @@ use mqcontainer::protocol::{json, message_id};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::child::Child;
+use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables,

@@ -9,7 +9,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
-use crate::child::Child;
+use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, until};
 

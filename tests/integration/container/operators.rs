@@ -11,7 +11,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::application::Application;
-use crate::child::Child;
+use crate::support::child::Child;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, member_tables, until,
 };

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::child::Child;
 use crate::container::controller_mode::group_tables;
+use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, get, member_tables, until,

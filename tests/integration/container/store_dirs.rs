@@ -14,7 +14,7 @@ use mqcontainer::protocol::command;
 use mqcontainer::protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
-use crate::child::Child;
+use crate::support::child::Child;
 use crate::support::shell::run_with_config;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, until};
 

@@ -7,7 +7,7 @@ use std::process::{Child as Process, ChildStderr, Command, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::child::Child;
+use crate::support::child::Child;
 use crate::support::{NO_FAST_FAILURE, TestResult, broker_table, free_port};
 
 /// Builds an `mqcontainer bench` command that runs in a container's directory, so that it uses the NameServer

@@ -6,7 +6,7 @@ use std::process::{Child as Process, ChildStdout, Command, ExitStatus, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{TestResult, broker_table, configuration, free_port};
+use super::{TestResult, broker_table, configuration, free_port};
 
 pub struct Child {
     process: Process,

@@ -1,0 +1,14 @@
+//! Tests of what users run from a shell: the commands, Java's start scripts, the load generator and the examples.
+
+#![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
+
+mod support;
+
+mod program {
+    pub mod commands;
+    pub mod examples;
+    pub mod java_commands;
+    pub mod load_generator;
+    pub mod progress;
+}
