@@ -25,6 +25,22 @@ pub fn is_replay() -> bool {
     env_number("SIM_SEED").is_some()
 }
 
+/// Returns how many members of a full set run by default.
+fn default_count(full_count: u64) -> u64 {
+    if env_number("SIM_FULL").is_some() { full_count } else { full_count.div_ceil(QUICK_DIVISOR) }
+}
+
+/// Returns the regression seeds to run: the first tenth, or all with `SIM_FULL`.
+pub fn selected_seeds<T>(all: &[T]) -> &[T] {
+    &all[..default_count(all.len() as u64) as usize]
+}
+
+/// Returns the bugs to inject: the one that `SIM_BUG` names, or else the first tenth, or all with `SIM_FULL`.
+pub fn selected_bugs<T: Copy>(all: &[T], name: impl Fn(T) -> String) -> Vec<T> {
+    let Ok(selected) = std::env::var("SIM_BUG") else { return selected_seeds(all).to_vec() };
+    all.iter().copied().filter(|bug| name(*bug) == selected).collect()
+}
+
 /// Runs a simulation, and reports a panic as a violation.
 pub fn catch_panic<T>(simulation: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(simulation)).unwrap_or_else(|panic| {
@@ -36,9 +52,8 @@ pub fn catch_panic<T>(simulation: impl FnOnce() -> Result<T, String>) -> Result<
 /// Runs the selected seeds of a test whose full set is `0..full_count`, and fails if any of them does. Returns the
 /// number of seeds. A test asserts that its seeds covered every situation only if that is at least `full_count`.
 pub fn run_seeds(full_count: u64, mut run: impl FnMut(u64) -> Result<(), String>) -> u64 {
-    let default_count = if env_number("SIM_FULL").is_some() { full_count } else { full_count.div_ceil(QUICK_DIVISOR) };
     let first = env_number("SIM_SEED").or(env_number("SIM_FROM")).unwrap_or(0);
-    let count = if is_replay() { 1 } else { env_number("SIM_SEEDS").unwrap_or(default_count) };
+    let count = if is_replay() { 1 } else { env_number("SIM_SEEDS").unwrap_or(default_count(full_count)) };
     let failure = |seed| catch_panic(|| run(seed)).err().map(|violation| format!("SIM_SEED={seed}: {violation}"));
     let failures: Vec<String> = (first..first + count).filter_map(failure).take(FAILURES_MAX).collect();
     assert!(failures.is_empty(), "{}\nset SIM_SEED to replay one of these seeds", failures.join("\n"));

@@ -2,7 +2,7 @@
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::world::{self, Coverage, StartupMode};
-use crate::runner::{catch_panic, env_number, run_seeds};
+use crate::runner::{catch_panic, env_number, run_seeds, selected_bugs, selected_seeds};
 
 /// Default number of seeds.
 const SEEDS: u64 = 300;
@@ -78,7 +78,7 @@ fn seeds() {
 
 #[test]
 fn regression_seeds() {
-    for (seed, startup_mode) in REGRESSION_SEEDS {
+    for &(seed, startup_mode) in selected_seeds(&REGRESSION_SEEDS) {
         let outcome = run_seed(seed, startup_mode, None);
         assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
@@ -86,11 +86,7 @@ fn regression_seeds() {
 
 #[test]
 fn injected_bugs_are_caught() {
-    let selected_bug = std::env::var("SIM_BUG").ok();
-    for bug in Bug::ALL
-        .into_iter()
-        .filter(|bug| selected_bug.as_ref().is_none_or(|selected_bug| format!("{bug:?}") == *selected_bug))
-    {
+    for bug in selected_bugs(&Bug::ALL, |bug| format!("{bug:?}")) {
         let first_seed =
             FIRST_EXPOSING_SEEDS.iter().find(|(listed_bug, _)| *listed_bug == bug).map_or(0, |(_, seed)| *seed);
         let (from, count) =

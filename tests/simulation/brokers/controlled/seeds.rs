@@ -2,7 +2,7 @@
 //! deliberately injected bugs.
 
 use super::{Bug, Coverage, run};
-use crate::runner::{catch_panic, is_replay, run_panicking_seeds};
+use crate::runner::{catch_panic, is_replay, run_panicking_seeds, selected_bugs};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 30;
@@ -48,7 +48,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
 
 #[test]
 fn controlled_injected_bugs_are_caught() {
-    for (bug, expected) in BUGS {
+    for (bug, expected) in selected_bugs(&BUGS, |(bug, _)| format!("{bug:?}")) {
         let caught = (0..BUG_SEEDS)
             .filter_map(|seed| run_seed(seed, Some(bug)).err())
             .find(|violation| violation.contains(expected));

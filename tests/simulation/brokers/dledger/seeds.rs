@@ -5,7 +5,7 @@ use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::scenario::{COPY_AND_ADDRESS_FAULTS, Fault};
 use super::{SeededRng, World, new_world, run, run_world};
-use crate::runner::{catch_panic, env_number, run_seeds};
+use crate::runner::{catch_panic, env_number, run_seeds, selected_bugs, selected_seeds};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 40;
@@ -62,12 +62,8 @@ const REGRESSION_SEEDS: [u64; 11] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 
 
 #[test]
 fn dledger_injected_bugs_are_caught() {
-    let selected_bug = std::env::var("SIM_BUG").ok();
     let seeds = env_number("SIM_SEEDS").unwrap_or(BUG_SEEDS);
-    for bug in Bug::ALL
-        .into_iter()
-        .filter(|bug| selected_bug.as_ref().is_none_or(|selected_bug| format!("{bug:?}") == *selected_bug))
-    {
+    for bug in selected_bugs(&Bug::ALL, |bug| format!("{bug:?}")) {
         let rare_bug = RARE_BUGS.iter().find(|rare_bug| rare_bug.bug == bug);
         let from = env_number("SIM_FROM").unwrap_or(rare_bug.map_or(0, |rare_bug| rare_bug.first_schedule_seed));
         let run_with_bug = |seed| match rare_bug {
@@ -86,7 +82,7 @@ fn dledger_injected_bugs_are_caught() {
 
 #[test]
 fn dledger_regression_seeds() {
-    for seed in REGRESSION_SEEDS {
+    for &seed in selected_seeds(&REGRESSION_SEEDS) {
         let outcome = catch_panic(|| run(seed, None, &[]));
         assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
