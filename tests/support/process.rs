@@ -7,6 +7,15 @@ use rustix::process::{Pid, Signal};
 
 use super::TestResult;
 
+/// Returns a command whose environment is empty, so that the developer's variables cannot affect a test. Only the
+/// variable that tells an instrumented program where to write its coverage is passed on.
+pub fn isolated(program: &str) -> Command {
+    const COVERAGE_FILE: &str = "LLVM_PROFILE_FILE";
+    let mut command = Command::new(program);
+    command.env_clear().envs(std::env::var_os(COVERAGE_FILE).map(|file| (COVERAGE_FILE, file)));
+    command
+}
+
 /// A running child process, which is killed when this value is dropped.
 pub struct Process {
     child: Child,

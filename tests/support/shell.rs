@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::DEADLINE;
+use super::process::isolated;
 
 /// Runs commands against one cluster, whose NameServer address it passes in `NAMESRV_ADDR`. Command lines are split at
 /// spaces.
@@ -56,8 +57,8 @@ impl Exited {
 
 /// Runs a command that works on the stores of a configuration file, such as `backup`, in the directory of that file.
 pub fn run_with_config(config: &Path, line: &str) -> Exited {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    command.args(line.split(' ')).arg("-c").arg(config).current_dir(config.parent().unwrap()).env_clear();
+    let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+    command.args(line.split(' ')).arg("-c").arg(config).current_dir(config.parent().unwrap());
     Exited::run(&mut command, b"")
 }
 
@@ -67,8 +68,8 @@ impl Shell {
     }
 
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        command.args(line.split(' ')).env_clear().env("NAMESRV_ADDR", &self.namesrv);
+        let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+        command.args(line.split(' ')).env("NAMESRV_ADDR", &self.namesrv);
         // The default timeout is too short for a machine that runs many tests at once.
         if !line.contains("--timeout") {
             command.arg(format!("--timeout={}s", DEADLINE.as_secs()));

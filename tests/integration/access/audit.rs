@@ -11,7 +11,7 @@ use mqcontainer::{Configuration, Container, StartError};
 use serde_json::{Value, json};
 
 use super::setup::{ACL_V2, AccessFixture, request_with_fields};
-use crate::support::process::Process;
+use crate::support::process::{Process, isolated};
 use crate::support::{TestClient, TestResult, broker_table, configuration, create_topic_command, free_port};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,8 +79,8 @@ async fn refuse_one_request(dir: &std::path::Path, security: &str, topic: &str) 
     let root = "initAuthenticationUser = '{\"username\":\"root\",\"password\":\"secret\"}'";
     let tables = format!("{}{ACL_V2}\n{root}\n[security]\n{security}", broker_table("a", port));
     fs::write(dir.join("container.toml"), configuration(dir, free_port(), free_port(), &tables))?;
-    let mut program = std::process::Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    let process = Process::start(program.env_clear().current_dir(dir).stderr(fs::File::create(dir.join("log"))?))?;
+    let mut program = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+    let process = Process::start(program.current_dir(dir).stderr(fs::File::create(dir.join("log"))?))?;
     let client = TestClient::new().signing_as("root", "secret");
     let response = client.call_any_code(&format!("127.0.0.1:{port}"), create_topic_command(topic, "NORMAL", 1)).await?;
     assert_ne!(response.code, 0);

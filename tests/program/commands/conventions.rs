@@ -6,12 +6,13 @@
 use std::process::{Command, Stdio};
 
 use super::{FAILED, INCOMPLETE, one_master};
+use crate::support::process::isolated;
 use crate::support::shell::{Exited, Shell};
 use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port};
 
 fn mqcontainer(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    command.args(arguments).env_clear();
+    let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+    command.args(arguments);
     command
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{FAILED, column, numbers, one_master, start};
 use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
-use crate::support::process::Process;
+use crate::support::process::{Process, isolated};
 use crate::support::shell::{Exited, Shell, run_with_config};
 use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, free_port, java_conf};
 
@@ -187,8 +187,8 @@ fn commands_connect_as_the_configuration_says_and_every_restore_warns_about_cons
     let config = dir.join("container.toml");
     fs::write(&config, configuration(dir, free_port(), namesrv, &brokers) + "[security]\ndirectory = \"secrets\"\n")?;
     let program = |line: &str| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        command.args(line.split(' ')).current_dir(dir).env_clear();
+        let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+        command.args(line.split(' ')).current_dir(dir);
         command
     };
     let run = |line: &str| Exited::run(&mut program(line), b"");

@@ -18,6 +18,7 @@ use mqcontainer::env::ChildProcess;
 use tempfile::TempDir;
 
 use crate::support::namespaces::{mount_passwd, run_isolated};
+use crate::support::process::isolated;
 use crate::support::shell::Exited;
 use crate::support::{DEADLINE, TestResult};
 
@@ -64,8 +65,8 @@ impl Host {
 
     /// Returns a command that runs the shell command `line` in the installation's `bin`.
     fn shell(&self, line: &str) -> Command {
-        let mut command = Command::new("sh");
-        command.args(["-c", line]).current_dir(self.bin()).env_clear();
+        let mut command = isolated("sh");
+        command.args(["-c", line]).current_dir(self.bin());
         command.env("HOME", self.home.path()).env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         command
     }
