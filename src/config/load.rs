@@ -101,12 +101,24 @@ impl Config {
         Ok((broker, diagnostics.warnings))
     }
 
-    /// Adds a warning if there are brokers but no NameServer for them to register with.
+    /// Adds a warning if the brokers have no NameServer to register with, or if the environment diverts them from the
+    /// embedded one. A broker for a test or a recovery could then displace its namesake in production.
     pub fn warn_unregistered(&self, warnings: &mut Warnings) {
-        const WARNING: &str =
+        const NONE: &str =
             "no NameServer is set here or in the NAMESRV_ADDR environment variable, so clients cannot find the brokers";
-        if self.container.namesrv_addrs.is_empty() && !self.brokers.is_empty() {
-            warnings.push(&self.container.values.location(NAMESRV_ADDR), NAMESRV_ADDR, WARNING);
+        const DIVERTED: &str = "not set, so the brokers register with the NameServers in the NAMESRV_ADDR environment \
+                                variable instead of the one in [namesrv]; set it in [container] to choose";
+        if self.brokers.is_empty() {
+            return;
+        }
+        let addresses = &self.container.namesrv_addrs;
+        let has_port = |port: u16| addresses.iter().any(|address| address.ends_with(&format!(":{port}")));
+        let omits_embedded = self.namesrv.as_ref().is_some_and(|embedded| !has_port(embedded.port));
+        let location = self.container.values.location(NAMESRV_ADDR);
+        if addresses.is_empty() {
+            warnings.push(&location, NAMESRV_ADDR, NONE);
+        } else if omits_embedded && !self.container.values.is_set(NAMESRV_ADDR) {
+            warnings.push(&location, NAMESRV_ADDR, DIVERTED);
         }
     }
 

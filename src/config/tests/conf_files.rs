@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::{diagnostic_lines, fake_host, load};
-use crate::config::{BUILT_IN, Config, summary};
+use crate::config::{BUILT_IN, Config, Warnings, summary};
 
 const BROKER_CONF: &str =
     "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
@@ -168,6 +168,21 @@ fn brokers_without_a_name_server_cause_a_warning() {
          clients cannot find the brokers";
     check(&[], &[warning]);
     check(&[("NAMESRV_ADDR", "n:9876")], &[]);
+}
+
+#[test]
+fn an_environment_that_diverts_brokers_from_the_embedded_name_server_causes_a_warning() {
+    let is_warned = |container: &str, vars: &[(&str, &str)]| {
+        let text = format!("[container]\n{container}\n[namesrv]\nlistenPort = 19876\n[[broker]]\nbrokerName = \"a\"");
+        let (config, _) = load(&text, &fake_host(&[], vars)).expect("a valid configuration");
+        let mut warnings = Warnings::default();
+        config.warn_unregistered(&mut warnings);
+        diagnostic_lines(Ok((config, warnings))).iter().any(|line| line.contains("instead of the one in [namesrv]"))
+    };
+    assert!(is_warned("", &[("NAMESRV_ADDR", "production:9876")]));
+    assert!(!is_warned("", &[]));
+    assert!(!is_warned("", &[("NAMESRV_ADDR", "here:19876;there:19876")]));
+    assert!(!is_warned("namesrvAddr = \"production:9876\"", &[("NAMESRV_ADDR", "production:9876")]));
 }
 
 #[test]
