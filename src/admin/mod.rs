@@ -64,7 +64,7 @@ pub use drain::{DrainEffects, Remaining, RemainingItem, RemainingKind};
 pub use error::{Error, Partial};
 pub use groups::GroupSettings;
 pub(crate) use groups::is_system as is_system_group;
-pub(crate) use health::describe_drift;
+pub(crate) use health::{ArchiveCondition, ArchiveFault, Finding, FindingKind, Subject, describe_drift};
 pub use health::{BrokerHealth, Health, NameServerHealth};
 pub(crate) use inventory::Inventory;
 pub use lag::{Group, QueueLag};

@@ -1,73 +1,121 @@
 //! The rules for a broker's archive.
 
-use super::Health;
+use super::Finding;
 use crate::admin::{Broker, RuntimeInfo};
 use crate::protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields};
 
-impl Health {
-    /// Checks the archive of one broker, if it reports one.
-    pub(super) fn check_archive(&mut self, broker: &Broker, runtime: &RuntimeInfo) {
-        let fields = runtime.fields();
-        let Ok(archive) = ArchiveFields::decode(&fields) else { return };
-        let backend = if archive.uses_bucket { "bucket" } else { "directory" };
-        let safety = ArchiveSafetyFields::decode(&fields).unwrap_or_default();
-        if let Some(cause) = archive.failure.filter(|_| safety.is_missing) {
-            return self.problems.push(format!(
-                "the archive of {broker} is missing, so its messages cannot be read and the broker deletes no commit log \
-                 file: {cause}"
-            ));
+/// The facts from which the faults of an archive follow.
+pub(crate) struct ArchiveCondition<'a> {
+    /// The last error, while it persists.
+    pub(crate) failure: Option<&'a str>,
+    pub(crate) is_missing: bool,
+    pub(crate) is_read_failure: bool,
+    pub(crate) is_damaged: bool,
+    pub(crate) is_incomplete: bool,
+}
+
+/// Something that is wrong with an archive. The text is the error that the broker reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ArchiveFault<'a> {
+    Missing(&'a str),
+    ReadFailure(&'a str),
+    WriteFailure(&'a str),
+    Damaged,
+    Incomplete,
+}
+
+impl<'a> ArchiveCondition<'a> {
+    /// Returns the faults, the most urgent one first. A missing archive has no others.
+    pub(crate) fn faults(&self) -> Vec<ArchiveFault<'a>> {
+        let failure = match self.failure {
+            Some(cause) if self.is_missing => return vec![ArchiveFault::Missing(cause)],
+            Some(cause) if self.is_read_failure => Some(ArchiveFault::ReadFailure(cause)),
+            cause => cause.map(ArchiveFault::WriteFailure),
+        };
+        let damage = self.is_damaged.then_some(ArchiveFault::Damaged);
+        [failure, damage, self.is_incomplete.then_some(ArchiveFault::Incomplete)].into_iter().flatten().collect()
+    }
+}
+
+/// Checks the archive of one broker, if it reports one.
+pub(super) fn check_archive(broker: &Broker, runtime: &RuntimeInfo) -> Vec<Finding> {
+    let fields = runtime.fields();
+    let Ok(archive) = ArchiveFields::decode(&fields) else { return Vec::new() };
+    let safety = ArchiveSafetyFields::decode(&fields).unwrap_or_default();
+    let condition = ArchiveCondition {
+        failure: archive.failure,
+        is_missing: safety.is_missing,
+        is_read_failure: safety.is_read_failure,
+        is_damaged: archive.damaged_objects > 0,
+        is_incomplete: archive.is_incomplete,
+    };
+    let faults = condition.faults();
+    let problem = |fault: &ArchiveFault<'_>| {
+        Finding::problem(broker, format!("the archive of {broker} {}", describe_fault(*fault, &archive)))
+    };
+    let mut findings: Vec<Finding> = faults.iter().map(problem).collect();
+    if matches!(faults[..], [ArchiveFault::Missing(_)]) {
+        return findings;
+    }
+    let mut warn = |description: String| findings.push(Finding::warning(broker, description));
+    if safety.has_second_master {
+        warn(format!(
+            "another master writes to the archive of {broker}, so no objects are deleted; stop the master that was \
+             replaced, or run \"mqcontainer restore --in-place\" on it if it is a snapshot"
+        ));
+    }
+    if archive.dropped_files > 0 {
+        warn(format!(
+            "since its start, {broker} has deleted {} on a full disk without archiving, so messages may be lost; add \
+             disk space, and check that the archive keeps up",
+            count(archive.dropped_files, "commit log file")
+        ));
+    }
+    if archive.unknown_objects > 0 {
+        warn(format!(
+            "the archive {} of {broker} has {}, which the broker never deletes; run \"mqcontainer archive list\" to see \
+             whose they are and whether they can be deleted",
+            backend(&archive),
+            count(archive.unknown_objects, "unknown object")
+        ));
+    }
+    findings
+}
+
+/// Returns the rest of a sentence whose subject is the archive.
+fn describe_fault(fault: ArchiveFault<'_>, archive: &ArchiveFields<'_>) -> String {
+    let backend = backend(archive);
+    match fault {
+        ArchiveFault::Missing(cause) => {
+            format!("is missing, so its messages cannot be read and the broker deletes no commit log file: {cause}")
         }
-        if safety.has_second_master {
-            self.warnings.push(format!(
-                "another master writes to the archive of {broker}, so no objects are deleted; stop the master that was \
-                 replaced, or run \"mqcontainer restore --in-place\" on it if it is a snapshot"
-            ));
+        ArchiveFault::ReadFailure(cause) => {
+            format!("is failing to serve messages ({cause}); their consumers wait until you repair its {backend}")
         }
-        if let Some(failure) = archive.failure.filter(|_| safety.is_read_failure) {
-            self.problems.push(format!(
-                "the archive of {broker} is failing to serve messages ({failure}); their consumers wait until you repair its \
-                 {backend}"
-            ));
-        } else if let Some(failure) = archive.failure {
-            let on_full_disk = if archive.drops_on_full_disk { "deletes unarchived messages" } else { "rejects sends" };
-            self.problems.push(format!(
-                "the archive of {broker} is failing ({failure}); repair its {backend} before the disk is full, because \
-                 the broker then {on_full_disk}"
-            ));
-        }
-        if archive.damaged_objects > 0 {
-            self.problems.push(format!(
-                "the archive of {broker} has {}, so some archived messages cannot be read; run \"mqcontainer archive \
-                 verify\", and restore what it lists from a copy",
-                count(archive.damaged_objects, "missing or corrupt object")
-            ));
-        }
-        if archive.is_incomplete {
+        ArchiveFault::WriteFailure(cause) => format!(
+            "is failing ({cause}); repair its {backend} before the disk is full, because the broker then {}",
+            if archive.drops_on_full_disk { "deletes unarchived messages" } else { "rejects sends" }
+        ),
+        ArchiveFault::Damaged => format!(
+            "has {}, so some archived messages cannot be read; run \"mqcontainer archive verify\", and restore what it \
+             lists from a copy",
+            count(archive.damaged_objects, "missing or corrupt object")
+        ),
+        ArchiveFault::Incomplete => {
             let advice = if archive.uses_bucket {
                 "wait until the broker has loaded it from the bucket"
             } else {
                 "keep the other replicas until the broker has copied it"
             };
-            self.problems.push(format!(
-                "the archive of {broker} is incomplete, so some archived messages cannot be read there; {advice}, and \
-                 read its log if this persists"
-            ));
-        }
-        if archive.dropped_files > 0 {
-            self.warnings.push(format!(
-                "since its start, {broker} has deleted {} on a full disk without archiving, so messages may be lost; \
-                 add disk space, and check that the archive keeps up",
-                count(archive.dropped_files, "commit log file")
-            ));
-        }
-        if archive.unknown_objects > 0 {
-            self.warnings.push(format!(
-                "the archive {backend} of {broker} has {}, which the broker never deletes; run \"mqcontainer archive \
-                 list\" to see whose they are and whether they can be deleted",
-                count(archive.unknown_objects, "unknown object")
-            ));
+            format!(
+                "is incomplete, so some archived messages cannot be read there; {advice}, and read its log if this persists"
+            )
         }
     }
+}
+
+fn backend(archive: &ArchiveFields<'_>) -> &'static str {
+    if archive.uses_bucket { "bucket" } else { "directory" }
 }
 
 fn count(number: i64, noun: &str) -> String {
@@ -77,14 +125,19 @@ fn count(number: i64, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::Health;
     use crate::protocol::command::ExtFields;
 
     fn health_of(archive: &ArchiveFields<'_>) -> Health {
         let mut fields = ExtFields::default();
         archive.encode(&mut fields);
+        health_of_fields(&fields)
+    }
+
+    fn health_of_fields(fields: &ExtFields) -> Health {
         let runtime = RuntimeInfo(fields.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
         let mut health = Health::default();
-        health.check_archive(&Broker::from_address("host:1"), &runtime);
+        health.add_findings(check_archive(&Broker::from_address("host:1"), &runtime));
         health
     }
 
@@ -119,6 +172,40 @@ mod tests {
             let health = health_of(&archive);
             let [warning] = health.warnings.try_into().unwrap();
             assert!(warning.contains(expected) && health.problems.is_empty(), "{warning}");
+        }
+    }
+
+    #[test]
+    fn faults_are_listed_by_urgency_and_a_missing_archive_has_no_others() {
+        use ArchiveFault::{Damaged, Incomplete, Missing, ReadFailure, WriteFailure};
+        let intact = || ArchiveCondition {
+            failure: None,
+            is_missing: false,
+            is_read_failure: false,
+            is_damaged: false,
+            is_incomplete: false,
+        };
+        let broken = || ArchiveCondition { failure: Some("cause"), is_damaged: true, is_incomplete: true, ..intact() };
+        for (condition, expected) in [
+            (intact(), vec![]),
+            (ArchiveCondition { is_missing: true, is_read_failure: true, ..intact() }, vec![]),
+            (ArchiveCondition { failure: None, ..broken() }, vec![Damaged, Incomplete]),
+            (broken(), vec![WriteFailure("cause"), Damaged, Incomplete]),
+            (ArchiveCondition { is_read_failure: true, ..broken() }, vec![ReadFailure("cause"), Damaged, Incomplete]),
+            (ArchiveCondition { is_missing: true, is_read_failure: true, ..broken() }, vec![Missing("cause")]),
+        ] {
+            assert_eq!(condition.faults(), expected);
+        }
+    }
+
+    #[test]
+    fn a_missing_archive_gets_no_warnings() {
+        for (is_missing, warnings) in [(false, 2), (true, 0)] {
+            let mut fields = ExtFields::default();
+            ArchiveFields { failure: Some("cause"), unknown_objects: 1, ..Default::default() }.encode(&mut fields);
+            ArchiveSafetyFields { is_missing, has_second_master: true, ..Default::default() }.encode(&mut fields);
+            let health = health_of_fields(&fields);
+            assert_eq!((health.problems.len(), health.warnings.len()), (1, warnings), "{health:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The warnings about definitions that differ between brokers. Finding them reads all tables of all brokers, so it is
 //! not part of [`AdminClient::health`], and callers that poll do it less often.
 
-use super::Health;
+use super::{Finding, Health, Subject};
 use crate::admin::definitions::{Drift, Kind};
 use crate::admin::{AdminClient, Broker, Partial};
 
@@ -17,13 +17,13 @@ impl Health {
 
 impl AdminClient {
     /// Compares all definitions of the brokers that `health` has reached.
-    pub(crate) async fn drift_warnings(&self, health: &Health) -> Vec<String> {
+    pub(crate) async fn drift_warnings(&self, health: &Health) -> Vec<Finding> {
         describe_drift(&self.definition_drift(&health.reachable_brokers(), &Kind::ALL.into()).await, |_| true)
     }
 }
 
 /// Returns the warnings for `drift`. The definitions that `may_name` rejects are only counted.
-pub(crate) fn describe_drift(drift: &Partial<Vec<Drift>>, may_name: fn(Kind) -> bool) -> Vec<String> {
+pub(crate) fn describe_drift(drift: &Partial<Vec<Drift>>, may_name: fn(Kind) -> bool) -> Vec<Finding> {
     let named = drift.value.iter().filter(|found| may_name(found.key.kind)).take(DRIFT_WARNINGS_MAX);
     let mut warnings: Vec<String> = named.map(ToString::to_string).collect();
     match drift.value.len() {
@@ -34,5 +34,5 @@ pub(crate) fn describe_drift(drift: &Partial<Vec<Drift>>, may_name: fn(Kind) -> 
     if let Some(error) = drift.errors.first() {
         warnings.push(format!("the definitions of the brokers were not compared: {error}"));
     }
-    warnings
+    warnings.into_iter().map(|warning| Finding::warning(Subject::Cluster, warning)).collect()
 }

@@ -2,48 +2,71 @@
 
 use std::collections::BTreeSet;
 
-use super::{Health, Report};
-use crate::admin::brokers::host_of;
-use crate::admin::{Broker, Error};
+use super::{Finding, Health, Report, Subject, rules};
+use crate::admin::Broker;
 use crate::protocol::body::controller::ReplicasInfo;
 
 impl Health {
-    /// Reports a broker name that has no registered replica. `controlled` is what a Controller knows about it.
+    /// Reports a broker name that a NameServer remembers, but that has no registered replica. `controlled` is what a
+    /// Controller knows about it.
     pub(super) fn add_missing_name(&mut self, name: &str, missing: &[Broker], controlled: Option<&ReplicasInfo>) {
-        let earlier_problems = self.problems.len();
-        if let Some(replicas) = controlled.filter(|replicas| replicas.master_broker_id.is_none()) {
-            self.check_unregistered_group(name, replicas);
+        let description = if let Some(replicas) = controlled.filter(|replicas| replicas.master_broker_id.is_none()) {
+            self.missing_replicas += rules::all_replicas(replicas).count();
+            describe_name_without_master(name)
         } else {
             let addresses: Vec<&str> = missing.iter().map(|replica| replica.address.as_str()).collect();
             self.missing_replicas += missing.len();
-            self.problems.push(format!(
+            format!(
                 "{name} ({}) is missing, so its messages are unavailable; start it or, if it runs, see what its /readyz \
                  waits for; run \"mqcontainer broker forget {name}\" only if it will not return",
                 addresses.join(", ")
-            ));
-        }
-        self.subjects.extend(self.problems[earlier_problems..].iter().map(|text| (text.clone(), name.to_owned())));
+            )
+        };
         self.missing_brokers.extend_from_slice(missing);
+        self.add_findings_of_name(name, vec![Finding::problem(Subject::BrokerName(name.to_owned()), description)]);
     }
 
-    /// Lists as many of the `missing` replicas of a registered name as it lacks. The others were removed on purpose.
-    /// `counted` is the number that `missing_replicas` already includes.
-    pub(super) fn add_missing_replicas(&mut self, reports: &[Report], missing: &[Broker], counted: usize) {
+    /// Reports a broker name that a Controller knows, but the NameServers do not.
+    pub(super) fn add_unregistered_name(&mut self, name: &str, controlled: &ReplicasInfo) {
+        // The Controllers may also serve brokers that register with other NameServers.
+        let finding = if controlled.master_broker_id.is_some() {
+            Finding::warning(
+                Subject::Cluster,
+                format!("the Controller knows a master of {name}, which is not registered here"),
+            )
+        } else {
+            self.missing_replicas += rules::all_replicas(controlled).count();
+            Finding::problem(Subject::Cluster, describe_name_without_master(name))
+        };
+        self.add_findings([finding]);
+    }
+
+    /// Counts the replicas that a registered name lacks, and lists that many of the `missing` ones, which the NameServers
+    /// remember. The others were removed on purpose.
+    pub(super) fn add_missing_replicas(
+        &mut self,
+        reports: &[Report],
+        missing: &[Broker],
+        controlled: Option<&ReplicasInfo>,
+    ) {
         let primary = &reports[0];
+        let known_to_controller = controlled.map_or(0, |replicas| rules::all_replicas(replicas).count());
+        let required = known_to_controller.max(primary.required_replicas().unwrap_or(0));
+        let lacking = required.saturating_sub(reports.len());
         let lost_slaves = primary.known_replicas().unwrap_or(0).saturating_sub(reports.len());
-        let lacks_master = !primary.broker.is_master();
-        let lacking = if lacks_master { missing.len() } else { counted.max(lost_slaves).min(missing.len()) };
-        self.missing_replicas += lacking.saturating_sub(counted);
-        self.missing_brokers.extend_from_slice(&missing[..lacking]);
+        let listed =
+            if primary.broker.is_master() { lacking.max(lost_slaves).min(missing.len()) } else { missing.len() };
+        self.missing_replicas += lacking.max(listed);
+        self.missing_brokers.extend_from_slice(&missing[..listed]);
     }
 
-    /// Remembers the host of a NameServer or Controller if `error` says that it does not respond.
-    pub(super) fn note_unreachable_server(&mut self, error: &Error) {
-        if let Error::Unreachable { server, .. } = error
-            && let Some((_kind, address)) = server.split_once(' ')
-        {
-            self.unreachable_hosts.insert(error.to_string(), host_of(address).to_owned());
+    /// Adds the findings about a broker name, with the host of its failed replicas. Its registered and missing replicas
+    /// must have been added.
+    pub(super) fn add_findings_of_name(&mut self, name: &str, mut findings: Vec<Finding>) {
+        for finding in &mut findings {
+            finding.failed_host = self.host_of_failed_replicas(name).map(str::to_owned);
         }
+        self.add_findings(findings);
     }
 
     /// Returns the broker names that have no registered replica.
@@ -52,18 +75,19 @@ impl Health {
         self.missing_brokers.iter().map(|broker| broker.name.as_str()).filter(|name| !is_registered(name)).collect()
     }
 
-    /// Returns the host of the servers whose failure a problem or warning reports.
-    pub(crate) fn failed_host_of(&self, finding: &str) -> Option<&str> {
-        let server_host = self.unreachable_hosts.get(finding).map(String::as_str);
-        server_host.or_else(|| self.host_of_failed_replicas(self.broker_of(finding)?))
-    }
-
     /// Returns the host on which all missing and unreachable replicas of a broker name are, if it is a single one.
     pub(crate) fn host_of_failed_replicas(&self, name: &str) -> Option<&str> {
-        let unreachable = self.brokers.iter().filter(|state| !state.is_reachable && !state.is_denied);
+        let unreachable = self.brokers.iter().filter(|state| state.is_down());
         let failed = unreachable.map(|state| &state.broker).chain(&self.missing_brokers);
         let mut hosts = failed.filter(|broker| broker.name == name).map(Broker::host);
         let first = hosts.next()?;
         hosts.all(|host| host == first).then_some(first)
     }
+}
+
+fn describe_name_without_master(name: &str) -> String {
+    format!(
+        "{name} has no master, so its messages are unavailable; \"mqcontainer broker show {name} --controller ADDRESS\" \
+         lists its replicas, and \"broker forget\" with --all removes a retired name"
+    )
 }

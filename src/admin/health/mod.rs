@@ -1,10 +1,14 @@
-//! The health of a cluster. This file asks the servers, and `rules` compares their reports with what should exist.
+//! The health of a cluster. This file asks the servers. The pure functions in `rules`, `archive` and `clock` compare their
+//! reports with what should exist, and return a `Finding` for each difference.
 
 mod archive;
 mod clock;
 mod drift;
+mod finding;
 mod missing;
 mod rules;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +22,9 @@ use crate::protocol::body::controller::ReplicasInfo;
 use crate::protocol::body::route::ExtendedClusterInfo;
 use crate::protocol::body::stats::HaRuntimeInfo;
 use crate::protocol::headers::operations::ProcessStatus;
+pub(crate) use archive::{ArchiveCondition, ArchiveFault};
 pub(crate) use drift::describe_drift;
+pub(crate) use finding::{Finding, FindingKind, Subject};
 
 /// The state of a cluster.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -36,21 +42,34 @@ pub struct Health {
     pub brokers: Vec<BrokerHealth>,
     /// The masters and slaves that should be registered but are not, as a NameServer last saw them, sorted by name.
     pub missing_brokers: Vec<Broker>,
-    /// The host of the NameServer or Controller for each problem that says that it does not respond.
+    /// All findings, in the order in which they were made. The three lists of sentences repeat their descriptions for
+    /// the library's users and for JSON, so only `add_findings` may extend any of them.
     #[serde(skip)]
-    unreachable_hosts: BTreeMap<String, String>,
-    /// The broker name for each problem or warning that concerns only one.
-    #[serde(skip)]
-    subjects: BTreeMap<String, String>,
+    findings: Vec<Finding>,
     /// The number of replicas that should exist, but are not among `brokers`.
     #[serde(skip)]
     pub(crate) missing_replicas: usize,
 }
 
 impl Health {
-    /// Returns the broker name that a problem or warning concerns.
-    pub(crate) fn broker_of(&self, finding: &str) -> Option<&str> {
-        self.subjects.get(finding).map(String::as_str)
+    pub(crate) fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    pub(crate) fn findings_of(&self, kind: FindingKind) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.kind == kind)
+    }
+
+    pub(crate) fn add_findings(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        for finding in findings {
+            let sentences = match finding.kind {
+                FindingKind::Problem => &mut self.problems,
+                FindingKind::Warning => &mut self.warnings,
+                FindingKind::NotChecked => &mut self.not_checked,
+            };
+            sentences.push(finding.description.clone());
+            self.findings.push(finding);
+        }
     }
 
     /// Returns the master of each broker name or, with an error, a slave. Unlike [`AdminClient::brokers_to_query`], it
@@ -70,15 +89,9 @@ impl Health {
         selected
     }
 
-    /// Adds the brokers of one name, and attributes to that name what `check` finds.
-    fn add_group(&mut self, reports: &[Report], is_drained: Option<bool>, check: impl FnOnce(&mut Health)) {
-        let primary = &reports[0];
-        let earlier_problems = self.problems.len();
-        let earlier_warnings = self.warnings.len();
-        check(self);
-        let found = self.problems[earlier_problems..].iter().chain(&self.warnings[earlier_warnings..]);
-        self.subjects.extend(found.map(|finding| (finding.clone(), primary.broker.name.clone())));
-        self.brokers.extend(reports.iter().map(|report| broker_health(report, primary, is_drained)));
+    /// Adds the brokers of one name. `reports` is sorted by broker id.
+    fn add_brokers(&mut self, reports: &[Report], is_drained: Option<bool>) {
+        self.brokers.extend(reports.iter().map(|report| broker_health(report, &reports[0], is_drained)));
     }
 }
 
@@ -124,6 +137,13 @@ pub struct BrokerHealth {
     pub(crate) is_drained: Option<bool>,
 }
 
+impl BrokerHealth {
+    /// Returns whether the broker has failed to report for another reason than the caller's rights.
+    pub(crate) fn is_down(&self) -> bool {
+        !self.is_reachable && !self.is_denied
+    }
+}
+
 /// What one broker reported.
 struct Report {
     broker: Broker,
@@ -141,8 +161,8 @@ struct Report {
 struct ControllersReport {
     /// The number of Controllers that the brokers know.
     count: usize,
-    /// The errors of those that did not respond.
-    unreachable: Vec<Error>,
+    /// The address and error of each one that did not respond.
+    unreachable: Vec<(String, Error)>,
     /// The replicas of each broker name according to the leader, or the reason why they are unknown.
     replicas: Result<BTreeMap<String, ReplicasInfo>, Error>,
 }
@@ -166,21 +186,10 @@ impl AdminClient {
             health
                 .namesrvs
                 .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
-            match view {
-                Err(error) => {
-                    health.problems.push(error.to_string());
-                    health.note_unreachable_server(error);
-                }
-                Ok(view) if view.groups != membership.groups => {
-                    health
-                        .problems
-                        .push(format!("NameServer {address} lists other brokers than the other NameServers"));
-                }
-                Ok(_) => {}
-            }
+            health.add_findings(rules::check_namesrv(address, view, &membership));
         }
         if membership.groups.is_empty() && membership.missing_replicas.is_empty() {
-            health.problems.push("no broker is registered".to_owned());
+            health.add_findings([Finding::problem(Subject::Cluster, "no broker is registered")]);
         }
         let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect()).await;
         // The loss of a NameServer is reported above.
@@ -188,27 +197,24 @@ impl AdminClient {
         let mut replicas = BTreeMap::new();
         for (addresses, users) in reports_by_controllers(&reports) {
             let controllers = self.fetch_controllers_report(&addresses, &users).await;
-            health.check_controllers(&controllers, &users);
-            controllers.unreachable.iter().for_each(|error| health.note_unreachable_server(error));
+            health.add_findings(rules::check_controllers(&controllers, &users));
             replicas.extend(controllers.replicas.unwrap_or_default());
         }
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
+            let controlled = replicas.remove(name);
+            let missing = membership.missing_replicas.get(name).map_or(&[][..], Vec::as_slice);
             let is_drained = !permissions.is_writable(name) || permissions.is_disputed(name);
-            let counted_before = health.missing_replicas;
-            health.add_group(reports, Some(is_drained), |health| {
-                health.check_group(reports, replicas.remove(name).as_ref(), &permissions);
-            });
-            if let Some(missing) = membership.missing_replicas.get(name) {
-                health.add_missing_replicas(reports, missing, health.missing_replicas - counted_before);
-            }
+            health.add_brokers(reports, Some(is_drained));
+            health.add_missing_replicas(reports, missing, controlled.as_ref());
+            health.add_findings_of_name(name, rules::check_group(reports, controlled.as_ref(), &permissions));
         }
         for Broker { name, .. } in membership.missing_names() {
             health.add_missing_name(name, &membership.missing_replicas[name], replicas.remove(name).as_ref());
         }
         health.missing_brokers.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-        replicas.iter().for_each(|(name, info)| health.check_unregistered_group(name, info));
-        health.check_processes(&reports, self.now());
+        replicas.iter().for_each(|(name, controlled)| health.add_unregistered_name(name, controlled));
+        health.add_findings(rules::check_processes(&reports, self.now()));
         Ok(health)
     }
 
@@ -216,17 +222,20 @@ impl AdminClient {
     /// incomplete or out of date, so each broker is judged only by itself.
     pub(crate) async fn health_without_namesrvs(&self, brokers: &[Broker], outage: &Error) -> Health {
         let unreachable = |address: &String| NameServerHealth { address: address.clone(), brokers: None };
-        let mut health = Health {
-            problems: vec![outage.to_string()],
-            not_checked: vec!["without a NameServer, brokers may be missing and their roles out of date".to_owned()],
-            namesrvs: self.namesrvs().iter().map(unreachable).collect(),
-            ..Health::default()
-        };
+        let mut health = Health { namesrvs: self.namesrvs().iter().map(unreachable).collect(), ..Health::default() };
+        health.add_findings([
+            Finding::problem(Subject::Cluster, outage.to_string()),
+            Finding::not_checked(
+                Subject::Cluster,
+                "without a NameServer, brokers may be missing and their roles out of date",
+            ),
+        ]);
         let reports = concurrently(brokers.iter().map(|broker| self.fetch_report(broker)).collect()).await;
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
-            health.add_group(reports, None, |health| health.check_brokers(reports));
+            health.add_brokers(reports, None);
+            health.add_findings_of_name(&reports[0].broker.name, rules::check_brokers(reports));
         }
-        health.check_processes(&reports, self.now());
+        health.add_findings(rules::check_processes(&reports, self.now()));
         health
     }
 
@@ -262,8 +271,12 @@ impl AdminClient {
     /// Queries the Controllers at `addresses` about the broker names of `users`.
     async fn fetch_controllers_report(&self, addresses: &[String], users: &[&Report]) -> ControllersReport {
         let views = concurrently(addresses.iter().map(|address| self.leader_known_to(address)).collect()).await;
-        let errors = views.iter().filter_map(|view| view.as_ref().err());
-        let unreachable = errors.filter(|error| error.response_code().is_none()).cloned().collect();
+        let errors = addresses
+            .iter()
+            .cloned()
+            .zip(&views)
+            .filter_map(|(address, view)| Some((address, view.as_ref().err()?.clone())));
+        let unreachable = errors.filter(|(_, error)| error.response_code().is_none()).collect();
         let names: BTreeSet<&str> = users.iter().map(|report| report.broker.name.as_str()).collect();
         let replicas = match self.choose_leader(addresses, views) {
             Ok(leader) => match leader.replicas(&[]).await {

@@ -1,12 +1,16 @@
-//! The rules that turn the reports of a cluster's servers into problems and warnings.
+//! The rules that turn the reports of a cluster's servers into findings.
 
 use std::str::FromStr;
 
 use chrono::DateTime;
 
-use super::{ControllersReport, Health, Report};
-use crate::admin::{Error, RuntimeInfo, WritePermissions};
-use crate::protocol::body::controller::ReplicasInfo;
+use super::archive::check_archive;
+use super::clock::check_held_expiry;
+use super::{ControllersReport, Finding, Report, Subject};
+use crate::admin::brokers::host_of;
+use crate::admin::membership::Membership;
+use crate::admin::{Broker, Error, RuntimeInfo, WritePermissions};
+use crate::protocol::body::controller::{ReplicaIdentity, ReplicasInfo};
 use crate::protocol::headers::operations::runtime_key;
 use crate::protocol::ids::Millis;
 
@@ -33,7 +37,7 @@ impl Report {
     }
 
     /// Returns the number of replicas, including the master, that the configuration or the Controller requires.
-    fn required_replicas(&self) -> Option<usize> {
+    pub(super) fn required_replicas(&self) -> Option<usize> {
         if self.setting("enableDLegerCommitLog") == Some(true) {
             return Some(self.config.get("dLegerPeers")?.split(';').filter(|peer| !peer.is_empty()).count());
         }
@@ -47,298 +51,194 @@ impl Report {
     }
 }
 
-impl Health {
-    /// Checks one broker name. `reports` is sorted by broker id, and `replicas` is what its Controller knows.
-    pub(super) fn check_group(
-        &mut self,
-        reports: &[Report],
-        replicas: Option<&ReplicasInfo>,
-        permissions: &WritePermissions,
-    ) {
-        let Some(primary) = reports.first() else { return };
-        let name = &primary.broker.name;
-        self.check_brokers(reports);
-        if !primary.broker.is_master() {
-            self.problems.push(format!("{name} has no master, so it accepts no messages"));
-        } else if permissions.is_disputed(name) {
-            self.warnings.push(format!(
-                "{name} is writable on only some NameServers; repeat \"mqcontainer broker drain\" or \"resume\" with all of them"
-            ));
-        } else if !permissions.is_writable(name) {
-            self.warnings.push(format!(
-                "{name} has no write permission, so producers avoid it; \"mqcontainer broker resume {name}\" restores it"
-            ));
+/// Checks what one NameServer has reported against the `reference` view of the cluster.
+pub(super) fn check_namesrv(
+    address: &str,
+    view: &Result<Membership, Error>,
+    reference: &Membership,
+) -> Option<Finding> {
+    match view {
+        Err(error) => Some(server_failure(address, error)),
+        Ok(view) if view.groups != reference.groups => {
+            let description = format!("NameServer {address} lists other brokers than the other NameServers");
+            Some(Finding::problem(Subject::Cluster, description))
         }
-        self.check_replicas_exist(primary, reports.len(), replicas);
-        if let Some(replication) = &primary.replication {
-            let slaves = reports.len() - 1;
-            let in_sync = replication.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
-            if !replication.master {
-                self.problems.push(format!("{} is registered as a master but acts as a slave", primary.broker));
-            } else if in_sync < slaves {
-                self.problems.push(format!("only {in_sync} of the {slaves} slaves of {name} are in sync"));
-            }
-        }
-    }
-
-    /// Checks a broker name that a Controller knows, but the NameServers do not.
-    pub(super) fn check_unregistered_group(&mut self, name: &str, replicas: &ReplicasInfo) {
-        // The Controllers may also serve brokers that register with other NameServers.
-        if replicas.master_broker_id.is_some() {
-            self.warnings.push(format!("the Controller knows a master of {name}, which is not registered here"));
-        } else {
-            self.missing_replicas += replicas.in_sync_replicas.len() + replicas.not_in_sync_replicas.len();
-            self.problems.push(format!(
-                "{name} has no master, so its messages are unavailable; \"mqcontainer broker show {name} --controller \
-                 ADDRESS\" lists its replicas, and \"broker forget\" with --all removes a retired name"
-            ));
-        }
-    }
-
-    /// Checks each broker of one name by itself.
-    pub(super) fn check_brokers(&mut self, reports: &[Report]) {
-        let Some(primary) = reports.first() else { return };
-        let disk_full_percent = primary.setting("diskSpaceWarningLevelRatio").unwrap_or(DISK_FULL_PERCENT);
-        for report in reports {
-            self.check_broker(report, disk_full_percent);
-        }
-    }
-
-    fn check_broker(&mut self, report: &Report, disk_full_percent: f64) {
-        let broker = &report.broker;
-        let disk_percent = 100.0 * report.runtime.as_ref().ok().and_then(RuntimeInfo::disk_used_ratio).unwrap_or(0.0);
-        match &report.runtime {
-            Err(error) if error.is_denial() => self.not_checked.push(error.to_string()),
-            Err(error) => self.problems.push(error.to_string()),
-            Ok(_) if report.config.is_empty() => {
-                self.not_checked.push(format!("{broker} does not show its configuration, which names its replicas"));
-            }
-            Ok(_) => {}
-        }
-        if disk_percent >= disk_full_percent {
-            self.problems.push(format!("the disk of {broker} is {disk_percent:.0}% full, so it accepts no messages"));
-        } else if let Some(reason) = report.send_refusal() {
-            self.problems.push(format!("{broker} accepts no messages, because {reason}"));
-        }
-        if let Ok(runtime) = &report.runtime {
-            self.problems.extend(runtime.0.get(runtime_key::WAITS_FOR).map(|reason| format!("{broker} {reason}")));
-            self.check_held_expiry(broker, runtime);
-            self.check_archive(broker, runtime);
-        }
-    }
-
-    fn check_replicas_exist(&mut self, primary: &Report, registered: usize, replicas: Option<&ReplicasInfo>) {
-        let name = &primary.broker.name;
-        let known = replicas.iter().flat_map(|info| info.in_sync_replicas.iter().chain(&info.not_in_sync_replicas));
-        let expected = known.clone().count().max(primary.required_replicas().unwrap_or(0));
-        self.missing_replicas += expected.saturating_sub(registered);
-        let dead: Vec<_> = known.filter(|replica| !replica.alive).collect();
-        let is_more_than_registered = |count: &usize| *count > registered;
-        if !dead.is_empty() {
-            self.problems.extend(dead.into_iter().map(|replica| {
-                format!(
-                    "replica {id} of {name} ({}) is down; if it will not return, run \"mqcontainer broker forget {name} \
-                     --id {id}\"",
-                    replica.broker_address,
-                    id = replica.broker_id
-                )
-            }));
-        } else if let Some(required) = primary.required_replicas().filter(is_more_than_registered) {
-            self.problems.push(format!("only {registered} of the {required} replicas of {name} are registered"));
-        } else if let Some(known) = primary.known_replicas().filter(is_more_than_registered) {
-            // The slave may have been removed on purpose.
-            self.warnings.push(format!(
-                "{name} has had {known} replicas since its master started, but has {registered} now; set totalReplicas \
-                 to the number that it needs"
-            ));
-        }
-    }
-
-    /// Checks one group of Controllers. `users` are the reports of the brokers that use them.
-    pub(super) fn check_controllers(&mut self, controllers: &ControllersReport, users: &[&Report]) {
-        // Only mqcontainer brokers say whether they reach the leader.
-        let views: Vec<bool> =
-            users.iter().filter_map(|user| user.statistic(runtime_key::REACHES_CONTROLLER)).collect();
-        let is_any_reachable = controllers.unreachable.len() < controllers.count;
-        if is_any_reachable {
-            self.problems.extend(controllers.unreachable.iter().map(Error::to_string));
-        }
-        match &controllers.replicas {
-            _ if !views.is_empty() && !views.contains(&true) => {
-                self.problems.push(
-                    "no broker reaches a Controller that leads, so no failover is possible; /readyz of each \
-                     running Controller says what it waits for and how to go on"
-                        .to_owned(),
-                );
-            }
-            Ok(_) => {}
-            // A refusal shows that the Controller is running, and the brokers have reported the rest.
-            Err(error) if error.is_denial() && !views.is_empty() => {}
-            // The Controllers' port is often closed to clients.
-            Err(error) if error.is_denial() || !is_any_reachable => {
-                self.not_checked.push(format!("the Controllers cannot be queried from here: {error}"));
-            }
-            Err(error) => self.problems.push(error.to_string()),
-        }
-    }
-
-    /// Checks the processes that host the brokers.
-    pub(super) fn check_processes(&mut self, reports: &[Report], now: Millis) {
-        for Report { broker, process, .. } in reports {
-            let Some(process) = process else { continue };
-            if process.connections.saturating_mul(100)
-                >= process.connection_limit.saturating_mul(CONNECTIONS_PERCENT_MAX)
-            {
-                self.warnings.push(format!(
-                    "the process of {broker} uses {} of its {} connections, and refuses new clients at the limit; raise \
-                     limits.connections and the limit of open files",
-                    process.connections, process.connection_limit
-                ));
-            }
-            let Some(expiry) = process.certificate_expires_at.and_then(DateTime::from_timestamp_secs) else { continue };
-            let state = match Millis(expiry.timestamp_millis()).since(now) {
-                ..0 => "has expired".to_owned(),
-                millis if millis < CERTIFICATE_DAYS_MIN * 86_400_000 => {
-                    format!("expires within {CERTIFICATE_DAYS_MIN} days")
-                }
-                _ => continue,
-            };
-            self.warnings
-                .push(format!("a TLS certificate of the process of {broker} {state} ({expiry}); replace its file"));
-        }
+        Ok(_) => None,
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
+/// Reports a failed query to the NameServer or Controller at `address`.
+fn server_failure(address: &str, error: &Error) -> Finding {
+    let failed_host = matches!(error, Error::Unreachable { .. }).then(|| host_of(address).to_owned());
+    Finding { failed_host, ..Finding::problem(Subject::Cluster, error.to_string()) }
+}
 
-    use super::*;
-    use crate::admin::Broker;
-    use crate::protocol::body::controller::ReplicaIdentity;
-    use crate::protocol::body::stats::{HaConnectionRuntimeInfo, HaRuntimeInfo};
-    use crate::protocol::codes::response;
-    use crate::protocol::headers::operations::ProcessStatus;
+/// Checks one broker name. `reports` is sorted by broker id, and `controlled` is what its Controller knows.
+pub(super) fn check_group(
+    reports: &[Report],
+    controlled: Option<&ReplicasInfo>,
+    permissions: &WritePermissions,
+) -> Vec<Finding> {
+    let Some(primary) = reports.first() else { return Vec::new() };
+    let mut findings = check_brokers(reports);
+    findings.extend(check_writability(&primary.broker, permissions));
+    findings.extend(check_replicas_exist(primary, reports.len(), controlled));
+    findings.extend(check_replication(primary, reports.len() - 1));
+    findings
+}
 
-    fn table(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+/// Checks each broker of one name by itself.
+pub(super) fn check_brokers(reports: &[Report]) -> Vec<Finding> {
+    let Some(primary) = reports.first() else { return Vec::new() };
+    let disk_full_percent = primary.setting("diskSpaceWarningLevelRatio").unwrap_or(DISK_FULL_PERCENT);
+    reports.iter().flat_map(|report| check_broker(report, disk_full_percent)).collect()
+}
+
+fn check_broker(report: &Report, disk_full_percent: f64) -> Vec<Finding> {
+    let broker = &report.broker;
+    let mut findings = Vec::from_iter(match &report.runtime {
+        Err(error) if error.is_denial() => Some(Finding::not_checked(broker, error.to_string())),
+        Err(error) => Some(Finding::problem(broker, error.to_string())),
+        Ok(_) if report.config.is_empty() => Some(Finding::not_checked(
+            broker,
+            format!("{broker} does not show its configuration, which names its replicas"),
+        )),
+        Ok(_) => None,
+    });
+    let disk_percent = 100.0 * report.runtime.as_ref().ok().and_then(RuntimeInfo::disk_used_ratio).unwrap_or(0.0);
+    if disk_percent >= disk_full_percent {
+        let description = format!("the disk of {broker} is {disk_percent:.0}% full, so it accepts no messages");
+        findings.push(Finding::problem(broker, description));
+    } else if let Some(reason) = report.send_refusal() {
+        findings.push(Finding::problem(broker, format!("{broker} accepts no messages, because {reason}")));
     }
-
-    /// Builds the report of the broker with id `id` in replica group `a`.
-    fn report(id: i64, disk_used_ratio: &str) -> Report {
-        let broker = Broker { cluster: "c".into(), name: "a".into(), id, address: format!("host:{id}") };
-        let runtime = Ok(RuntimeInfo(table(&[("commitLogDiskRatio", disk_used_ratio)])));
-        Report { broker, runtime, replication: None, config: table(&[("brokerPermission", "6")]), process: None }
+    if let Ok(runtime) = &report.runtime {
+        let waits_for = runtime.0.get(runtime_key::WAITS_FOR);
+        findings.extend(waits_for.map(|reason| Finding::problem(broker, format!("{broker} {reason}"))));
+        findings.extend(check_held_expiry(broker, runtime));
+        findings.extend(check_archive(broker, runtime));
     }
+    findings
+}
 
-    /// Builds a master's report. `in_sync` has one flag for each connected slave.
-    fn master_report(in_sync: &[bool], config: &[(&str, &str)]) -> Report {
-        let slave = |in_sync: &bool| HaConnectionRuntimeInfo { in_sync: *in_sync, ..Default::default() };
-        let ha_connection_info = in_sync.iter().map(slave).collect();
-        let replication = Some(HaRuntimeInfo { master: true, ha_connection_info, ..Default::default() });
-        Report { replication, config: table(&[&[("brokerPermission", "6")], config].concat()), ..report(0, "0.5") }
+/// Checks that producers send to the broker name of `primary`, which is its master if it has one.
+fn check_writability(primary: &Broker, permissions: &WritePermissions) -> Option<Finding> {
+    let name = &primary.name;
+    if !primary.is_master() {
+        return Some(Finding::problem(primary, format!("{name} has no master, so it accepts no messages")));
     }
+    let description = if permissions.is_disputed(name) {
+        format!(
+            "{name} is writable on only some NameServers; repeat \"mqcontainer broker drain\" or \"resume\" with all of them"
+        )
+    } else if !permissions.is_writable(name) {
+        format!(
+            "{name} has no write permission, so producers avoid it; \"mqcontainer broker resume {name}\" restores it"
+        )
+    } else {
+        return None;
+    };
+    Some(Finding::warning(primary, description))
+}
 
-    fn reporting(key: &str, value: &str, report: Report) -> Report {
-        Report { runtime: Ok(RuntimeInfo(table(&[(key, value)]))), ..report }
+fn check_replicas_exist(primary: &Report, registered: usize, controlled: Option<&ReplicasInfo>) -> Vec<Finding> {
+    let broker = &primary.broker;
+    let name = &broker.name;
+    let dead: Vec<_> = controlled.into_iter().flat_map(all_replicas).filter(|replica| !replica.alive).collect();
+    let is_more_than_registered = |count: &usize| *count > registered;
+    if !dead.is_empty() {
+        let describe = |ReplicaIdentity { broker_id: id, broker_address: address, .. }: &ReplicaIdentity| {
+            format!(
+                "replica {id} of {name} ({address}) is down; if it will not return, run \"mqcontainer broker forget \
+                 {name} --id {id}\""
+            )
+        };
+        dead.into_iter().map(|replica| Finding::problem(broker, describe(replica))).collect()
+    } else if let Some(required) = primary.required_replicas().filter(is_more_than_registered) {
+        vec![Finding::problem(broker, format!("only {registered} of the {required} replicas of {name} are registered"))]
+    } else if let Some(known) = primary.known_replicas().filter(is_more_than_registered) {
+        // The slave may have been removed on purpose.
+        let description = format!(
+            "{name} has had {known} replicas since its master started, but has {registered} now; set totalReplicas to \
+             the number that it needs"
+        );
+        vec![Finding::warning(broker, description)]
+    } else {
+        Vec::new()
     }
+}
 
-    fn health_of_group(reports: &[Report], replicas: Option<&ReplicasInfo>) -> Health {
-        let mut health = Health::default();
-        health.check_group(reports, replicas, &WritePermissions::default());
-        health
+/// Returns the replicas of a broker name that its Controller knows.
+pub(super) fn all_replicas(controlled: &ReplicasInfo) -> impl Iterator<Item = &ReplicaIdentity> {
+    controlled.in_sync_replicas.iter().chain(&controlled.not_in_sync_replicas)
+}
+
+/// Checks that a master replicates to all its registered `slaves`.
+fn check_replication(Report { broker, replication, .. }: &Report, slaves: usize) -> Option<Finding> {
+    let replication = replication.as_ref()?;
+    let in_sync = replication.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
+    if !replication.master {
+        Some(Finding::problem(broker, format!("{broker} is registered as a master but acts as a slave")))
+    } else if in_sync < slaves {
+        Some(Finding::problem(broker, format!("only {in_sync} of the {slaves} slaves of {} are in sync", broker.name)))
+    } else {
+        None
     }
+}
 
-    fn problems_of_group(reports: &[Report]) -> Vec<String> {
-        health_of_group(reports, None).problems
+/// Checks one group of Controllers. `users` are the reports of the brokers that use them.
+pub(super) fn check_controllers(controllers: &ControllersReport, users: &[&Report]) -> Vec<Finding> {
+    // Only mqcontainer brokers say whether they reach the leader.
+    let views: Vec<bool> = users.iter().filter_map(|user| user.statistic(runtime_key::REACHES_CONTROLLER)).collect();
+    let is_any_reachable = controllers.unreachable.len() < controllers.count;
+    let mut findings = Vec::new();
+    if is_any_reachable {
+        findings.extend(controllers.unreachable.iter().map(|(address, error)| server_failure(address, error)));
     }
+    findings.extend(match &controllers.replicas {
+        _ if !views.is_empty() && !views.contains(&true) => Some(Finding::problem(
+            Subject::Cluster,
+            "no broker reaches a Controller that leads, so no failover is possible; /readyz of each running Controller \
+             says what it waits for and how to go on",
+        )),
+        Ok(_) => None,
+        // A refusal shows that the Controller is running, and the brokers have reported the rest.
+        Err(error) if error.is_denial() && !views.is_empty() => None,
+        // The Controllers' port is often closed to clients.
+        Err(error) if error.is_denial() || !is_any_reachable => Some(Finding::not_checked(
+            Subject::Cluster,
+            format!("the Controllers cannot be queried from here: {error}"),
+        )),
+        // The others may still name a leader that has failed.
+        Err(error) => Some(match controllers.unreachable.iter().find(|(_, failure)| failure == error) {
+            Some((address, _)) => server_failure(address, error),
+            None => Finding::problem(Subject::Cluster, error.to_string()),
+        }),
+    });
+    findings
+}
 
-    #[test]
-    fn a_master_with_its_slave_in_sync_is_healthy() {
-        assert!(problems_of_group(&[master_report(&[true], &[("totalReplicas", "2")]), report(1, "0.89")]).is_empty());
-    }
-
-    #[test]
-    fn each_fault_is_reported_as_exactly_one_problem() {
-        let dledger = [("enableDLegerCommitLog", "true"), ("dLegerPeers", "n0-a:1;n1-a:2;n2-a:3")];
-        for (reports, problem) in [
-            (vec![report(1, "0.5")], "a has no master, so it accepts no messages"),
-            (vec![report(0, "0.95")], "the disk of a (host:0) is 95% full, so it accepts no messages"),
-            (vec![master_report(&[false], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
-            (vec![master_report(&[], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
-            (vec![master_report(&[], &[("totalReplicas", "2")])], "only 1 of the 2 replicas of a are registered"),
-            (vec![master_report(&[true], &dledger), report(2, "0.5")], "only 2 of the 3 replicas of a are registered"),
-            (
-                vec![reporting(runtime_key::SEND_REFUSAL, "its store has failed", report(0, "0"))],
-                "a (host:0) accepts no messages, because its store has failed",
-            ),
-            (
-                vec![reporting(
-                    runtime_key::SLAVES_EXPECTED,
-                    "2",
-                    master_report(&[], &[("enableControllerMode", "true")]),
-                )],
-                "only 1 of the 3 replicas of a are registered",
-            ),
-        ] {
-            assert_eq!(problems_of_group(&reports), [problem]);
+/// Checks the processes that host the brokers.
+pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
+    let mut warnings = Vec::new();
+    for Report { broker, process, .. } in reports {
+        let Some(process) = process else { continue };
+        if process.connections.saturating_mul(100) >= process.connection_limit.saturating_mul(CONNECTIONS_PERCENT_MAX) {
+            warnings.push(format!(
+                "the process of {broker} uses {} of its {} connections, and refuses new clients at the limit; raise \
+                 limits.connections and the limit of open files",
+                process.connections, process.connection_limit
+            ));
         }
-    }
-
-    #[test]
-    fn a_replica_that_the_controller_misses_is_named() {
-        let dead = ReplicaIdentity { broker_id: 2, broker_address: "host:2".into(), ..Default::default() };
-        let replicas = ReplicasInfo { not_in_sync_replicas: vec![dead], ..Default::default() };
-        let [problem] = health_of_group(&[master_report(&[], &[])], Some(&replicas)).problems.try_into().unwrap();
-        assert!(problem.starts_with("replica 2 of a (host:2) is down") && problem.contains("forget a --id 2"));
-    }
-
-    #[test]
-    fn a_slave_that_no_setting_requires_is_missed_with_a_warning() {
-        let health = health_of_group(&[reporting(runtime_key::SLAVES_EXPECTED, "1", master_report(&[], &[]))], None);
-        assert_eq!((health.problems.len(), health.warnings.len()), (0, 1));
-    }
-
-    #[test]
-    fn a_refused_query_is_a_check_that_was_not_made() {
-        let refusal =
-            Error::Rejected { server: "a".into(), request: 0, code: response::NO_PERMISSION, remark: "no".into() };
-        let health = health_of_group(&[Report { runtime: Err(refusal), ..report(0, "0") }], None);
-        assert_eq!((health.problems.len(), health.not_checked.len()), (0, 1));
-    }
-
-    #[test]
-    fn controllers_count_as_down_unless_only_this_machine_cannot_reach_them() {
-        let counts = |unreachable: usize, reaches_controller| {
-            let error = Error::invalid("no response");
-            let replicas = if unreachable == 1 { Ok(BTreeMap::new()) } else { Err(error.clone()) };
-            let broker = reporting(runtime_key::REACHES_CONTROLLER, reaches_controller, report(0, "0"));
-            let mut health = Health::default();
-            health.check_controllers(
-                &ControllersReport { count: 3, unreachable: vec![error; unreachable], replicas },
-                &[&broker],
-            );
-            (health.problems.len(), health.not_checked.len())
+        let Some(expiry) = process.certificate_expires_at.and_then(DateTime::from_timestamp_secs) else { continue };
+        let state = match Millis(expiry.timestamp_millis()).since(now) {
+            ..0 => "has expired".to_owned(),
+            millis if millis < CERTIFICATE_DAYS_MIN * 86_400_000 => {
+                format!("expires within {CERTIFICATE_DAYS_MIN} days")
+            }
+            _ => continue,
         };
-        assert_eq!(counts(1, "true"), (1, 0));
-        assert_eq!(counts(2, "false"), (3, 0));
-        assert_eq!(counts(3, "false"), (1, 0));
-        assert_eq!(counts(3, "true"), (0, 1));
+        warnings.push(format!("a TLS certificate of the process of {broker} {state} ({expiry}); replace its file"));
     }
-
-    #[test]
-    fn connections_near_the_limit_and_an_expiring_certificate_are_warnings() {
-        let warnings = |connections, days_left: i64| {
-            let certificate_expires_at = Some(days_left * 86_400);
-            let process =
-                ProcessStatus { connections, connection_limit: 100, certificate_expires_at, ..Default::default() };
-            let mut health = Health::default();
-            health.check_processes(&[Report { process: Some(process), ..report(0, "0") }], Millis(0));
-            health.warnings.concat()
-        };
-        assert_eq!(warnings(89, 31), "");
-        assert!(warnings(90, 31).contains("90 of its 100 connections"));
-        assert!(warnings(0, 29).contains("expires within 30 days"));
-        assert!(warnings(0, -1).contains("has expired"));
-    }
+    warnings.into_iter().map(|warning| Finding::warning(Subject::Cluster, warning)).collect()
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::output::Table;
 use super::{Error, Output, format};
-use crate::admin::{self, AdminClient, BrokerHealth, Health, PendingWork};
+use crate::admin::{self, AdminClient, BrokerHealth, Finding, FindingKind, Health, PendingWork, Subject};
 use crate::tools::durations::parse_duration;
 
 /// The interval between the checks of `--wait`.
@@ -34,7 +34,11 @@ struct Status {
 impl Status {
     /// Returns why the cluster does not count as healthy yet.
     fn first_obstacle(&self) -> Option<String> {
-        self.health.problems.iter().chain(&self.health.not_checked).next().filter(|_| !self.is_healthy).cloned()
+        let first = |kind| self.health.findings_of(kind).next();
+        first(FindingKind::Problem)
+            .or(first(FindingKind::NotChecked))
+            .filter(|_| !self.is_healthy)
+            .map(Finding::to_string)
     }
 }
 
@@ -64,16 +68,15 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
     // This reads all tables of all brokers, so `--wait` does it only once.
     let drift = admin.drift_warnings(&status.health).await;
-    status.health.warnings.extend(drift);
+    status.health.add_findings(drift);
     out.show(&status, |out| print_health(&status.health, out))
 }
 
 async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status, admin::Error> {
     let mut health = admin.health().await?;
     if health.brokers.len() < brokers_min {
-        health
-            .problems
-            .push(format!("only {} of the {brokers_min} expected brokers are registered", health.brokers.len()));
+        let description = format!("only {} of the {brokers_min} expected brokers are registered", health.brokers.len());
+        health.add_findings([Finding::problem(Subject::Cluster, description)]);
     }
     let is_healthy = health.problems.is_empty() && health.brokers.iter().all(|broker| !broker.is_denied);
     Ok(Status { is_healthy, health })
@@ -99,11 +102,12 @@ pub(super) fn broker_table(brokers: &[BrokerHealth]) -> Table {
         Table::new(&["CLUSTER", "BROKER", ">ID", "ROLE", "ADDRESS", ">IN/S", ">OUT/S", ">DISK", ">BEHIND", ">PENDING"]);
     for state in brokers {
         let broker = &state.broker;
-        let role = match broker.is_master() {
-            // A broker that denies this user access has responded, so it is not unreachable.
-            _ if !state.is_reachable && !state.is_denied => "unreachable",
-            true => "master",
-            false => "slave",
+        let role = if state.is_down() {
+            "unreachable"
+        } else if broker.is_master() {
+            "master"
+        } else {
+            "slave"
         };
         let [in_rate, out_rate] =
             [state.put_rate, state.get_rate].map(|rate| format::value_or_dash(rate.map(format::rate)));

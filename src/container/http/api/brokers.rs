@@ -9,24 +9,16 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::list::{Row, SortOrder};
+use super::problems::Health;
 use super::round_rate;
 use super::sample::MetricsSample;
-use crate::admin::PendingWork;
+use crate::admin::{ArchiveCondition, ArchiveFault, Finding, FindingKind, PendingWork, Subject};
 use crate::broker::{Snapshot, UpstreamStatus};
 use crate::container::supervisor::status::{BrokerStatus, State};
 use crate::store::ArchiveStatus;
 
 /// Number of 10-second intervals in a broker's rate history.
 const HISTORY_LEN: usize = 30;
-
-/// How urgently something needs attention.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Health {
-    Ok,
-    Warning,
-    Error,
-}
 
 #[derive(Serialize)]
 pub(super) struct BrokerRow {
@@ -80,7 +72,7 @@ pub(super) fn rows(brokers: &[BrokerStatus], sample: &MetricsSample, now: Durati
 
 fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRow {
     let snapshot = sample.snapshot_of(broker, now);
-    let (health, problem) = find_problem(broker, snapshot, now).unzip();
+    let problem = find_problem(broker, snapshot, now);
     let replication_lag_bytes = match broker.replication_progress() {
         Some(progress) => progress.lag_bytes(),
         None => snapshot.and_then(|snapshot| snapshot.replica_lags.values().copied().max()),
@@ -94,8 +86,8 @@ fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRo
         address: broker.endpoint.clone(),
         role: if snapshot.is_some_and(|snapshot| snapshot.is_acting_master) { "acting" } else { broker.role_now() },
         state: broker.state.name(),
-        health: health.unwrap_or(Health::Ok),
-        problem,
+        health: Health::of(&problem),
+        problem: problem.map(|problem| problem.description),
         restarts: broker.restarts,
         replication_lag_bytes,
         pending: snapshot.and(sample.pending.get(&broker.identity)).copied(),
@@ -135,29 +127,32 @@ pub(super) fn disk_health(snapshot: &Snapshot) -> Health {
     }
 }
 
-/// Returns the most severe problem of a broker, and its description. Of equally severe ones, the first found wins.
-pub(super) fn find_problem(
-    broker: &BrokerStatus,
-    snapshot: Option<&Snapshot>,
-    now: Duration,
-) -> Option<(Health, String)> {
-    match (state_problem(broker, now), snapshot.filter(|_| broker.state.is_ready()).and_then(metrics_problem)) {
-        (Some(state), Some(metrics)) if metrics.0 > state.0 => Some(metrics),
-        (state, metrics) => state.or(metrics),
-    }
+/// Returns the most severe problem of a broker. Of equally severe ones, that of its state wins.
+pub(super) fn find_problem(broker: &BrokerStatus, snapshot: Option<&Snapshot>, now: Duration) -> Option<Finding> {
+    let of_metrics = snapshot.filter(|_| broker.state.is_ready()).and_then(metrics_problem);
+    let (kind, description) = match (state_problem(broker, now), of_metrics) {
+        (Some(state), Some(metrics)) if metrics.0 > state.0 => metrics,
+        (state, metrics) => state.or(metrics)?,
+    };
+    Some(Finding::new(kind, Subject::LocalBroker(broker.display_name()), description))
+}
+
+/// Returns whether a broker has started and does not hang.
+pub(super) fn is_serving(broker: &BrokerStatus, now: Duration) -> bool {
+    broker.state.is_ready() && !broker.state.is_stalled(now)
 }
 
 /// Returns the problem that `/readyz` would report, or a warning if the broker is a replica that cannot reach its
 /// master.
-fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(Health, String)> {
+fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(FindingKind, String)> {
     let is_master_unreachable =
         broker.replication_progress().is_some_and(|progress| progress.upstream == UpstreamStatus::Unreachable);
     let raft_status = broker.standing;
-    let health = match &broker.state {
-        State::Failed { .. } => Health::Error,
-        state if state.is_stalled(now) || state.has_diverged() => Health::Error,
-        State::Serving(_) if raft_status.is_some_and(|status| status.leader.is_none()) => Health::Error,
-        _ if is_master_unreachable || !broker.is_ready(now) => Health::Warning,
+    let kind = match &broker.state {
+        State::Failed { .. } => FindingKind::Problem,
+        state if state.is_stalled(now) || state.has_diverged() => FindingKind::Problem,
+        State::Serving(_) if raft_status.is_some_and(|status| status.leader.is_none()) => FindingKind::Problem,
+        _ if is_master_unreachable || !broker.is_ready(now) => FindingKind::Warning,
         _ => return None,
     };
     let (state, detail) = (broker.state.name(), broker.detail(now));
@@ -167,12 +162,12 @@ fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(Health, String
         detail if detail.starts_with("but ") => format!("{state}, {detail}"),
         detail => format!("{state}: {detail}"),
     };
-    Some((health, description))
+    Some((kind, description))
 }
 
 /// Returns the most severe problem that a broker's metrics show. `Snapshot::fulfills_role` means that a master accepts
 /// messages, a DLedger follower knows its leader, or a slave can serve reads.
-fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
+fn metrics_problem(snapshot: &Snapshot) -> Option<(FindingKind, String)> {
     let (disk_severity, percent) = (disk_health(snapshot), disk_used_ratio(snapshot) * 100.0);
     let (in_sync, expected) = (snapshot.replicas_in_sync, snapshot.replicas_expected);
     // Only a slave reports whether it is connected to a master.
@@ -180,34 +175,42 @@ fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
     let replica_shortage =
         (is_master && in_sync < expected).then(|| format!("{in_sync} of {expected} replicas are in sync"));
     if let Some(failure) = &snapshot.failure {
-        Some((Health::Error, format!("the store has failed: {failure}")))
+        Some((FindingKind::Problem, format!("the store has failed: {failure}")))
     } else if disk_severity == Health::Error {
-        Some((disk_severity, format!("the disk is {percent:.0} % full, so new messages are rejected")))
+        Some((FindingKind::Problem, format!("the disk is {percent:.0} % full, so new messages are rejected")))
     } else if !snapshot.fulfills_role && is_master {
         let cause = replica_shortage.map(|replicas| format!(": {replicas}")).unwrap_or_default();
-        Some((Health::Error, format!("does not accept messages{cause}")))
+        Some((FindingKind::Problem, format!("does not accept messages{cause}")))
     } else if !snapshot.fulfills_role {
-        Some((Health::Error, "follows no master or leader".to_owned()))
+        Some((FindingKind::Problem, "follows no master or leader".to_owned()))
     } else if disk_severity == Health::Warning {
-        Some((disk_severity, format!("the disk is {percent:.0} % full, so messages are deleted before they expire")))
+        Some((
+            FindingKind::Warning,
+            format!("the disk is {percent:.0} % full, so messages are deleted before they expire"),
+        ))
     } else {
         let archive_problem = snapshot.archive.as_ref().and_then(archive_problem);
-        archive_problem.or(replica_shortage).map(|description| (Health::Warning, description))
+        archive_problem.or(replica_shortage).map(|description| (FindingKind::Warning, description))
     }
 }
 
 /// Describes a failing, damaged or incomplete archive for the views that do not query the cluster. In the cluster's
 /// views, the corresponding error of `mqcontainer status` replaces this warning.
 fn archive_problem(archive: &ArchiveStatus) -> Option<String> {
-    if let Some(cause) = archive.failure.as_ref().filter(|_| archive.is_missing) {
-        Some(format!("the archive is missing: {cause}"))
-    } else if let Some(failure) = archive.failure.as_ref().filter(|_| archive.is_read_failure) {
-        Some(format!("the archive is failing to serve messages: {failure}"))
-    } else if let Some(failure) = &archive.failure {
-        Some(format!("the archive is failing, so the disk fills up: {failure}"))
-    } else if archive.damaged_objects > 0 {
-        Some("archived objects are missing or corrupt; \"mqcontainer archive verify\" lists them".to_owned())
-    } else {
-        archive.is_incomplete.then(|| "the archive has not been copied or loaded completely yet".to_owned())
-    }
+    let condition = ArchiveCondition {
+        failure: archive.failure.as_deref(),
+        is_missing: archive.is_missing,
+        is_read_failure: archive.is_read_failure,
+        is_damaged: archive.damaged_objects > 0,
+        is_incomplete: archive.is_incomplete,
+    };
+    Some(match condition.faults().first()? {
+        ArchiveFault::Missing(cause) => format!("the archive is missing: {cause}"),
+        ArchiveFault::ReadFailure(cause) => format!("the archive is failing to serve messages: {cause}"),
+        ArchiveFault::WriteFailure(cause) => format!("the archive is failing, so the disk fills up: {cause}"),
+        ArchiveFault::Damaged => {
+            "archived objects are missing or corrupt; \"mqcontainer archive verify\" lists them".to_owned()
+        }
+        ArchiveFault::Incomplete => "the archive has not been copied or loaded completely yet".to_owned(),
+    })
 }

@@ -27,6 +27,7 @@ mod configuration;
 mod groups;
 mod list;
 mod overview;
+mod problems;
 pub(super) mod reference;
 mod replication;
 mod sample;

@@ -9,24 +9,21 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::brokers::{self, Health};
+use super::brokers;
 use super::cache::Collected;
+use super::problems::{Health, PROBLEMS_MAX, ProblemList};
 use super::sample::MetricsSample;
 use super::{Components, round_rate};
+use crate::admin::{Finding, Subject};
 use crate::cluster::registration::NameServerStatus;
-
-/// Maximum number of problems that are listed.
-pub(super) const PROBLEMS_MAX: usize = 20;
 
 #[derive(Serialize)]
 pub(super) struct Overview {
     version: &'static str,
     uptime_ms: u128,
     age_ms: u128,
-    health: Health,
-    /// The number of all problems, including those that `problems` omits.
-    problem_count: usize,
-    problems: Vec<Problem>,
+    #[serde(flatten)]
+    problems: ProblemList,
     #[serde(flatten)]
     totals: Totals,
     in_history: Vec<f64>,
@@ -52,14 +49,6 @@ struct Totals {
 }
 
 #[derive(Serialize)]
-pub(super) struct Problem {
-    pub(super) health: Health,
-    pub(super) kind: &'static str,
-    pub(super) subject: String,
-    pub(super) description: String,
-}
-
-#[derive(Serialize)]
 pub(super) struct NameServer {
     pub(super) address: String,
     pub(super) reachable: Option<bool>,
@@ -70,11 +59,9 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
     let (mut totals, mut problems) = (Totals::default(), Vec::new());
     for broker in components.supervisor.brokers() {
         let snapshot = sample.snapshot_of(&broker, now);
-        if let Some((health, description)) = brokers::find_problem(&broker, snapshot, now) {
-            problems.push(Problem { health, kind: "broker", subject: broker.display_name(), description });
-        }
+        problems.extend(brokers::find_problem(&broker, snapshot, now));
         totals.brokers += 1;
-        totals.brokers_serving += usize::from(broker.state.is_ready() && !broker.state.is_stalled(now));
+        totals.brokers_serving += usize::from(brokers::is_serving(&broker, now));
         let Some(snapshot) = snapshot else { continue };
         totals.in_per_second = round_rate(totals.in_per_second + snapshot.rates.stored);
         totals.out_per_second = round_rate(totals.out_per_second + snapshot.rates.delivered);
@@ -95,15 +82,11 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
     lagging_groups.sort_by_key(|group| Reverse(group.lag_messages));
     let worst_groups = lagging_groups.into_iter().take(PROBLEMS_MAX);
     problems.extend(worst_groups.map(|group| group_problem(group.name.clone(), group.consumers, group.lag_ms)));
-    problems.sort_by_key(|problem| Reverse(problem.health));
-    problems.truncate(PROBLEMS_MAX);
     Overview {
         version: env!("CARGO_PKG_VERSION"),
         uptime_ms: uptime.as_millis(),
         age_ms: now.saturating_sub(collected.collected_at).as_millis(),
-        health: problems.first().map_or(Health::Ok, |problem| problem.health),
-        problem_count,
-        problems,
+        problems: ProblemList::new(problems, problem_count),
         totals,
         in_history: sample.rate_history.iter().map(|rates| round_rate(rates.stored)).collect(),
         out_history: sample.rate_history.iter().map(|rates| round_rate(rates.delivered)).collect(),
@@ -115,36 +98,20 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
     }
 }
 
-fn name_server_problem(server: &NameServerStatus) -> Option<Problem> {
+fn name_server_problem(server: &NameServerStatus) -> Option<Finding> {
     (server.reachable == Some(false)).then(|| {
         let cause = server.last_error.as_ref().map(|(_, error)| format!(": {error}")).unwrap_or_default();
-        Problem {
-            health: Health::Warning,
-            kind: "nameserver",
-            subject: format!("NameServer {}", server.address),
-            description: format!("unreachable{cause}"),
-        }
+        Finding::warning(Subject::NameServer(server.address.clone()), format!("unreachable{cause}"))
     })
 }
 
-pub(super) fn controller_problem(components: &Components) -> Option<Problem> {
+pub(super) fn controller_problem(components: &Components) -> Option<Finding> {
     let (is_ready, status) = components.controller.as_ref()?.readiness();
-    let description = status.trim_start_matches("Controller ").to_owned();
-    (!is_ready).then(|| Problem {
-        health: Health::Error,
-        kind: "controller",
-        subject: "Controller".into(),
-        description,
-    })
+    (!is_ready).then(|| Finding::problem(Subject::LocalController, status.trim_start_matches("Controller ")))
 }
 
-pub(super) fn group_problem(name: String, consumers: usize, lag_ms: Option<i64>) -> Problem {
+pub(super) fn group_problem(name: String, consumers: usize, lag_ms: Option<i64>) -> Finding {
     let minutes = lag_ms.unwrap_or(0) / 60_000;
     let cause = if consumers == 0 { ", and no consumer is connected" } else { "" };
-    Problem {
-        health: Health::Warning,
-        kind: "group",
-        subject: name,
-        description: format!("the consumer group is {minutes} min behind{cause}"),
-    }
+    Finding::warning(Subject::Group(name), format!("the consumer group is {minutes} min behind{cause}"))
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use super::api::CollectionCost;
 use crate::admin::definitions::{Drift, Kind};
-use crate::admin::{self, AdminClient, Broker, Health, Inventory, Partial};
+use crate::admin::{self, AdminClient, Broker, Finding, Health, Inventory, Partial};
 use crate::cluster::registration::Registrar;
 use crate::config::Config;
 use crate::container::supervisor::Supervisor;
@@ -105,7 +105,7 @@ pub(crate) struct ClusterState {
     last_seen: Mutex<Vec<Broker>>,
     health: Refreshed<Result<Arc<Health>, Unavailable>>,
     inventory: Refreshed<Partial<Inventory>>,
-    drift_warnings: Refreshed<Vec<String>>,
+    drift_warnings: Refreshed<Vec<Finding>>,
     gauges: Refreshed<Gauges>,
 }
 
@@ -171,7 +171,7 @@ impl ClusterState {
     }
 
     /// Returns the warnings about definitions that differ between brokers.
-    pub(super) async fn drift_warnings(self: &Arc<Self>, health: &Arc<Health>) -> Result<Vec<String>, Unavailable> {
+    pub(super) async fn drift_warnings(self: &Arc<Self>, health: &Arc<Health>) -> Result<Vec<Finding>, Unavailable> {
         let admin = self.admin()?;
         let state = Arc::clone(self);
         let health = Arc::clone(health);

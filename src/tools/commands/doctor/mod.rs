@@ -8,11 +8,11 @@ pub(super) mod facts;
 mod rules;
 
 use clap::{Args, ValueEnum};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 pub(super) use self::rules::diagnose;
 use super::{CommandContext, Error, Output, format};
-use crate::admin::AdminClient;
+use crate::admin::{AdminClient, Finding, FindingKind};
 
 #[derive(Args)]
 pub struct Arguments {
@@ -44,19 +44,32 @@ impl Check {
     }
 }
 
-/// A problem that a check found, and what the operator should do about it.
+/// A finding, the check that made it, and what the operator should do about it.
 #[derive(Debug, Serialize)]
-struct Finding {
+struct Advice {
     check: Check,
-    problem: String,
+    #[serde(rename = "problem", serialize_with = "serialize_description")]
+    finding: Finding,
     next_step: String,
+}
+
+fn serialize_description<S: Serializer>(finding: &Finding, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&finding.description)
 }
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
-    findings: Vec<Finding>,
-    /// The checks that could not be made for some server or client. In these entries, `problem` says why not.
-    not_checked: Vec<Finding>,
+    /// The problems and warnings. `doctor` fails on both.
+    findings: Vec<Advice>,
+    /// The checks that could not be made for some server or client.
+    not_checked: Vec<Advice>,
+}
+
+impl Report {
+    fn add(&mut self, check: Check, finding: Finding, next_step: impl Into<String>) {
+        let list = if finding.kind == FindingKind::NotChecked { &mut self.not_checked } else { &mut self.findings };
+        list.push(Advice { check, finding, next_step: next_step.into() });
+    }
 }
 
 pub(super) async fn run(
@@ -74,7 +87,7 @@ pub(super) async fn run(
         bucket::check(context, &mut report);
     }
     for list in [&mut report.findings, &mut report.not_checked] {
-        list.retain(|finding| !arguments.skip.contains(&finding.check));
+        list.retain(|advice| !arguments.skip.contains(&advice.check));
     }
     let is_incomplete = out.is_incomplete() || facts.brokers.iter().any(|broker| broker.error.is_some());
     if !report.findings.is_empty() {
@@ -82,8 +95,8 @@ pub(super) async fn run(
     }
     out.show(&report, |out| {
         for (label, list) in [("PROBLEM", &report.findings), ("NOT CHECKED", &report.not_checked)] {
-            for Finding { check, problem, next_step } in list {
-                out.line(format!("{label} [{}] {problem}", check.name()))?;
+            for Advice { check, finding, next_step } in list {
+                out.line(format!("{label} [{}] {finding}", check.name()))?;
                 out.line(format!("  Next step: {next_step}"))?;
             }
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::facts::{BrokerFacts, Facts, Subscriptions};
-use super::{Check, Finding, Report};
-use crate::admin::{Error, Group};
+use super::{Check, Report};
+use crate::admin::{Error, Finding, FindingKind, Group, Subject};
 use crate::protocol::retention::RESERVE_TIME;
 use crate::tools::commands::format;
 use crate::tools::commands::retention::USE_RESERVE_TIME_KEY;
@@ -25,27 +25,17 @@ const NAMED_TOPICS_MAX: usize = 5;
 /// RocketMQ's default of `diskMaxUsedSpaceRatio`.
 const DEFAULT_DISK_USED_PERCENT_MAX: f64 = 75.0;
 
-impl Report {
-    fn add_finding(&mut self, check: Check, problem: String, next_step: impl Into<String>) {
-        self.findings.push(Finding { check, problem, next_step: next_step.into() });
-    }
-
-    fn add_not_checked(&mut self, check: Check, problem: String, next_step: &str) {
-        self.not_checked.push(Finding { check, problem, next_step: next_step.to_owned() });
-    }
-}
-
 pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
     let mut report = Report::default();
-    for problem in &facts.health.problems {
-        report.add_finding(Check::Health, problem.clone(), "Read the log of that server, and start it if it is down.");
-    }
-    for warning in &facts.health.warnings {
-        report.add_finding(Check::Warnings, warning.clone(), "If this is intended, skip this check.");
-    }
-    for reason in &facts.health.not_checked {
-        let next_step = "Run doctor where the servers are reachable, as a user with Get on the cluster.";
-        report.add_not_checked(Check::Health, reason.clone(), next_step);
+    for finding in facts.health.findings() {
+        let (check, next_step) = match finding.kind {
+            FindingKind::Problem => (Check::Health, "Read the log of that server, and start it if it is down."),
+            FindingKind::Warning => (Check::Warnings, "If this is intended, skip this check."),
+            FindingKind::NotChecked => {
+                (Check::Health, "Run doctor where the servers are reachable, as a user with Get on the cluster.")
+            }
+        };
+        report.add(check, finding.clone(), next_step);
     }
     let is_local_cluster = facts.health.namesrvs.iter().all(|namesrv| is_local_only(&namesrv.address));
     for broker in &facts.brokers {
@@ -53,7 +43,8 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
         if let Some(error) = &broker.error {
             let next_step = "Start the broker, or make it reachable.";
             if !error.is_denial() {
-                report.add_not_checked(Check::Health, format!("most checks need a response: {error}"), next_step);
+                let reason = format!("most checks need a response: {error}");
+                report.add(Check::Health, Finding::not_checked(&broker.broker, reason), next_step);
             }
             continue;
         }
@@ -65,14 +56,14 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
         if broker.accepts_unsigned {
             let problem = format!("{} accepts requests without credentials", broker.broker);
             let next_step = "Set authenticationEnabled and authorizationEnabled, and check the ACL 1.0 address lists.";
-            report.add_finding(Check::Authentication, problem, next_step);
+            report.add(Check::Authentication, Finding::problem(&broker.broker, problem), next_step);
         }
     }
     for address in &facts.unprotected_namesrvs {
         let problem = format!("NameServer {address} accepts admin requests without credentials");
         let next_step =
             "Run mqcontainer secure and set security.require_credentials. A Java NameServer needs a firewall.";
-        report.add_finding(Check::Authentication, problem, next_step);
+        report.add(Check::Authentication, Finding::problem(Subject::NameServer(address.clone()), problem), next_step);
     }
     for (group, consumers) in &facts.subscriptions {
         check_subscriptions(group, consumers, &mut report);
@@ -80,7 +71,7 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
     for group in &facts.groups {
         check_retention(group, &facts.brokers, &mut report);
     }
-    report.findings.sort_by_key(|finding| finding.check);
+    report.findings.sort_by_key(|advice| advice.check);
     report
 }
 
@@ -93,14 +84,11 @@ fn is_local_only(address: &str) -> bool {
 fn check_address(facts: &BrokerFacts, is_local_cluster: bool, report: &mut Report) {
     let next_step = "Set brokerIP1 to an address that clients can reach, and open the port in the firewall.";
     if let Some(error @ Error::Unreachable { .. }) = &facts.error {
-        report.add_finding(
-            Check::Address,
-            format!("this machine cannot reach the advertised address of {error}"),
-            next_step,
-        );
+        let problem = format!("this machine cannot reach the advertised address of {error}");
+        report.add(Check::Address, Finding::problem(&facts.broker, problem), next_step);
     } else if is_local_only(&facts.broker.address) && !is_local_cluster {
         let problem = format!("{} advertises an address that works only on its own machine", facts.broker);
-        report.add_finding(Check::Address, problem, next_step);
+        report.add(Check::Address, Finding::problem(&facts.broker, problem), next_step);
     }
 }
 
@@ -108,35 +96,24 @@ fn check_address(facts: &BrokerFacts, is_local_cluster: bool, report: &mut Repor
 fn check_files_and_inodes(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, report: &mut Report) {
     let Some((files, inodes)) = machine_resources else {
         let next_step = "Run doctor on the broker's machine or in its container, as the broker's user.";
-        report.add_not_checked(
-            Check::FileLimit,
-            format!("the open files of {broker} are not visible from here"),
-            next_step,
-        );
-        return report.add_not_checked(
-            Check::Inodes,
-            format!("the inodes of {broker} are not visible from here"),
-            next_step,
-        );
+        for (check, resource) in [(Check::FileLimit, "open files"), (Check::Inodes, "inodes")] {
+            let reason = format!("the {resource} of {broker} are not visible from here");
+            report.add(check, Finding::not_checked(broker, reason), next_step);
+        }
+        return;
     };
     let is_nearly_full = |used: u64, total: u64| used.saturating_mul(100) / total.max(1) >= USED_PERCENT_MAX;
     if files.limit < FILE_LIMIT_MIN || is_nearly_full(files.count, files.limit) {
         let problem = format!("{broker} may open only {} files and connections, and uses {}", files.limit, files.count);
-        report.add_finding(
-            Check::FileLimit,
-            problem,
-            "Raise the hard limit (LimitNOFILE, ulimit -Hn) and restart the process.",
-        );
+        let next_step = "Raise the hard limit (LimitNOFILE, ulimit -Hn) and restart the process.";
+        report.add(Check::FileLimit, Finding::problem(broker, problem), next_step);
     }
     if let Some(inodes) =
         inodes.filter(|inodes| is_nearly_full(inodes.total.saturating_sub(inodes.available), inodes.total))
     {
         let problem = format!("the disk of {broker} has only {} of {} inodes left", inodes.available, inodes.total);
-        report.add_finding(
-            Check::Inodes,
-            problem,
-            "Delete unused topics or other small files, or grow the file system.",
-        );
+        let next_step = "Delete unused topics or other small files, or grow the file system.";
+        report.add(Check::Inodes, Finding::problem(broker, problem), next_step);
     }
 }
 
@@ -148,7 +125,7 @@ fn check_disk(BrokerFacts { broker, runtime, config, .. }: &BrokerFacts, report:
         let problem = format!("the disk of {broker} is {percent:.0}% full");
         let next_step =
             "Add space or lower fileReservedTime. A fuller disk makes the broker delete unexpired messages.";
-        report.add_finding(Check::Disk, problem, next_step);
+        report.add(Check::Disk, Finding::problem(broker, problem), next_step);
     }
 }
 
@@ -169,22 +146,16 @@ fn check_clock(facts: &BrokerFacts, report: &mut Report) {
     // The start and end of the query are measured on this machine's clock.
     let (broker, (query_start, query_end)) = (&facts.broker, facts.queried_between);
     let Some((earliest, latest)) = broker_clock_bounds(facts) else {
-        return report.add_not_checked(
-            Check::Clock,
-            format!("{broker} does not report its time"),
-            "Compare the clocks by hand.",
-        );
+        let finding = Finding::not_checked(broker, format!("{broker} does not report its time"));
+        return report.add(Check::Clock, finding, "Compare the clocks by hand.");
     };
     for (skew, direction) in
         [(earliest.saturating_sub(query_end), "ahead of"), (query_start.saturating_sub(latest), "behind")]
     {
         if skew >= CLOCK_SKEW_MILLIS_MAX {
             let problem = format!("the clock of {broker} is {} {direction} this machine's", format::duration(skew));
-            report.add_finding(
-                Check::Clock,
-                problem,
-                "Synchronize both machines with NTP. Timers and retention use the clock.",
-            );
+            let next_step = "Synchronize both machines with NTP. Timers and retention use the clock.";
+            report.add(Check::Clock, Finding::problem(broker, problem), next_step);
         }
     }
 }
@@ -201,12 +172,14 @@ fn check_subscriptions(group: &str, consumers: &BTreeMap<String, Option<Subscrip
         let describe = |(subscriptions, client_id)| format!("{client_id} has {subscriptions:?}");
         let examples = variants.into_iter().map(describe).collect::<Vec<_>>().join("; ");
         let problem = format!("the consumers of {group} subscribe differently, so messages are skipped: {examples}");
-        report.add_finding(Check::Subscriptions, problem, "Give them the same topics and filters, or separate groups.");
+        let next_step = "Give them the same topics and filters, or separate groups.";
+        report.add(Check::Subscriptions, Finding::problem(Subject::Group(group.to_owned()), problem), next_step);
     }
     let unresponsive_count = consumers.values().filter(|subscriptions| subscriptions.is_none()).count();
     if unresponsive_count > 0 {
-        let problem = format!("{} of {group} reported no subscriptions", format::count(unresponsive_count, "consumer"));
-        report.add_not_checked(Check::Subscriptions, problem, "Compare their topics and filters in the applications.");
+        let reason = format!("{} of {group} reported no subscriptions", format::count(unresponsive_count, "consumer"));
+        let next_step = "Compare their topics and filters in the applications.";
+        report.add(Check::Subscriptions, Finding::not_checked(Subject::Group(group.to_owned()), reason), next_step);
     }
 }
 
@@ -215,8 +188,9 @@ fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &Bro
     let topics = match topics_with_age {
         Ok(topics) => topics,
         Err(error) => {
-            let problem = format!("the retention of the topics of {broker} is not known: {error}");
-            return report.add_not_checked(Check::Retention, problem, "Connect as a user with List on topics.");
+            let reason = format!("the retention of the topics of {broker} is not known: {error}");
+            let next_step = "Connect as a user with List on topics.";
+            return report.add(Check::Retention, Finding::not_checked(broker, reason), next_step);
         }
     };
     let ignored =
@@ -229,7 +203,7 @@ fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &Bro
     let next_step = format!(
         "Set {USE_RESERVE_TIME_KEY} to let it lengthen the retention, or run mqcontainer topic update with --retention."
     );
-    report.add_finding(Check::Retention, problem, next_step);
+    report.add(Check::Retention, Finding::problem(broker, problem), next_step);
 }
 
 fn check_lite_retention(BrokerFacts { broker, runtime, topics_with_age, .. }: &BrokerFacts, report: &mut Report) {
@@ -244,7 +218,7 @@ fn check_lite_retention(BrokerFacts { broker, runtime, topics_with_age, .. }: &B
         );
         let next_step =
             "Raise fileReservedTime, or lower the retention to it with mqcontainer topic update --retention.";
-        report.add_finding(Check::Retention, problem, next_step);
+        report.add(Check::Retention, Finding::problem(broker, problem), next_step);
     }
 }
 
@@ -271,7 +245,7 @@ fn check_retention(group: &Group, brokers: &[BrokerFacts], report: &mut Report) 
     let expired: i64 = group.queues.iter().map(|queue| queue.expired).sum();
     if expired > 0 {
         let problem = format!("retention deleted {} that {name} had not consumed", format::count(expired, "message"));
-        report.add_finding(Check::Retention, problem, &next_step);
+        report.add(Check::Retention, Finding::problem(Subject::Group(name.clone()), problem), &next_step);
     }
     let at_risk = group.queues.iter().filter(|queue| queue.lag > 0).filter_map(|queue| {
         let retention =
@@ -282,14 +256,14 @@ fn check_retention(group: &Group, brokers: &[BrokerFacts], report: &mut Report) 
     if let Some((age, retention, topic)) = at_risk.max() {
         let [age, retention] = [age, retention].map(format::duration);
         let problem = format!("{name} is {age} behind in {topic}, whose messages expire after {retention}");
-        report.add_finding(Check::Retention, problem, next_step);
+        report.add(Check::Retention, Finding::problem(Subject::Group(name.clone()), problem), next_step);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::{Broker, RuntimeInfo};
+    use crate::admin::{Broker, Health, RuntimeInfo};
     use crate::env::{FdUsage, Inodes};
 
     /// Returns a broker with these runtime statistics, queried between 100 s and 103 s on this machine's clock.
@@ -310,7 +284,7 @@ mod tests {
     fn problems(rule: impl Fn(&BrokerFacts, &mut Report), facts: &BrokerFacts) -> String {
         let mut report = Report::default();
         rule(facts, &mut report);
-        report.findings.into_iter().map(|finding| finding.problem).collect()
+        report.findings.into_iter().map(|advice| advice.finding.description).collect()
     }
 
     #[test]
@@ -360,5 +334,27 @@ mod tests {
             problems(|facts, report| check_address(facts, REMOTE_CLUSTER, report), &broker(&[]))
                 .contains("own machine")
         );
+    }
+
+    #[test]
+    fn the_kind_of_a_health_finding_selects_its_check_and_list() {
+        for (kind, list, check) in [
+            (FindingKind::Problem, "findings", "health"),
+            (FindingKind::Warning, "findings", "warnings"),
+            (FindingKind::NotChecked, "not_checked", "health"),
+        ] {
+            let mut health = Health::default();
+            health.add_findings([Finding::new(kind, Subject::Cluster, "text")]);
+            let facts = Facts {
+                health,
+                brokers: Vec::new(),
+                groups: Vec::new(),
+                unprotected_namesrvs: Vec::new(),
+                subscriptions: BTreeMap::new(),
+            };
+            let json = serde_json::to_string(&diagnose(&facts)).unwrap();
+            let expected = format!(r#""{list}":[{{"check":"{check}","problem":"text","next_step":""#);
+            assert!(json.contains(&expected) && json.matches("next_step").count() == 1, "{json}");
+        }
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 
 use super::output::Table;
 use super::{Error, Output, group, status, topic};
-use crate::admin::{self, AdminClient, ClientConnection, Group, Health, Partial, Topic};
+use crate::admin::{self, AdminClient, ClientConnection, Finding, Group, Health, Partial, Topic};
 use crate::protocol::ids::Millis;
 use crate::tools::durations::parse_duration;
 
@@ -68,7 +68,7 @@ struct Cluster<'a> {
 #[derive(Default)]
 struct DriftCheck {
     made_at: Option<Millis>,
-    warnings: Vec<String>,
+    warnings: Vec<Finding>,
 }
 
 impl Cluster<'_> {
@@ -78,7 +78,7 @@ impl Cluster<'_> {
         if drift.made_at.is_none_or(|time| !(0..DRIFT_REUSE_MILLIS).contains(&self.admin.now().since(time))) {
             *drift = DriftCheck { warnings: self.admin.drift_warnings(&health).await, made_at: Some(self.admin.now()) };
         }
-        health.warnings.extend_from_slice(&drift.warnings);
+        health.add_findings(drift.warnings.iter().cloned());
         Ok(health)
     }
 }

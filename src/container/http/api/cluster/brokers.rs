@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use crate::admin::{self, BrokerHealth, PendingWork};
-use crate::container::http::api::brokers::Health;
+use crate::admin::{self, BrokerHealth, PendingWork, Subject};
 use crate::container::http::api::list::{Row, SortOrder};
+use crate::container::http::api::problems::Health;
 use crate::container::http::api::round_rate;
 use crate::container::supervisor::status::BrokerStatus;
 
@@ -75,12 +75,6 @@ pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<
 
 /// Returns the severity of the worst finding about a broker name.
 pub(super) fn health_of(name: &str, health: &admin::Health) -> Health {
-    let concerns_it = |finding: &String| health.broker_of(finding) == Some(name);
-    if health.problems.iter().any(concerns_it) {
-        Health::Error
-    } else if health.warnings.iter().any(concerns_it) {
-        Health::Warning
-    } else {
-        Health::Ok
-    }
+    let is_about_it = |subject: &Subject| matches!(subject, Subject::BrokerName(other) if other == name);
+    Health::of(health.findings().iter().filter(|finding| is_about_it(&finding.subject)))
 }

@@ -8,26 +8,20 @@ use serde::Serialize;
 
 use super::brokers::health_of;
 use super::groups::Progress;
-use crate::admin::{self, BrokerHealth, Inventory};
-use crate::container::http::api::brokers::{Health, find_problem};
-use crate::container::http::api::overview::{NameServer, PROBLEMS_MAX, Problem, controller_problem, group_problem};
+use crate::admin::{self, BrokerHealth, Finding, FindingKind, Inventory, Subject};
+use crate::container::http::api::brokers::{find_problem, is_serving};
+use crate::container::http::api::overview::{NameServer, controller_problem, group_problem};
+use crate::container::http::api::problems::{Health, PROBLEMS_MAX, ProblemList};
 use crate::container::http::api::{Api, ApiError, round_rate, truncate_name};
 
 /// Maximum number of findings that the problem of one machine quotes.
 const FINDINGS_PER_MACHINE_MAX: usize = 5;
 
-/// A problem, with the host of the failed servers that it reports.
-struct Finding<'a> {
-    problem: Problem,
-    failed_host: Option<&'a str>,
-}
-
 #[derive(Serialize)]
 pub(super) struct Overview {
     age_ms: u128,
-    health: Health,
-    problem_count: usize,
-    problems: Vec<Problem>,
+    #[serde(flatten)]
+    problems: ProblemList,
     not_checked: Vec<String>,
     brokers: usize,
     brokers_serving: usize,
@@ -48,11 +42,10 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     let (inventory, drift, mut findings) =
         tokio::join!(api.cluster.inventory(health), api.cluster.drift_warnings(health), local_problems(api, health));
     let mut not_checked = health.not_checked.clone();
-    findings.extend(health.problems.iter().map(|text| finding(Health::Error, text, health)));
-    findings.extend(health.warnings.iter().map(|text| finding(Health::Warning, text, health)));
+    findings.extend(health.findings().iter().filter(|finding| finding.kind != FindingKind::NotChecked).cloned());
     let mut problems = merge_by_machine(findings);
     match drift {
-        Ok(warnings) => problems.extend(warnings.iter().map(|text| finding(Health::Warning, text, health).problem)),
+        Ok(warnings) => problems.extend(warnings),
         Err(reason) => not_checked.push(format!("the definitions have not been compared: {reason}")),
     }
     match &inventory {
@@ -66,8 +59,6 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
         Err(reason) => not_checked.push(format!("the lag is not known: {reason}")),
     }
     let problem_count = problems.len();
-    problems.sort_by_key(|problem| Reverse(problem.health));
-    problems.truncate(PROBLEMS_MAX);
     not_checked.truncate(PROBLEMS_MAX);
     // A fold instead of a sum, because the sum of no floats is -0.
     let total = |rate: fn(&BrokerHealth) -> Option<f64>| health.brokers.iter().filter_map(rate).fold(0.0, |a, b| a + b);
@@ -82,9 +73,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     let all_brokers = health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers);
     Ok(Overview {
         age_ms: api.now().saturating_sub(reading.collected_at).as_millis(),
-        health: problems.first().map_or(Health::Ok, |problem| problem.health),
-        problem_count,
-        problems,
+        problems: ProblemList::new(problems, problem_count),
         not_checked,
         brokers: health.brokers.len() + health.missing_replicas,
         brokers_serving: health.reachable_brokers().len(),
@@ -113,68 +102,58 @@ fn covers_every_name(errors: &[admin::Error], health: &admin::Health) -> bool {
 }
 
 /// Combines the findings about the failed servers of each host into one problem.
-fn merge_by_machine(findings: Vec<Finding<'_>>) -> Vec<Problem> {
-    let mut by_host: BTreeMap<&str, Vec<Problem>> = BTreeMap::new();
+fn merge_by_machine(findings: Vec<Finding>) -> Vec<Finding> {
+    let mut by_host: BTreeMap<String, Vec<Finding>> = BTreeMap::new();
     let mut others = Vec::new();
-    for Finding { problem, failed_host } in findings {
-        match failed_host {
-            Some(host) => by_host.entry(host).or_default().push(problem),
-            None => others.push(problem),
+    for finding in findings {
+        match &finding.failed_host {
+            Some(host) => by_host.entry(host.clone()).or_default().push(finding),
+            None => others.push(finding),
         }
     }
-    let machines = by_host.into_iter().filter_map(|(host, mut problems)| {
-        if problems.len() == 1 { problems.pop() } else { Some(machine_problem(host, problems)) }
+    let machines = by_host.into_iter().filter_map(|(host, mut findings)| {
+        if findings.len() == 1 { findings.pop() } else { Some(machine_problem(host, findings)) }
     });
     machines.chain(others).collect()
 }
 
-fn machine_problem(host: &str, mut problems: Vec<Problem>) -> Problem {
-    problems.sort_by_key(|problem| Reverse(problem.health));
-    let quote = |problem: &Problem| match problem.kind {
-        "broker" => format!("{}: {}", problem.subject, problem.description),
-        _ => problem.description.clone(),
+/// `findings` must not be empty.
+fn machine_problem(host: String, mut findings: Vec<Finding>) -> Finding {
+    findings.sort_by_key(|finding| Reverse(finding.kind));
+    let quote = |finding: &Finding| match &finding.subject {
+        // Only these descriptions do not name their subject.
+        Subject::LocalBroker(display_name) => format!("{display_name}: {finding}"),
+        _ => finding.to_string(),
     };
-    let mut quotes: Vec<String> = problems.iter().take(FINDINGS_PER_MACHINE_MAX).map(quote).collect();
-    if problems.len() > quotes.len() {
-        quotes.push(format!("and {} more; see \"mqcontainer status\"", problems.len() - quotes.len()));
+    let mut quotes: Vec<String> = findings.iter().take(FINDINGS_PER_MACHINE_MAX).map(quote).collect();
+    if findings.len() > quotes.len() {
+        quotes.push(format!("and {} more; see \"mqcontainer status\"", findings.len() - quotes.len()));
     }
-    Problem {
-        health: problems.first().map_or(Health::Ok, |problem| problem.health),
-        kind: "machine",
-        subject: host.to_owned(),
-        description: format!("servers on this machine are down: {}", quotes.join(" · ")),
-    }
-}
-
-fn finding<'a>(severity: Health, text: &str, health: &'a admin::Health) -> Finding<'a> {
-    let (kind, subject) = health.broker_of(text).map_or(("cluster", "Cluster"), |name| ("broker_name", name));
-    let problem = Problem { health: severity, kind, subject: subject.to_owned(), description: text.to_owned() };
-    Finding { problem, failed_host: health.failed_host_of(text) }
+    let description = format!("servers on this machine are down: {}", quotes.join(" · "));
+    Finding::new(findings[0].kind, Subject::Machine(host), description)
 }
 
 /// Returns the problems of this container's Controller and brokers, without the warnings about a broker name for which
 /// `health` has a problem, because those usually have the same cause.
-async fn local_problems<'a>(api: &Api, health: &'a admin::Health) -> Vec<Finding<'a>> {
+async fn local_problems(api: &Api, health: &admin::Health) -> Vec<Finding> {
     let sample = api.sample().await;
     let now = api.now();
-    let mut findings =
-        Vec::from_iter(controller_problem(&api.components).map(|problem| Finding { problem, failed_host: None }));
+    let mut findings = Vec::from_iter(controller_problem(&api.components));
     for broker in api.components.supervisor.brokers() {
-        if let Some((severity, description)) = find_problem(&broker, sample.value.snapshot_of(&broker, now), now)
-            && (severity == Health::Error || health_of(&broker.identity.name, health) != Health::Error)
+        if let Some(finding) = find_problem(&broker, sample.value.snapshot_of(&broker, now), now)
+            && (finding.kind == FindingKind::Problem || health_of(&broker.identity.name, health) != Health::Error)
         {
-            let problem = Problem { health: severity, kind: "broker", subject: broker.display_name(), description };
             // A broker that has failed or hangs has a cause of its own.
-            let is_running = broker.state.is_ready() && !broker.state.is_stalled(now);
-            let failed_host = health.host_of_failed_replicas(&broker.identity.name).filter(|_| is_running);
-            findings.push(Finding { problem, failed_host });
+            let failed_host =
+                health.host_of_failed_replicas(&broker.identity.name).filter(|_| is_serving(&broker, now));
+            findings.push(Finding { failed_host: failed_host.map(str::to_owned), ..finding });
         }
     }
     findings
 }
 
 /// Returns a warning for each group that is behind, highest lag first.
-fn lagging_groups(inventory: &Inventory) -> impl Iterator<Item = Problem> {
+fn lagging_groups(inventory: &Inventory) -> impl Iterator<Item = Finding> {
     let groups =
         inventory.groups.values().filter(|group| group.lag > 0).map(|group| (group, Progress::of(&group.queues)));
     let mut behind: Vec<_> = groups.filter(|(group, progress)| progress.is_behind(group)).collect();
@@ -182,4 +161,25 @@ fn lagging_groups(inventory: &Inventory) -> impl Iterator<Item = Problem> {
     behind
         .into_iter()
         .map(|(group, progress)| group_problem(truncate_name(&group.name), group.consumers.len(), progress.lag_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_findings_about_one_host_become_one_with_the_worst_kind() {
+        let on = |host: &str, finding| Finding { failed_host: Some(host.to_owned()), ..finding };
+        let elsewhere = Finding::problem(Subject::Cluster, "elsewhere");
+        let alone = on("two", Finding::warning(Subject::Cluster, "alone"));
+        let findings = vec![
+            elsewhere.clone(),
+            alone.clone(),
+            on("one", Finding::warning(Subject::LocalBroker("a".into()), "lacks a slave")),
+            on("one", Finding::problem(Subject::BrokerName("b".into()), "b is missing")),
+        ];
+        let description = "servers on this machine are down: b is missing · a: lacks a slave";
+        let machine = Finding::problem(Subject::Machine("one".into()), description);
+        assert_eq!(merge_by_machine(findings), [machine, alone, elsewhere]);
+    }
 }

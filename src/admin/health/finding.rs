@@ -1,0 +1,76 @@
+//! What a check has found. `status`, `doctor`, `top` and the status page all report findings, each in its own format.
+
+use std::fmt;
+
+use crate::admin::Broker;
+
+/// A condition that an operator should know about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub(crate) kind: FindingKind,
+    pub(crate) subject: Subject,
+    /// A sentence for people. No code may interpret it.
+    pub(crate) description: String,
+    /// The host of the failed servers that explain the finding, if they are all on one.
+    pub(crate) failed_host: Option<String>,
+}
+
+/// The kinds of findings, from the least to the most severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FindingKind {
+    /// A check could not be made, for example because the user lacks a right.
+    NotChecked,
+    /// The subject deserves attention, but is healthy.
+    Warning,
+    /// The subject is not healthy.
+    Problem,
+}
+
+/// What a finding is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// The cluster as a whole, or a part of it that the status page has no view for.
+    Cluster,
+    /// The master and slaves with this name.
+    BrokerName(String),
+    /// The broker of this container that has this display name.
+    LocalBroker(String),
+    /// The Controller of this container.
+    LocalController,
+    /// The NameServer with this address.
+    NameServer(String),
+    /// The consumer group with this name.
+    Group(String),
+    /// All servers on this host.
+    Machine(String),
+}
+
+impl From<&Broker> for Subject {
+    fn from(broker: &Broker) -> Subject {
+        Subject::BrokerName(broker.name.clone())
+    }
+}
+
+impl Finding {
+    pub(crate) fn new(kind: FindingKind, subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
+        Finding { kind, subject: subject.into(), description: description.into(), failed_host: None }
+    }
+
+    pub(crate) fn problem(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
+        Finding::new(FindingKind::Problem, subject, description)
+    }
+
+    pub(crate) fn warning(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
+        Finding::new(FindingKind::Warning, subject, description)
+    }
+
+    pub(crate) fn not_checked(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
+        Finding::new(FindingKind::NotChecked, subject, description)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.description)
+    }
+}
