@@ -20,19 +20,28 @@ use crate::protocol::codes::{language, version};
 const CLIENTS_MAX: usize = 100_000;
 
 /// Maximum number of producer groups, and of consumer groups, that are listed for one client.
-pub(super) const GROUPS_PER_CLIENT_MAX: usize = 16;
+const GROUPS_PER_CLIENT_MAX: usize = 16;
 
 /// The producer group that every Java client registers for its own use.
-pub(super) const INNER_PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
+const INNER_PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 
+/// Clients on different hosts may have the same id, so all fields together identify a client.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Client {
+    pub(super) id: String,
+    pub(super) host: String,
+    pub(super) language: &'static str,
+    pub(super) version: String,
+}
+
+/// A client in the list of the container or of the cluster.
 #[derive(Serialize)]
 pub(super) struct ClientRow {
-    id: String,
-    host: String,
-    language: &'static str,
-    version: String,
-    /// Number of brokers to which the client is connected.
-    brokers: usize,
+    #[serde(flatten)]
+    client: Client,
+    /// Number of brokers to which the client is connected. Only the container's list has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    brokers: Option<usize>,
     producer_groups: BTreeSet<String>,
     consumer_groups: BTreeSet<String>,
     /// The index of the last broker that was counted in `brokers`.
@@ -45,28 +54,40 @@ impl Row for ClientRow {
 
     fn searchable(&self) -> impl Iterator<Item = &str> {
         let groups = self.producer_groups.iter().chain(&self.consumer_groups);
-        [&*self.id, &*self.host].into_iter().chain(groups.map(|group| &**group))
+        [&*self.client.id, &*self.client.host].into_iter().chain(groups.map(|group| &**group))
     }
 }
 
-impl ClientRow {
-    fn new(id: String, member: &Member) -> ClientRow {
-        ClientRow {
+impl Client {
+    fn from_member(id: String, member: &Member) -> Client {
+        Client {
             id,
             host: member.remote.ip().to_string(),
             language: language::name(member.language),
             version: version::name(member.version),
-            brokers: 0,
+        }
+    }
+}
+
+impl ClientRow {
+    pub(super) fn new(client: Client) -> ClientRow {
+        ClientRow {
+            client,
+            brokers: None,
             producer_groups: BTreeSet::new(),
             consumer_groups: BTreeSet::new(),
             last_broker_index: None,
         }
     }
 
-    /// Records that the client is a member of `group` at the given broker. All memberships at one broker must be added
-    /// consecutively, so that the broker is counted once.
-    fn add(&mut self, broker_index: usize, role: ClientRole, group: &str) {
-        self.brokers += usize::from(self.last_broker_index.replace(broker_index) != Some(broker_index));
+    /// Counts a broker that knows the client. Consecutive calls for the same broker count once.
+    fn count_broker(&mut self, broker_index: usize) {
+        if self.last_broker_index.replace(broker_index) != Some(broker_index) {
+            *self.brokers.get_or_insert(0) += 1;
+        }
+    }
+
+    pub(super) fn add_group(&mut self, role: ClientRole, group: &str) {
         let groups = match role {
             ClientRole::Producer => &mut self.producer_groups,
             ClientRole::Consumer => &mut self.consumer_groups,
@@ -92,7 +113,9 @@ pub(super) async fn collect(components: &Components) -> (Rows<ClientRow>, Collec
                 let id = truncate_name(&member.client_id);
                 let key = (id.clone(), member.remote.ip());
                 if clients.len() < CLIENTS_MAX || clients.contains_key(&key) {
-                    clients.entry(key).or_insert_with(|| ClientRow::new(id, &member)).add(cost.brokers, role, &group);
+                    let row = clients.entry(key).or_insert_with(|| ClientRow::new(Client::from_member(id, &member)));
+                    row.count_broker(cost.brokers);
+                    row.add_group(role, &group);
                 }
             };
             is_complete &= serving.handle.list_clients(&components.env, role, add).await.is_some();
@@ -100,4 +123,21 @@ pub(super) async fn collect(components: &Components) -> (Rows<ClientRow>, Collec
     }
     is_complete &= clients.len() < CLIENTS_MAX;
     (Rows { rows: clients.into_values().collect(), is_complete }, cost)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_has_a_number_of_brokers_only_if_they_were_counted() {
+        let mut row = ClientRow::new(Client { id: "i".into(), host: "h".into(), language: "GO", version: "V3".into() });
+        row.add_group(ClientRole::Producer, INNER_PRODUCER_GROUP);
+        row.add_group(ClientRole::Consumer, "g");
+        let client = r#""id":"i","host":"h","language":"GO","version":"V3""#;
+        let groups = r#""producer_groups":[],"consumer_groups":["g"]"#;
+        assert_eq!(serde_json::to_string(&row).unwrap(), format!("{{{client},{groups}}}"));
+        [1, 1, 2].into_iter().for_each(|index| row.count_broker(index));
+        assert_eq!(serde_json::to_string(&row).unwrap(), format!(r#"{{{client},"brokers":2,{groups}}}"#));
+    }
 }

@@ -10,7 +10,8 @@
 //! broker's list of its topics or clients. The supervisor is the table of the container's brokers, and the registrar
 //! registers them with the NameServers.
 //!
-//! These paths describe this container. Those of `cluster` describe all servers, from `super::cluster_state`.
+//! These paths describe this container. Those of `cluster` describe all servers, from `super::cluster_state`. They
+//! fill the same rows for topics, groups, clients and problems.
 //!
 //! Invariants:
 //!

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::brokers;
 use super::cache::Collected;
+use super::list::Row;
 use super::problems::{Health, PROBLEMS_MAX, ProblemList};
 use super::sample::MetricsSample;
 use super::{Components, round_rate};
@@ -73,15 +74,16 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
     let name_servers = components.registrar.status();
     problems.extend(name_servers.iter().filter_map(name_server_problem));
     let mut lagging_groups = Vec::new();
-    for group in sample.groups.rows.iter().filter(|group| !group.system) {
+    for group in sample.groups.rows.iter().filter(|group| !group.is_system()) {
         totals.groups += 1;
-        totals.lag_messages += group.lag_messages;
+        totals.lag_messages += group.progress.lag_messages;
         lagging_groups.extend(group.behind.then_some(group));
     }
     let problem_count = problems.len() + lagging_groups.len();
-    lagging_groups.sort_by_key(|group| Reverse(group.lag_messages));
+    lagging_groups.sort_by_key(|group| Reverse(group.progress.lag_messages));
     let worst_groups = lagging_groups.into_iter().take(PROBLEMS_MAX);
-    problems.extend(worst_groups.map(|group| group_problem(group.name.clone(), group.consumers, group.lag_ms)));
+    problems
+        .extend(worst_groups.map(|group| group_problem(group.name.clone(), group.consumers, group.progress.lag_ms)));
     Overview {
         version: env!("CARGO_PKG_VERSION"),
         uptime_ms: uptime.as_millis(),

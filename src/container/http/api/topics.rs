@@ -16,27 +16,37 @@ use crate::protocol::topic_name;
 /// Maximum number of topics that are collected. At the limit, the list is marked as incomplete.
 const TOPICS_MAX: usize = 200_000;
 
+/// A topic in the list of the container or of the cluster.
 #[derive(Default, Serialize)]
 pub(super) struct TopicRow {
-    name: String,
-    /// Whether this is a system topic or a retry topic.
-    system: bool,
-    message_type: Option<String>,
+    pub(super) name: String,
+    /// Whether the list leaves the topic out by default.
+    pub(super) system: bool,
+    pub(super) message_type: Option<String>,
     /// Number of broker groups that have the topic.
-    brokers: usize,
+    pub(super) brokers: usize,
+    #[serde(flatten)]
+    pub(super) totals: Totals,
+}
+
+/// A topic's values on some of its brokers.
+#[derive(Default, Serialize)]
+pub(super) struct Totals {
     /// Number of write queues.
-    queues: i64,
+    pub(super) queues: i64,
     /// Number of messages that retention has not deleted yet.
-    messages: i64,
+    pub(super) messages: i64,
     /// Messages stored per second.
-    in_per_second: f64,
-    in_bytes_per_second: f64,
-    pending: PendingWork,
+    pub(super) in_per_second: f64,
+    /// Only the container's list has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) in_bytes_per_second: Option<f64>,
+    pub(super) pending: PendingWork,
 }
 
 impl Row for TopicRow {
     const SORT_ORDERS: &'static [SortOrder<TopicRow>] =
-        &[("rate", |topic| topic.in_per_second), ("messages", |topic| topic.messages as f64)];
+        &[("rate", |topic| topic.totals.in_per_second), ("messages", |topic| topic.totals.messages as f64)];
 
     fn searchable(&self) -> impl Iterator<Item = &str> {
         [&*self.name].into_iter()
@@ -59,12 +69,14 @@ impl TopicRow {
 
     fn add(&mut self, topic: TopicEntry) {
         let pending = PendingWork::new(topic.pending);
-        self.pending = if self.brokers == 0 { pending } else { PendingWork::sum([self.pending, pending]) };
+        let totals = &mut self.totals;
+        totals.pending = if self.brokers == 0 { pending } else { PendingWork::sum([totals.pending, pending]) };
+        totals.queues += i64::from(topic.config.write_queue_nums);
+        totals.messages += topic.retained_messages;
+        totals.in_per_second = round_rate(totals.in_per_second + topic.messages_per_second);
+        totals.in_bytes_per_second =
+            Some(round_rate(totals.in_bytes_per_second.unwrap_or(0.0) + topic.bytes_per_second));
         self.brokers += 1;
-        self.queues += i64::from(topic.config.write_queue_nums);
-        self.messages += topic.retained_messages;
-        self.in_per_second = round_rate(self.in_per_second + topic.messages_per_second);
-        self.in_bytes_per_second = round_rate(self.in_bytes_per_second + topic.bytes_per_second);
     }
 }
 

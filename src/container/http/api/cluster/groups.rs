@@ -5,65 +5,14 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::clients::Client;
+use super::clients::identify;
 use super::{DETAILS_MAX, InventoryRequest};
 use crate::admin::{Group, Inventory, PendingWork, QueueLag};
-use crate::container::http::api::groups::{TOPICS_PER_GROUP_MAX, TopicLag, is_behind};
+use crate::container::http::api::clients::Client;
+use crate::container::http::api::groups::{Consumption, GroupRow, Progress, TOPICS_PER_GROUP_MAX, TopicLag};
 use crate::container::http::api::list::{Page, Row, SortOrder};
 use crate::container::http::api::{ApiError, encode, round_rate, truncate_name};
 use crate::protocol::topic_name;
-
-/// A group's progress in some of its queues.
-#[derive(Serialize)]
-pub(super) struct Progress {
-    pub(super) lag_messages: i64,
-    /// The age of the oldest unconsumed message whose age is known.
-    pub(super) lag_ms: Option<i64>,
-    inflight_messages: i64,
-}
-
-impl Progress {
-    pub(super) fn of<'a>(queues: impl IntoIterator<Item = &'a QueueLag>) -> Progress {
-        let mut sum = Progress { lag_messages: 0, lag_ms: None, inflight_messages: 0 };
-        for queue in queues {
-            sum.lag_messages += queue.lag;
-            sum.lag_ms = sum.lag_ms.max(queue.lag_millis.filter(|_| queue.lag > 0));
-            sum.inflight_messages += queue.in_flight;
-        }
-        sum
-    }
-
-    pub(super) fn is_behind(&self, group: &Group) -> bool {
-        is_behind(group.consumers.len(), self.lag_messages, self.lag_ms)
-    }
-}
-
-#[derive(Serialize)]
-struct GroupRow {
-    name: String,
-    consumers: usize,
-    broadcasting: bool,
-    #[serde(flatten)]
-    progress: Progress,
-    behind: bool,
-    out_per_second: f64,
-    /// The stored dead letters that have not been resent.
-    dead_letters: i64,
-    topic_count: usize,
-    topics: Vec<TopicLag>,
-}
-
-impl Row for GroupRow {
-    const SORT_ORDERS: &'static [SortOrder<Self>] = &[
-        ("lag", |group| group.progress.lag_messages as f64),
-        ("age", |group| group.progress.lag_ms.unwrap_or(0) as f64),
-        ("rate", |group| group.out_per_second),
-    ];
-
-    fn searchable(&self) -> impl Iterator<Item = &str> {
-        [&*self.name].into_iter().chain(self.topics.iter().map(|topic| &*topic.name))
-    }
-}
 
 #[derive(Serialize)]
 struct Subscription {
@@ -137,9 +86,10 @@ fn row(group: &Group, inventory: &Inventory) -> GroupRow {
     let topic_lag = |topic: Subscription| TopicLag { name: topic.name, lag_messages: topic.progress.lag_messages };
     GroupRow {
         name: truncate_name(&group.name),
+        system: None,
         consumers: group.consumers.len(),
-        broadcasting: group.is_broadcasting,
-        behind: progress.is_behind(group),
+        consumption: Consumption::Broadcasting(group.is_broadcasting),
+        behind: progress.is_behind(group.consumers.len()),
         progress,
         out_per_second: round_rate(group.get_rate),
         dead_letters: inventory.dead_letters.get(&group.name).map_or(0, |queue| queue.pending),
@@ -173,7 +123,7 @@ pub(super) fn describe(request: &InventoryRequest<'_>) -> Result<String, ApiErro
         retry_messages: Progress::of(retries).lag_messages,
         last_dead_letter_at: inventory.dead_letters.get(&group.name).and_then(|queue| queue.last_stored_at),
         topics: subscriptions(group, inventory).into_iter().take(DETAILS_MAX).collect(),
-        clients: group.consumers.iter().take(DETAILS_MAX).map(Client::new).collect(),
+        clients: group.consumers.iter().take(DETAILS_MAX).map(identify).collect(),
         queues: request.page(&queues)?,
     })
 }

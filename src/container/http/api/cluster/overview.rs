@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::brokers::health_of;
-use super::groups::Progress;
 use crate::admin::{self, BrokerHealth, Finding, FindingKind, Inventory, Subject};
 use crate::container::http::api::brokers::{find_problem, is_serving};
+use crate::container::http::api::groups::Progress;
 use crate::container::http::api::overview::{NameServer, controller_problem, group_problem};
 use crate::container::http::api::problems::{Health, PROBLEMS_MAX, ProblemList};
 use crate::container::http::api::{Api, ApiError, round_rate, truncate_name};
@@ -156,7 +156,7 @@ async fn local_problems(api: &Api, health: &admin::Health) -> Vec<Finding> {
 fn lagging_groups(inventory: &Inventory) -> impl Iterator<Item = Finding> {
     let groups =
         inventory.groups.values().filter(|group| group.lag > 0).map(|group| (group, Progress::of(&group.queues)));
-    let mut behind: Vec<_> = groups.filter(|(group, progress)| progress.is_behind(group)).collect();
+    let mut behind: Vec<_> = groups.filter(|(group, progress)| progress.is_behind(group.consumers.len())).collect();
     behind.sort_by_key(|(group, _)| Reverse(group.lag));
     behind
         .into_iter()

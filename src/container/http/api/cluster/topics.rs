@@ -4,57 +4,14 @@ use std::cmp::Reverse;
 
 use serde::Serialize;
 
-use super::groups::Progress;
 use super::{DETAILS_MAX, InventoryRequest};
 use crate::admin::{Group, Inventory, MESSAGE_TYPE, PendingWork, QueueRange, RetentionSource, Topic, TopicOnBroker};
+use crate::container::http::api::groups::Progress;
 use crate::container::http::api::list::{Page, Row, SortOrder};
+use crate::container::http::api::topics::{TopicRow, Totals};
 use crate::container::http::api::{ApiError, encode, round_rate, truncate_name};
 use crate::observe::http::query_parameter;
 use crate::protocol::sys_flag::perm;
-
-/// A topic's values on some of its brokers.
-#[derive(Serialize)]
-struct Totals {
-    /// Number of write queues.
-    queues: i64,
-    messages: i64,
-    in_per_second: f64,
-    pending: PendingWork,
-}
-
-impl Totals {
-    fn of(parts: &[TopicOnBroker]) -> Totals {
-        Totals {
-            queues: parts.iter().map(|part| i64::from(part.write_queues)).sum(),
-            messages: parts.iter().flat_map(|part| &part.queues).map(QueueRange::messages).sum(),
-            in_per_second: round_rate(parts.iter().map(|part| part.put_rate).sum()),
-            pending: PendingWork::sum(parts.iter().map(|part| part.pending)),
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct TopicRow {
-    name: String,
-    system: bool,
-    message_type: Option<String>,
-    brokers: usize,
-    #[serde(flatten)]
-    totals: Totals,
-}
-
-impl Row for TopicRow {
-    const SORT_ORDERS: &'static [SortOrder<Self>] =
-        &[("rate", |topic| topic.totals.in_per_second), ("messages", |topic| topic.totals.messages as f64)];
-
-    fn searchable(&self) -> impl Iterator<Item = &str> {
-        [&*self.name].into_iter()
-    }
-
-    fn is_system(&self) -> bool {
-        self.system
-    }
-}
 
 #[derive(Serialize)]
 struct Placement {
@@ -107,13 +64,23 @@ struct TopicDetails<'a> {
     queues: Page<'a, QueueRow>,
 }
 
+fn totals(parts: &[TopicOnBroker]) -> Totals {
+    Totals {
+        queues: parts.iter().map(|part| i64::from(part.write_queues)).sum(),
+        messages: parts.iter().flat_map(|part| &part.queues).map(QueueRange::messages).sum(),
+        in_per_second: round_rate(parts.iter().map(|part| part.put_rate).sum()),
+        in_bytes_per_second: None,
+        pending: PendingWork::sum(parts.iter().map(|part| part.pending)),
+    }
+}
+
 fn row(name: &str, parts: &[TopicOnBroker], inventory: &Inventory) -> TopicRow {
     TopicRow {
         name: name.to_owned(),
         system: inventory.internal_topics.contains(name),
         message_type: parts.iter().find_map(|part| part.attributes.get(MESSAGE_TYPE)).cloned(),
         brokers: parts.len(),
-        totals: Totals::of(parts),
+        totals: totals(parts),
     }
 }
 
@@ -127,7 +94,7 @@ fn subscriber(group: &Group, topic: &str, inventory: &Inventory) -> Option<Subsc
         name: truncate_name(&group.name),
         consumers: group.consumers.len(),
         broadcasting: group.is_broadcasting,
-        behind: progress.is_behind(group),
+        behind: progress.is_behind(group.consumers.len()),
         dead_letters: inventory.dead_letters.get(&group.name).map_or(0, |queue| queue.pending),
         progress,
     })
@@ -158,7 +125,7 @@ pub(super) fn describe(request: &InventoryRequest<'_>) -> Result<String, ApiErro
         max_bytes: part.retention.and_then(|retention| retention.max_bytes),
         archived_bytes: part.archived_bytes,
         oldest_stored_at: part.oldest_stored_at,
-        totals: Totals::of(std::slice::from_ref(part)),
+        totals: totals(std::slice::from_ref(part)),
     };
     let mut groups: Vec<_> =
         inventory.groups.values().filter_map(|group| subscriber(group, &topic.name, inventory)).collect();
