@@ -15,7 +15,7 @@ use crate::protocol::body::oversized;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::{Command, ExtFields};
-use crate::protocol::headers::namesrv::RouteRequest;
+use crate::protocol::headers::namesrv::route_query;
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 use crate::remoting::{CallError, Client, Limits, PushError, Transport};
@@ -242,9 +242,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        let header = RouteRequest { topic, accept_standard_json_only: Some(true) };
-        let command = command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext));
-        let route = self.query_namesrvs(&command, |route: &TopicRouteData| route.queue_datas.len()).await;
+        let route = self.query_namesrvs(&route_query(topic), |route: &TopicRouteData| route.queue_datas.len()).await;
         none_if_rejected_with(response::TOPIC_NOT_EXIST, route)
     }
 }

@@ -8,7 +8,7 @@ use super::{AdminClient, Broker, Error, Partial, ReplicaGroup};
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{language, request, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::namesrv::{AddWritePermResponse, BrokerNameRequest, RouteRequest, WipeWritePermResponse};
+use crate::protocol::headers::namesrv::{AddWritePermResponse, BrokerNameRequest, WipeWritePermResponse, route_query};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
@@ -89,8 +89,7 @@ impl AdminClient {
     /// Returns which broker names the routes of each NameServer close to producers.
     pub async fn write_permissions(&self) -> Partial<WritePermissions> {
         // Every broker has this topic, with all permissions.
-        let header = RouteRequest { topic: topic_name::SELF_TEST, accept_standard_json_only: Some(true) };
-        let query = &command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext));
+        let query = &route_query(topic_name::SELF_TEST);
         let routes = self.namesrvs().iter().map(|address| async move {
             let response = self.call_namesrv(address, query.clone()).await;
             let response = none_if_rejected_with(response::TOPIC_NOT_EXIST, response)?;

@@ -19,9 +19,9 @@ use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Env, TaskKind, Tasks};
 use crate::protocol::body::route::TopicRouteData;
-use crate::protocol::codes::{request, response};
+use crate::protocol::codes::response;
 use crate::protocol::command::Command;
-use crate::protocol::headers::namesrv::RouteRequest;
+use crate::protocol::headers::namesrv::route_query;
 use crate::protocol::ids::{BrokerIdentity, QueueId};
 use crate::protocol::{json, topic_name};
 use crate::remoting::Client;
@@ -236,9 +236,8 @@ impl Bridge {
         servers.sort_by_key(|server| server.reachable != Some(true));
         let mut last_error = "there is no NameServer to query for the route; check namesrvAddr".to_owned();
         for server in servers {
-            let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
-            RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-            let response = match self.context.namesrv_client.call(&server.address, command, REQUEST_TIMEOUT).await {
+            let query = route_query(topic);
+            let response = match self.context.namesrv_client.call(&server.address, query, REQUEST_TIMEOUT).await {
                 Ok(response) => response,
                 Err(error) => {
                     last_error = format!("NameServer {}: {error}", server.address);

@@ -18,7 +18,7 @@ use crate::protocol::frame::MAX_FRAME;
 use crate::protocol::headers::namesrv::{
     AllTopicsRequest, BrokerHeartbeatRequest, BrokerMemberGroupRequest, BrokerRequest, DrainedResponse,
     KnownNetworksResponse, NetworkAddressesRequest, QueryDataVersionResponse, RegisterBrokerRequest,
-    RegisterBrokerResponse, RouteRequest, SecondMasterResponse,
+    RegisterBrokerResponse, SecondMasterResponse, route_query,
 };
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::{json, topic_name};
@@ -114,10 +114,7 @@ fn heartbeat_request(registration: &Registration) -> Command {
 fn members_request(registration: &Registration) -> Command {
     let identity = &registration.identity;
     if uses_legacy_requests(registration) {
-        let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
-        let topic = format!("{}{}", topic_name::SYNC_BROKER_MEMBER_PREFIX, identity.name);
-        RouteRequest { topic: &topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-        return command;
+        return route_query(&format!("{}{}", topic_name::SYNC_BROKER_MEMBER_PREFIX, identity.name));
     }
     let mut command = Command { code: request::GET_BROKER_MEMBER_GROUP, ..Command::default() };
     BrokerMemberGroupRequest { cluster_name: &identity.cluster, broker_name: &identity.name }.encode(&mut command.ext);

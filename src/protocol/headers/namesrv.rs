@@ -2,6 +2,8 @@
 //! (217) uses `topic_admin::TopicRequest`.
 
 use super::header;
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
 /// The namespace of the NameServer's key-value configuration in which Proxies store each topic's queue layout: the
@@ -17,6 +19,13 @@ header! {
         /// always quotes them.
         accept_standard_json_only: Option<bool> => "acceptStandardJsonOnly",
     }
+}
+
+/// Builds the request for a topic's route in standard JSON.
+pub(crate) fn route_query(topic: &str) -> Command {
+    let mut query = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
+    RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut query.ext);
+    query
 }
 
 header! {

@@ -8,9 +8,9 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::pop::handler::assignment::AssignmentPlan;
 use crate::env::TaskKind;
 use crate::protocol::body::route::TopicRouteData;
-use crate::protocol::codes::{request, response};
+use crate::protocol::codes::response;
 use crate::protocol::command::Command;
-use crate::protocol::headers::namesrv::RouteRequest;
+use crate::protocol::headers::namesrv::route_query;
 use crate::protocol::json;
 use crate::remoting::Client;
 
@@ -33,10 +33,8 @@ impl ActorHost {
 /// Returns the route from the first NameServer that knows the topic.
 async fn fetch_route(client: &Client, servers: &[String], topic: &str) -> Option<TopicRouteData> {
     for server in servers {
-        let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
-        RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
         if let Ok(response @ Command { code: response::SUCCESS, .. }) =
-            client.call(server, command, ROUTE_QUERY_TIMEOUT).await
+            client.call(server, route_query(topic), ROUTE_QUERY_TIMEOUT).await
         {
             return json::from_java(&response.body.to_bytes()).ok();
         }

@@ -17,7 +17,7 @@ use crate::protocol::body::topic::TopicList;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::GroupRequest;
-use crate::protocol::headers::namesrv::{MissingBrokersRequest, RouteRequest};
+use crate::protocol::headers::namesrv::{MissingBrokersRequest, route_query};
 use crate::protocol::headers::topic_admin::TopicRequest;
 use crate::protocol::json;
 use crate::remoting::Client;
@@ -85,9 +85,7 @@ impl Search {
 
     /// Returns an empty route for an unknown topic, and `None` if no NameServer responds.
     async fn route(&mut self, topic: &str) -> Option<TopicRouteData> {
-        let mut query = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
-        RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut query.ext);
-        ask_any(&self.namesrv_client, &self.name_servers, &mut self.silent, &query).await
+        ask_any(&self.namesrv_client, &self.name_servers, &mut self.silent, &route_query(topic)).await
     }
 
     /// Returns `None` if no replica of the broker responds.
