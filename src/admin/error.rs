@@ -148,6 +148,10 @@ pub struct Partial<T> {
 }
 
 impl<T> Partial<T> {
+    pub(super) fn complete(value: T) -> Partial<T> {
+        Partial { value, errors: Vec::new() }
+    }
+
     /// Returns the value if it is complete.
     ///
     /// # Errors

@@ -174,9 +174,7 @@ impl AdminClient {
             {
                 return Ok(None);
             }
-            let clean_offset = true;
-            let deletion = self.delete_group_on_broker(broker, group, clean_offset).await;
-            deletion.map(|()| Some(Applied::new(broker, Change::Deleted)))
+            self.delete_group_with_offsets(broker, group).await.map(Some)
         };
         let results = concurrently(masters.iter().map(delete).collect()).await;
         let applied: Vec<Applied> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
@@ -191,5 +189,37 @@ impl AdminClient {
             }
         }
         Ok(Partial { value: applied, errors })
+    }
+
+    /// Like [`AdminClient::delete_group`], for these masters of one cluster. Other clusters keep their retry topic.
+    pub(super) async fn delete_group_in_cluster(
+        &self,
+        masters: Vec<Broker>,
+        group: &str,
+        cluster: &str,
+    ) -> Partial<Vec<Applied>> {
+        let mut result = Partial::<Vec<Applied>>::default();
+        for master in &masters {
+            match self.delete_group_with_offsets(master, group).await {
+                Ok(applied) => result.value.push(applied),
+                Err(error) => result.errors.push(error),
+            }
+        }
+        let retry_topic = topic_name::retry_topic(group);
+        if result.errors.is_empty() {
+            result.errors = match self.route(&retry_topic).await {
+                Ok(Some(_)) => {
+                    self.remove_topic_from(Partial::complete(masters), &retry_topic, Some(cluster)).await.errors
+                }
+                Ok(None) => Vec::new(),
+                Err(error) => vec![error],
+            };
+        }
+        result
+    }
+
+    async fn delete_group_with_offsets(&self, master: &Broker, group: &str) -> Result<Applied, Error> {
+        let clean_offset = true;
+        self.delete_group_on_broker(master, group, clean_offset).await.map(|()| Applied::new(master, Change::Deleted))
     }
 }

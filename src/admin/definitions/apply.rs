@@ -20,8 +20,8 @@ use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest};
 use crate::protocol::headers::group_admin::GroupForbiddenRequest;
+use crate::protocol::json;
 use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
-use crate::protocol::{json, topic_name};
 
 impl AdminClient {
     /// Adds to a plan what only the brokers know: how many messages its steps affect, and which groups are in use.
@@ -259,35 +259,14 @@ impl AdminClient {
         let cluster = steps[0].broker.cluster.clone();
         let brokers: Vec<Broker> = steps.iter().map(|step| step.broker.clone()).collect();
         let Partial { value: applied, errors } = match key.kind {
-            Kind::Group => self.delete_group_from(brokers, &key.name, &cluster).await,
-            _ => self.remove_topic_from(complete(brokers), &key.name, Some(&cluster)).await,
+            Kind::Group => self.delete_group_in_cluster(brokers, &key.name, &cluster).await,
+            _ => self.remove_topic_from(Partial::complete(brokers), &key.name, Some(&cluster)).await,
         };
         for step in steps {
             step.is_applied = applied.iter().any(|applied| applied.broker == step.broker.name);
             on_progress();
         }
         errors.iter().map(|error| failure(&key, error)).collect()
-    }
-
-    /// Like [`AdminClient::delete_group`], for these masters of one cluster.
-    async fn delete_group_from(&self, masters: Vec<Broker>, group: &str, cluster: &str) -> Partial<Vec<Applied>> {
-        let clean_offset = true;
-        let mut result = Partial::<Vec<Applied>>::default();
-        for master in &masters {
-            match self.delete_group_on_broker(master, group, clean_offset).await {
-                Ok(()) => result.value.push(Applied::new(master, Change::Deleted)),
-                Err(error) => result.errors.push(error),
-            }
-        }
-        let retry_topic = topic_name::retry_topic(group);
-        if result.errors.is_empty() {
-            result.errors = match self.route(&retry_topic).await {
-                Ok(Some(_)) => self.remove_topic_from(complete(masters), &retry_topic, Some(cluster)).await.errors,
-                Ok(None) => Vec::new(),
-                Err(error) => vec![error],
-            };
-        }
-        result
     }
 
     async fn wait_for_routes(&self, steps: &[Step]) -> Result<(), Error> {
@@ -342,10 +321,6 @@ fn is_deletion(step: &Step) -> bool {
 
 fn subject(policy: &Policy) -> String {
     format!("User:{}", policy.user)
-}
-
-fn complete(brokers: Vec<Broker>) -> Partial<Vec<Broker>> {
-    Partial { value: brokers, errors: Vec::new() }
 }
 
 fn failure(key: &Key, error: &Error) -> Error {
