@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::client::try_concurrently;
-use super::topics::{MESSAGE_TYPE, is_internal};
+use super::topic_kind::{MESSAGE_TYPE, is_internal};
 use super::{AdminClient, Broker, Error, Group, PendingWork, QueueRange, Scope, TopicOnBroker};
 use crate::protocol::body::progress::ALL_LITE_TOPICS;
 use crate::protocol::sys_flag::perm;

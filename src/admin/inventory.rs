@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::client::{concurrently, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors};
 use super::lag::{self, BrokerTopics, GroupOnBroker};
-use super::topics::{is_internal, summarize_topic};
+use super::topic_kind::is_internal;
+use super::topics::summarize_topic;
 use super::{
     AdminClient, Broker, ClientConnection, DeadLetterQueue, Error, Group, Partial, PendingWork, Topic, TopicOnBroker,
     groups,

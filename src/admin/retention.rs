@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::topics::{MESSAGE_TYPE, is_internal};
-use super::{AdminClient, Broker, Error, RuntimeInfo, TopicOnBroker};
+use super::topic_kind::{MESSAGE_TYPE, is_internal};
+use super::{Broker, RuntimeInfo};
 use crate::config::units::{parse_bytes, parse_duration};
 use crate::protocol::command::ExtFields;
 use crate::protocol::headers::operations::RetentionSettings;
@@ -133,7 +133,7 @@ impl RetentionRules {
 
     /// Returns the age at which a topic's archived messages expire after a change of attributes. It is `current_millis`
     /// before the change.
-    fn archived_millis_after(
+    pub(super) fn archived_millis_after(
         self,
         old: &BTreeMap<String, String>,
         new: &BTreeMap<String, String>,
@@ -168,40 +168,8 @@ impl RuntimeInfo {
     }
 }
 
-impl TopicOnBroker {
-    /// Returns whether lite consumers could not use the retention if the topic had these attributes.
-    pub(crate) fn outlasts_lite_topics(&self, attributes: &BTreeMap<String, String>) -> bool {
-        self.retention_rules.is_some_and(|rules| rules.outlasts_lite_topics(attributes))
-    }
-
-    /// Returns for how long the archived messages would stay if the topic had these attributes, provided that this exceeds
-    /// the retention that the attributes give it.
-    pub(crate) fn former_retention_with(&self, attributes: &BTreeMap<String, String>) -> Option<i64> {
-        let rules = self.retention_rules?;
-        let millis = rules.archived_millis_after(&self.attributes, attributes, self.archived_retention_millis?);
-        (millis > rules.retention(attributes).millis).then_some(millis)
-    }
-
-    /// Returns the limits that would be enforced at once if the topic had these attributes, unless none becomes lower.
-    fn lowered_limits_with(&self, attributes: &BTreeMap<String, String>) -> Option<TopicRetention> {
-        let (Some(rules), Some(current_millis)) = (self.retention_rules, self.archived_retention_millis) else {
-            let has_archived_messages = self.archived_bytes.is_some_and(|bytes| bytes > 0);
-            return lowered_limits(self.retention_rules, &self.attributes, attributes, has_archived_messages);
-        };
-        let millis = rules.archived_millis_after(&self.attributes, attributes, current_millis);
-        let is_lower =
-            millis < current_millis || lowered_limits(Some(rules), &self.attributes, attributes, false).is_some();
-        is_lower.then(|| TopicRetention { millis: Some(millis), ..TopicRetention::of(attributes) })
-    }
-
-    /// Returns whether the broker would ignore `reserve.time` if the topic had these attributes.
-    pub(crate) fn ignores_reserve_time(&self, attributes: &BTreeMap<String, String>) -> bool {
-        self.retention_rules.is_some_and(|rules| rules.ignores_reserve_time(attributes))
-    }
-}
-
 /// Returns the limits that the `new` attributes enforce, if they can remove a message that the `old` ones keep.
-fn lowered_limits(
+pub(super) fn lowered_limits(
     rules: Option<RetentionRules>,
     old: &BTreeMap<String, String>,
     new: &BTreeMap<String, String>,
@@ -221,23 +189,6 @@ fn lowered_limits(
     // Its messages that are not archived yet do fall back to `fileReservedTime`.
     let new_limits = limits(rules.retention(new), old_retention.is_archived);
     new_limits.is_lower_than(old_limits).then_some(new_limits)
-}
-
-impl AdminClient {
-    /// Counts the messages that would expire at once if a topic's attributes on a master were replaced by
-    /// `attributes`. Returns `None` if that lowers no limit.
-    pub(crate) async fn messages_lost_with(
-        &self,
-        master: &Broker,
-        topic: &str,
-        current: &TopicOnBroker,
-        attributes: &BTreeMap<String, String>,
-    ) -> Result<Option<i64>, Error> {
-        match current.lowered_limits_with(attributes) {
-            Some(limits) => self.messages_beyond(master, topic, limits).await.map(Some),
-            None => Ok(None),
-        }
-    }
 }
 
 #[cfg(test)]

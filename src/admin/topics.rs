@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::retention::RetentionRules;
+use super::topic_kind::is_internal;
 use super::{AdminClient, Broker, Error, Partial, PendingWork, Retention, Scope};
 use crate::protocol::body::group::GroupList;
 use crate::protocol::body::oversized;
@@ -22,9 +23,6 @@ use crate::protocol::headers::operations::{ArchiveDeletionFields, ArchivedRetent
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
-
-/// The attribute that holds the type of a topic's messages.
-pub(crate) const MESSAGE_TYPE: &str = "message.type";
 
 /// The number of queues per broker of a new topic. `mqadmin` uses the same.
 pub(super) const DEFAULT_QUEUES: i32 = 8;
@@ -184,14 +182,6 @@ pub enum Change {
     Unchanged,
     /// The item was deleted.
     Deleted,
-}
-
-/// Returns whether the broker created this topic for its own use, or for a group's retries or dead letters.
-pub(super) fn is_internal(topic: &str, broker: &Broker) -> bool {
-    topic_name::is_system(topic)
-        || topic_name::is_retry(topic)
-        || topic_name::is_dlq(topic)
-        || [&broker.name, &broker.cluster, &topic_name::reply_topic(&broker.cluster)].iter().any(|name| *name == topic)
 }
 
 /// Encodes the difference between two sets of attributes as `+name=value,-name`.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::diff::changed_fields;
 use super::model::{Definition, Definitions, Key, Kind, Snapshot, User};
 use crate::admin::Broker;
-use crate::admin::topics::is_internal;
+use crate::admin::topic_kind::is_internal;
 use crate::auth::Secret;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;

@@ -6,7 +6,7 @@ use super::drift::{Drift, find_drift};
 use super::model::{Definition, ForbiddenTopic, Kind, Policy, PolicyEntry, RequestMode, Snapshot, User};
 use crate::admin::client::{command, concurrently};
 use crate::admin::error::split_off_errors;
-use crate::admin::topics::is_internal;
+use crate::admin::topic_kind::is_internal;
 use crate::admin::users::lacks_provider;
 use crate::admin::{self, AdminClient, Broker, Error, Partial, ReplicaGroup, Scope};
 use crate::auth::{Effect, PolicyType};

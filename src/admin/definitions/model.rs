@@ -7,7 +7,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::admin::topics::{DEFAULT_QUEUES, MESSAGE_TYPE};
+use crate::admin::topic_kind::MESSAGE_TYPE;
+use crate::admin::topics::DEFAULT_QUEUES;
 use crate::admin::{Broker, parse_max_size, parse_retention};
 use crate::auth::{
     ADDRESSES_PER_ENTRY_MAX, Action, AddressList, ENTRIES_PER_USER_MAX, Effect, NAME_BYTES_MAX, PolicyType,
