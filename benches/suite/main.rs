@@ -33,7 +33,7 @@ use suite::{Recorded, Suite};
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 fn main() -> ExitCode {
-    match run(&Options::from_command_line()) {
+    match run(&Options::from_command_line(PARTS.iter().map(|part| part.name))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");

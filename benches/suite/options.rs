@@ -3,15 +3,13 @@
 use std::path::PathBuf;
 
 use clap::builder::PossibleValuesParser;
-use clap::{Parser, ValueEnum};
-
-use crate::parts::PARTS;
+use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
 /// Measures everything on the results page, and rewrites its tables and charts
 #[derive(Clone, Parser)]
 pub struct Options {
     /// The parts to run, in this order. Default: all
-    #[arg(value_name = "PART", value_parser = PossibleValuesParser::new(PARTS.iter().map(|part| part.name)))]
+    #[arg(value_name = "PART")]
     pub parts: Vec<String>,
     /// Measurements of each server
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -60,8 +58,10 @@ pub enum OtherServer {
 }
 
 impl Options {
-    pub fn from_command_line() -> Options {
-        let options = Options::parse();
+    pub fn from_command_line(part_names: impl Iterator<Item = &'static str>) -> Options {
+        let command =
+            Options::command().mut_arg("parts", |parts| parts.value_parser(PossibleValuesParser::new(part_names)));
+        let options = Options::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit());
         if options.smoke { Options { rounds: 1, seconds: 0.5, ..options } } else { options }
     }
 }

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 
 use mqcontainer::bench::chart::{self, BarPanel, Chart, LegendEntry};
-use mqcontainer::bench::stats::{self, Spread, median};
+use mqcontainer::bench::stats::{Spread, median};
 
 use crate::Result;
 use crate::parts::{HEADLINE, PARTS, Part};
-use crate::results::{FAILED, Results, Row, Run, THROUGHPUT};
+use crate::results::{FAILED, Results, Row, Run, THROUGHPUT, format_number};
 use crate::suite::PREVIOUS;
 
 const COLOURS: [&str; 6] =
@@ -120,15 +120,6 @@ fn format_cell(samples: &[f64]) -> String {
     let Some(Spread { median, min, max, .. }) = Spread::from_values(samples) else { return "-".to_owned() };
     let [median, min, max] = [median, min, max].map(format_number);
     if samples.len() == 1 { median } else { format!("{median} ({min} to {max})") }
-}
-
-/// Formats a number with at most two decimals, and none from 100 on. Integers get thousands separators.
-pub fn format_number(value: f64) -> String {
-    let mut text = if value.fract() == 0.0 { format!("{value}") } else { stats::format_number(value) };
-    if !text.contains('.') {
-        (1..text.len().saturating_sub(2)).rev().step_by(3).for_each(|index| text.insert(index, ','));
-    }
-    text
 }
 
 fn draw_chart(results: &Results, part: &Part, run: &Run) -> String {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use mqcontainer::bench::stats;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
@@ -93,4 +94,13 @@ impl Results {
         self.rows.retain(|row| row.question != question);
         self.rows.extend(rows);
     }
+}
+
+/// Formats a number with at most two decimals, and none from 100 on. Integers get thousands separators.
+pub fn format_number(value: f64) -> String {
+    let mut text = if value.fract() == 0.0 { format!("{value}") } else { stats::format_number(value) };
+    if !text.contains('.') {
+        (1..text.len().saturating_sub(2)).rev().step_by(3).for_each(|index| text.insert(index, ','));
+    }
+    text
 }

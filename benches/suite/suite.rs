@@ -10,8 +10,7 @@ use crate::harness::cluster::{Cluster, Plan, Program};
 use crate::harness::peer::Peer;
 use crate::harness::{Contender, Load, Measurement, Server, toolchain};
 use crate::options::{Options, OtherServer};
-use crate::render::format_number;
-use crate::results::{CPU, FAILED, P50, P99, Row, THROUGHPUT};
+use crate::results::{CPU, FAILED, P50, P99, Row, THROUGHPUT, format_number};
 
 pub const MQCONTAINER: &str = "mqcontainer";
 pub const PREVIOUS: &str = "Previous release";

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use mqcontainer::bench::deployment;
+use mqcontainer::env::ChildPriority;
 use mqcontainer::protocol::body::route::ClusterInfo;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::BrokerId;
@@ -178,7 +179,16 @@ impl Cluster {
 
     /// Runs `mqcontainer bench` with `arguments`.
     pub fn run_generator(&self, arguments: &str) -> Result<Measurement> {
-        Generator::start(self, arguments)?.finish()
+        self.start_generator(arguments, ChildPriority::Inherited)?.finish()
+    }
+
+    /// Starts `mqcontainer bench`. `arguments` are separated by spaces.
+    pub fn start_generator(&self, arguments: &str, priority: ChildPriority) -> Result<Generator> {
+        let mut command = priority.command(&self.plan.generator);
+        command.arg("bench").args(arguments.split_whitespace()).args(&self.plan.generator_options);
+        command.args(["--namesrv", &self.namesrv]);
+        command.arg("--server-pid").args(self.brokers.pids().iter().map(u32::to_string));
+        Generator::start(command, self.dir.path())
     }
 
     /// Like [`Server::send`], with further `options` for the load generator.

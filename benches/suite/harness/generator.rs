@@ -1,13 +1,12 @@
-//! Runs `mqcontainer bench` against a cluster and reads its results.
+//! Runs `mqcontainer bench` and reads its results.
 
 use std::fs;
-use std::process::{Child, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
-use mqcontainer::env::ChildPriority;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
-use super::cluster::Cluster;
 use super::process::last_lines;
 use super::{LEAD_IN_SECONDS, Load, Measurement};
 use crate::Result;
@@ -43,17 +42,10 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Starts the command. `arguments` are separated by spaces.
-    pub fn start(cluster: &Cluster, arguments: &str) -> Result<Generator> {
-        Generator::start_with_priority(cluster, arguments, ChildPriority::Inherited)
-    }
-
-    pub fn start_with_priority(cluster: &Cluster, arguments: &str, priority: ChildPriority) -> Result<Generator> {
-        let report = NamedTempFile::new_in(cluster.dir.path())?;
-        let mut command = priority.command(&cluster.plan.generator);
-        command.arg("bench").args(arguments.split_whitespace()).args(&cluster.plan.generator_options);
-        command.args(["--namesrv", &cluster.namesrv, "--json"]).arg(report.path());
-        command.arg("--server-pid").args(cluster.brokers.pids().iter().map(u32::to_string));
+    /// Starts `command`, which is `mqcontainer bench` with its arguments, and lets it write its report into `dir`.
+    pub(super) fn start(mut command: Command, dir: &Path) -> Result<Generator> {
+        let report = NamedTempFile::new_in(dir)?;
+        command.arg("--json").arg(report.path());
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
         Ok(Generator { child, report })
     }

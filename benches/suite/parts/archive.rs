@@ -4,6 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use mqcontainer::env::ChildPriority;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use serde_json::json;
@@ -158,7 +159,7 @@ fn measure_archiving(suite: &Suite, setup: &Setup, column: &Column) -> Result {
         return Ok(());
     }
     let topic = |name: &str, queues| ArchivedTopic { name: name.to_owned(), queues, days: 30 };
-    let load = generator::Generator::start(cluster, &sends)?;
+    let load = cluster.start_generator(&sends, ChildPriority::Inherited)?;
     let started_at = Instant::now();
     setup.archive(&[topic(&cluster.backlog_topic(), 8), topic("wide", WIDE_QUEUES)])?;
     setup.await_expiry(&closed_files)?;

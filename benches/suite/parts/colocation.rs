@@ -5,7 +5,7 @@ use mqcontainer::env::ChildPriority;
 use crate::Result;
 use crate::harness::Load;
 use crate::harness::cluster::{Cluster, Plan};
-use crate::harness::generator::{self, Generator};
+use crate::harness::generator;
 use crate::results::{CPU, MEMORY, P50, P99, START_TIME, THROUGHPUT};
 use crate::suite::{Column, Suite};
 
@@ -66,11 +66,12 @@ fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64, probe_priority:
     // The probe is a light load on broker-0. It measures latency, first alone and then while broker-1 is saturated.
     // Real-time priority keeps the probe's own wait for a core out of that latency.
     let arguments = send(Load::FixedRate(500), seconds, "--connections 4 --broker broker-0");
-    let probe = || Generator::start_with_priority(cluster, &arguments, probe_priority)?.finish();
+    let probe = || cluster.start_generator(&arguments, probe_priority)?.finish();
     let alone = probe()?;
     column.record_load(BROKER_ALONE, &[P50, P99], &alone);
     // The neighbor's load outlasts the probe.
-    let flood = Generator::start(cluster, &send(Load::Saturated, seconds + 0.5, "--connections 16 --broker broker-1"))?;
+    let flood_arguments = send(Load::Saturated, seconds + 0.5, "--connections 16 --broker broker-1");
+    let flood = cluster.start_generator(&flood_arguments, ChildPriority::Inherited)?;
     let beside = probe();
     let flood = flood.finish()?;
     let beside = beside?;

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use mqcontainer::env::ChildPriority;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::frame;
@@ -12,9 +13,8 @@ use serde_json::json;
 use crate::Result;
 use crate::harness::cluster::Cluster;
 use crate::harness::connection::{Connection, encode_oneway, request_with_fields, request_with_json};
-use crate::harness::generator::{self, Generator};
-use crate::render::format_number;
-use crate::results::{MEMORY, P99};
+use crate::harness::generator;
+use crate::results::{MEMORY, P99, format_number};
 use crate::suite::{Column, Suite};
 
 const TOPICS: u32 = 10_000;
@@ -60,7 +60,7 @@ pub fn run(suite: &Suite) -> Result {
 /// Sends small messages to both brokers at once, and records their latency and the brokers' memory.
 fn measure_sends(cluster: &Cluster, column: &Column, seconds: f64) -> Result {
     let send = format!("send --size 128 --rate 500 --connections 4 {}", generator::timing(seconds));
-    let neighbor = Generator::start(cluster, &format!("{send} --broker broker-1"))?;
+    let neighbor = cluster.start_generator(&format!("{send} --broker broker-1"), ChildPriority::Inherited)?;
     let (here, neighbor) = (cluster.run_generator(&format!("{send} --broker broker-0")), neighbor.finish());
     column.record_load("Sends to that broker", &[P99], &here?);
     column.record_load("Sends to its neighbor", &[P99], &neighbor?);

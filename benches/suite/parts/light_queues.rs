@@ -6,8 +6,7 @@ use crate::Result;
 use crate::harness::cluster::Cluster;
 use crate::harness::connection::send_command;
 use crate::harness::wait_for;
-use crate::render::format_number;
-use crate::results::{MEMORY, START_TIME};
+use crate::results::{MEMORY, START_TIME, format_number};
 use crate::suite::Suite;
 
 const QUEUES: u32 = 100_000;

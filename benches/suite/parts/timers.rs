@@ -9,8 +9,7 @@ use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 use crate::Result;
 use crate::harness::connection::{Connection, encode_oneway, send_command};
 use crate::harness::wait_for;
-use crate::render::format_number;
-use crate::results::{CPU, MEMORY, START_TIME};
+use crate::results::{CPU, MEMORY, START_TIME, format_number};
 use crate::suite::{MQCONTAINER, Suite};
 
 const PENDING: u32 = 1_000_000;

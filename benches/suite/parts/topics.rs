@@ -6,8 +6,7 @@ use crate::Result;
 use crate::harness::cluster::Cluster;
 use crate::harness::generator::{self, UNTIL_DONE};
 use crate::harness::{Contender, Load};
-use crate::render::format_number;
-use crate::results::{CPU, MEMORY, P99, START_TIME, THROUGHPUT};
+use crate::results::{CPU, MEMORY, P99, START_TIME, THROUGHPUT, format_number};
 use crate::suite::Suite;
 
 /// A broker and the number of its topics.
