@@ -330,7 +330,7 @@ codes! {
 /// RocketMQ versions on which behaviour depends, as their ordinals in Java's `MQVersion` enum.
 pub mod version {
     #[expect(deprecated, reason = "the former names stay reachable")]
-    pub use crate::protocol::deprecated::OURS;
+    pub use crate::protocol::deprecated::{OURS, V5_3_1};
 
     /// The version that mqcontainer announces: 5.5.0.
     pub const CURRENT: i32 = V5_5_0;
@@ -347,8 +347,6 @@ pub mod version {
     pub const V4_9_4: i32 = 401;
     /// First version of the 5.x line; its compressed registrations end with static-topic mappings.
     pub const V5_0_0: i32 = 413;
-    /// Newest version that does not understand [`response::GO_AWAY`](super::response::GO_AWAY).
-    pub const V5_3_1: i32 = 475;
     /// Java 5.5.0.
     pub const V5_5_0: i32 = 513;
 

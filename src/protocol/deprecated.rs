@@ -1,7 +1,12 @@
-//! Former names that a release offered. They keep compiling, and nothing in this crate uses them.
+//! Former names and unused items that a release offered. They keep compiling, and nothing in this crate uses them.
 //!
 //! Each module of `protocol` re-exports the names that it had.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::body::data_version::DataVersion;
 use super::codes::own::STEP_DOWN;
 use super::codes::version::CURRENT;
 use super::ha::{Dialect, FrameError, HELLO_BYTES, Hello, LEADER_INFO_BYTES, TransferHeader, WELCOME_BYTES, Welcome};
@@ -198,5 +203,93 @@ impl<'p> Properties<'p> {
     #[must_use]
     pub fn time(&self, store_time: Millis) -> Option<Millis> {
         self.delivery_time(store_time)
+    }
+}
+
+/// A bit of a message's `sysFlag`: the body is a batch that the consumer must split into messages.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const NEED_UNWRAP: i32 = 0x40;
+
+/// A bit of a message's `sysFlag`: the record holds a whole batch of messages.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const INNER_BATCH: i32 = 0x80;
+
+/// A bit of a pull's `sysFlag`: the subscription filters by a Java class, which is no longer supported.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const CLASS_FILTER: i32 = 0x8;
+
+/// A bit of a pull's `sysFlag`: the request comes from a lite pull consumer and is sent as LITE_PULL_MESSAGE (361).
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const LITE_PULL: i32 = 0x10;
+
+/// Newest version that does not understand [`response::GO_AWAY`](super::codes::response::GO_AWAY).
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const V5_3_1: i32 = 475;
+
+/// Java: `PROPERTY_FORWARD_QUEUE_ID`.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const FORWARD_QUEUE_ID: &str = "PROPERTY_FORWARD_QUEUE_ID";
+
+/// Java: `PROPERTY_TRANSIENT_PREFIX`.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const TRANSIENT_PREFIX: &str = "__RMQ.TRANSIENT.";
+
+/// Java: `PROPERTY_TRANSIENT_TOPIC_CONFIG`.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const TRANSIENT_TOPIC_CONFIG: &str = "__RMQ.TRANSIENT.TOPIC_SYS_FLAG";
+
+/// Java: `PROPERTY_TRANSIENT_GROUP_CONFIG`.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const TRANSIENT_GROUP_CONFIG: &str = "__RMQ.TRANSIENT.GROUP_SYS_FLAG";
+
+/// Prefix of the virtual broker names that clients use for static topics.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+pub const LOGICAL_BROKER_PREFIX: &str = "__syslo__";
+
+/// Java: `DelayOffsetSerializeWrapper` (45 GET_ALL_DELAY_OFFSET), the content of `delayOffset.json`.
+#[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DelayOffsetTable {
+    /// Version of the table.
+    pub data_version: DataVersion,
+    /// Maps each delay level (counted from 1) to the queue offset of its next message to deliver.
+    pub offset_table: BTreeMap<i32, i64>,
+}
+
+#[expect(deprecated, reason = "`header!` implements methods for these types")]
+pub(super) mod headers {
+    use crate::protocol::headers::header;
+    use crate::protocol::ids::Millis;
+
+    header! {
+        /// Instructs a consumer to continue at the offsets in the body (220 RESET_CONSUMER_CLIENT_OFFSET).
+        #[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+        ResetClientOffsetRequest<'a> = "ResetOffsetRequestHeader" {
+            /// Topic.
+            topic: &'a str => "topic",
+            /// Consumer group.
+            group: &'a str => "group",
+            /// The time to which the offsets are reset.
+            timestamp: Millis => "timestamp" or Millis(0),
+            /// Whether offsets may also move forwards. Without it, a reset only moves them back.
+            is_force: bool => "isForce" or false,
+        }
+    }
+
+    header! {
+        /// Fields any request may carry besides its own.
+        #[deprecated(note = "mqcontainer does not use it; define it in your own code")]
+        RequestContext<'a> = "RpcRequestHeader, TopicRequestHeader" {
+            /// The client's namespace (Java: `namespaceV2`).
+            namespace: Option<&'a str> => "ns",
+            /// Whether resource names already carry the namespace.
+            namespaced: Option<bool> => "nsd",
+            /// The name of the broker that the client is addressing.
+            broker_name: Option<&'a str> => "bname",
+            /// Whether the queue ids and offsets of a static topic are logical and still have to be mapped to physical
+            /// ones. `Some(false)` marks a request forwarded by another broker.
+            logical: Option<bool> => "lo",
+        }
     }
 }

@@ -1,6 +1,9 @@
 //! Bit flags of messages, pull requests, topics and permissions (Java: `MessageSysFlag`, `PullSysFlag`, `TopicSysFlag`,
 //! `PermName`). The top-level constants are the bits of a message's `sysFlag`.
 
+#[expect(deprecated, reason = "released items stay reachable")]
+pub use crate::protocol::deprecated::{INNER_BATCH, NEED_UNWRAP};
+
 /// The body is compressed.
 pub const COMPRESSED: i32 = 0x1;
 /// The message has several tags.
@@ -19,10 +22,6 @@ pub const TRANSACTION_ROLLBACK: i32 = 0xC;
 pub const BORN_HOST_V6: i32 = 0x10;
 /// The broker's address (store host) is IPv6.
 pub const STORE_HOST_V6: i32 = 0x20;
-/// The body is a batch that the consumer must split into messages.
-pub const NEED_UNWRAP: i32 = 0x40;
-/// The record holds a whole batch of messages.
-pub const INNER_BATCH: i32 = 0x80;
 /// Mask of the three bits that hold the compression type: 0 and 3 are zlib, 1 is LZ4 frame, 2 is zstd.
 pub const COMPRESSION_TYPE_MASK: i32 = 0x700;
 
@@ -40,17 +39,15 @@ pub fn with_transaction(sys_flag: i32, transaction: i32) -> i32 {
 
 /// Bits of a pull's `sysFlag`.
 pub mod pull {
+    #[expect(deprecated, reason = "released items stay reachable")]
+    pub use crate::protocol::deprecated::{CLASS_FILTER, LITE_PULL};
+
     /// The broker must commit the request's `commitOffset`.
     pub const COMMIT_OFFSET: i32 = 0x1;
     /// The broker may hold the request as a long poll until messages arrive.
     pub const SUSPEND: i32 = 0x2;
     /// The header carries the subscription.
     pub const SUBSCRIPTION: i32 = 0x4;
-    /// The subscription filters by a Java class, which is no longer supported.
-    pub const CLASS_FILTER: i32 = 0x8;
-    /// The request comes from a lite pull consumer and is sent as LITE_PULL_MESSAGE (361). This is unrelated to lite
-    /// topics.
-    pub const LITE_PULL: i32 = 0x10;
 }
 
 /// Bits of a topic's `topicSysFlag`.

@@ -3,6 +3,9 @@
 //! The topic table is a broker's list of configured topics (`topics.json`). mqcontainer stores some internal records
 //! under topics that are not in that table.
 
+#[expect(deprecated, reason = "released items stay reachable")]
+pub use crate::protocol::deprecated::LOGICAL_BROKER_PREFIX;
+
 /// Maximum length of a topic name.
 pub const TOPIC_LENGTH_MAX: usize = 127;
 /// Maximum length of a group name, which leaves space for the prefix of its retry topic.
@@ -22,8 +25,6 @@ pub const SYSTEM_PREFIX: &str = "rmq_sys_";
 pub const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 /// Prefix of system consumer groups.
 pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
-/// Prefix of the virtual broker names that clients use for static topics.
-pub const LOGICAL_BROKER_PREFIX: &str = "__syslo__";
 
 /// The topic whose settings auto-created topics inherit.
 pub const AUTO_CREATE: &str = "TBW102";

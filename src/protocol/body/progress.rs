@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::MessageQueue;
 use super::connection::ConsumerConnection;
 use super::data_version::DataVersion;
+#[expect(deprecated, reason = "released items stay reachable")]
+pub use crate::protocol::deprecated::DelayOffsetTable;
 use crate::protocol::json::object_keys;
 
 /// A field of GET_CONSUME_STATS that asks for a [`GroupProgress`] instead of Java's body. A response with that body has
@@ -164,16 +166,6 @@ pub struct ConsumerOffsetTable {
     /// Pull offsets, keyed like `offset_table` (since RocketMQ 5.5).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pull_offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
-}
-
-/// Java: `DelayOffsetSerializeWrapper` (45 GET_ALL_DELAY_OFFSET), the content of `delayOffset.json`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct DelayOffsetTable {
-    /// Version of the table.
-    pub data_version: DataVersion,
-    /// Maps each delay level (counted from 1) to the queue offset of its next message to deliver.
-    pub offset_table: BTreeMap<i32, i64>,
 }
 
 /// Java: `QueryCorrectionOffsetBody` (308 QUERY_CORRECTION_OFFSET).

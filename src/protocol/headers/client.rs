@@ -2,7 +2,8 @@
 //! broker sends to clients.
 
 use super::header;
-use crate::protocol::ids::Millis;
+#[expect(deprecated, reason = "released items stay reachable")]
+pub use crate::protocol::deprecated::headers::ResetClientOffsetRequest;
 
 header! {
     /// Response to 34 HEART_BEAT.
@@ -34,20 +35,6 @@ header! {
          GetConsumerConnectionListRequestHeader" {
         /// Consumer group.
         consumer_group: &'a str => "consumerGroup",
-    }
-}
-
-header! {
-    /// Instructs a consumer to continue at the offsets in the body (220 RESET_CONSUMER_CLIENT_OFFSET).
-    ResetClientOffsetRequest<'a> = "ResetOffsetRequestHeader" {
-        /// Topic.
-        topic: &'a str => "topic",
-        /// Consumer group.
-        group: &'a str => "group",
-        /// The time to which the offsets are reset.
-        timestamp: Millis => "timestamp" or Millis(0),
-        /// Whether offsets may also move forwards. Without it, a reset only moves them back.
-        is_force: bool => "isForce" or false,
     }
 }
 

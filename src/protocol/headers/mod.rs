@@ -35,6 +35,8 @@ pub mod topic_admin;
 pub mod transaction;
 
 use super::command::ExtFields;
+#[expect(deprecated, reason = "released items stay reachable")]
+pub use super::deprecated::headers::RequestContext;
 use super::ids::{BrokerId, Millis, PhysicalOffset, QueueId, QueueOffset};
 
 /// A missing or malformed header field. The response has code 1 (SYSTEM_ERROR) and this error's text.
@@ -220,21 +222,6 @@ macro_rules! header {
     };
 }
 pub(crate) use header;
-
-header! {
-    /// Fields any request may carry besides its own.
-    RequestContext<'a> = "RpcRequestHeader, TopicRequestHeader" {
-        /// The client's namespace (Java: `namespaceV2`).
-        namespace: Option<&'a str> => "ns",
-        /// Whether resource names already carry the namespace.
-        namespaced: Option<bool> => "nsd",
-        /// The name of the broker that the client is addressing.
-        broker_name: Option<&'a str> => "bname",
-        /// Whether the queue ids and offsets of a static topic are logical and still have to be mapped to physical
-        /// ones. `Some(false)` marks a request forwarded by another broker.
-        logical: Option<bool> => "lo",
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,9 @@
 //! names without the prefix `PROPERTY_`.
 
 #[expect(deprecated, reason = "the former names stay reachable")]
-pub use crate::protocol::deprecated::GONE_TOPIC;
+pub use crate::protocol::deprecated::{
+    FORWARD_QUEUE_ID, GONE_TOPIC, TRANSIENT_GROUP_CONFIG, TRANSIENT_PREFIX, TRANSIENT_TOPIC_CONFIG,
+};
 
 /// The keys under which the message is indexed, separated by spaces.
 pub const KEYS: &str = "KEYS";
@@ -107,8 +109,6 @@ pub const SHARDING_KEY: &str = "__SHARDINGKEY";
 /// The lite topic (a lightweight topic under the message's topic) that the message is sent to. Java:
 /// `PROPERTY_LITE_TOPIC`.
 pub const LITE_TOPIC: &str = "__LITE_TOPIC";
-/// Java: `PROPERTY_FORWARD_QUEUE_ID`.
-pub const FORWARD_QUEUE_ID: &str = "PROPERTY_FORWARD_QUEUE_ID";
 /// Java: `PROPERTY_REDIRECT`.
 pub const REDIRECT: &str = "REDIRECT";
 /// The light message queues to which the message is also dispatched. Java: `PROPERTY_INNER_MULTI_DISPATCH`.
@@ -125,12 +125,6 @@ pub const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
 pub const BORN_HOST: &str = "__BORNHOST";
 /// When a gRPC producer created the message. Java: `PROPERTY_BORN_TIMESTAMP`.
 pub const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
-/// Java: `PROPERTY_TRANSIENT_PREFIX`.
-pub const TRANSIENT_PREFIX: &str = "__RMQ.TRANSIENT.";
-/// Java: `PROPERTY_TRANSIENT_TOPIC_CONFIG`.
-pub const TRANSIENT_TOPIC_CONFIG: &str = "__RMQ.TRANSIENT.TOPIC_SYS_FLAG";
-/// Java: `PROPERTY_TRANSIENT_GROUP_CONFIG`.
-pub const TRANSIENT_GROUP_CONFIG: &str = "__RMQ.TRANSIENT.GROUP_SYS_FLAG";
 /// When a timer message was stored in the timer topic. Java: `PROPERTY_TIMER_ENQUEUE_MS`.
 pub const TIMER_ENQUEUE_MS: &str = "TIMER_ENQUEUE_MS";
 /// When a timer message was taken from the timer wheel. Java: `PROPERTY_TIMER_DEQUEUE_MS`.
