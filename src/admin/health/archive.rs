@@ -108,7 +108,8 @@ fn describe_fault(fault: ArchiveFault<'_>, archive: &ArchiveFields<'_>) -> Strin
                 "keep the other replicas until the broker has copied it"
             };
             format!(
-                "is incomplete, so some archived messages cannot be read there; {advice}, and read its log if this persists"
+                "is incomplete, so some archived messages cannot be read there; {advice}, and read its log if \
+                 this persists"
             )
         }
     }

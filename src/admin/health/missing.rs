@@ -41,8 +41,8 @@ impl Health {
         self.add_findings([finding]);
     }
 
-    /// Counts the replicas that a registered name lacks, and lists that many of the `missing` ones, which the NameServers
-    /// remember. The others were removed on purpose.
+    /// Counts the replicas that a registered name lacks, and lists that many of the `missing` ones, which the
+    /// NameServers remember. The others were removed on purpose.
     pub(super) fn add_missing_replicas(
         &mut self,
         reports: &[Report],

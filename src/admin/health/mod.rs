@@ -1,5 +1,5 @@
-//! The health of a cluster. This file asks the servers. The pure functions in `rules`, `archive` and `clock` compare their
-//! reports with what should exist, and return a `Finding` for each difference.
+//! The health of a cluster. This file asks the servers. The pure functions in `rules`, `archive` and `clock` compare
+//! their reports with what should exist, and return a `Finding` for each difference.
 
 mod archive;
 mod clock;

@@ -129,7 +129,8 @@ fn check_writability(primary: &Broker, permissions: &WritePermissions) -> Option
     }
     let description = if permissions.is_disputed(name) {
         format!(
-            "{name} is writable on only some NameServers; repeat \"mqcontainer broker drain\" or \"resume\" with all of them"
+            "{name} is writable on only some NameServers; repeat \"mqcontainer broker drain\" or \"resume\" with \
+             all of them"
         )
     } else if !permissions.is_writable(name) {
         format!(

@@ -177,7 +177,10 @@ fn findings_with_the_same_sentence_keep_their_own_subjects() {
     let mut health = Health::default();
     health.add_findings(findings.clone());
     assert_eq!(health.findings(), findings);
-    let expected = r#"{"problems":["same","same"],"warnings":["warning"],"not_checked":["unknown"],"namesrvs":[],"brokers":[],"missing_brokers":[]}"#;
+    let expected = concat!(
+        r#"{"problems":["same","same"],"warnings":["warning"],"not_checked":["unknown"],"#,
+        r#""namesrvs":[],"brokers":[],"missing_brokers":[]}"#
+    );
     assert_eq!(serde_json::to_string(&health).unwrap(), expected);
 }
 

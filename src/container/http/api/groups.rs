@@ -211,7 +211,10 @@ mod tests {
 
     #[test]
     fn each_list_has_only_its_own_fields() {
-        let rest = r#""lag_messages":0,"lag_ms":null,"inflight_messages":0,"behind":false,"out_per_second":0.0,"dead_letters":0,"topic_count":0,"topics":[]"#;
+        let rest = concat!(
+            r#""lag_messages":0,"lag_ms":null,"inflight_messages":0,"behind":false,"out_per_second":0.0,"#,
+            r#""dead_letters":0,"topic_count":0,"topics":[]"#
+        );
         let local = GroupSum::default().finish("g");
         let json = serde_json::to_string(&local).unwrap();
         assert_eq!(json, format!(r#"{{"name":"g","system":true,"consumers":0,"mode":null,{rest}}}"#));
