@@ -1,4 +1,4 @@
-//! The blocks that were last read from archives.
+//! The blocks that were last read from archives. A container has one such cache, and passes it to each store.
 //!
 //! All blocks are in one ring buffer, in which a new block overwrites the oldest. The buffer is an anonymous mapping, which
 //! needs memory only where it has been written, and returns it to the system when it is dropped. An allocator would keep it.
@@ -11,7 +11,6 @@ use std::time::Duration;
 use lru::LruCache;
 use memmap2::MmapMut;
 
-use super::format::names::{Part, UploadName};
 use crate::protocol::ids::{Moment, millis};
 
 /// The memory that a block needs besides its bytes.
@@ -25,8 +24,10 @@ const IDLE_INTERVALS: i64 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BlockId {
-    pub(super) upload: UploadName,
-    pub(super) part: Part,
+    /// The fields of the upload's name, which is unique among all archives.
+    pub(super) upload: [u64; 4],
+    /// The number of the upload's data object, or `None` for its locator.
+    pub(super) object: Option<u32>,
     /// Where the block starts in its object.
     pub(super) start: u64,
 }
@@ -151,7 +152,7 @@ mod tests {
     use super::*;
 
     fn id(number: u8) -> BlockId {
-        BlockId { upload: UploadName::first_of(0), part: Part::Locator, start: number.into() }
+        BlockId { upload: [0; 4], object: None, start: number.into() }
     }
 
     fn get(cache: &ArchiveCache, number: u8, len: usize) -> Option<Vec<u8>> {

@@ -20,9 +20,9 @@
 
 use std::path::Path;
 
+use super::error::Error;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::store::error::Error;
 
 /// The file is one memory page long, because Java maps one page.
 const FILE_BYTES: usize = 4096;

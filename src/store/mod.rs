@@ -12,22 +12,40 @@
 //! View --> consume queue entry --> record    (from many tasks; no lock is held across I/O)
 //! ```
 //!
-//! - `commit_log/`: the record format, appends and the flush policy.
-//! - `dispatch/`: turns confirmed records (flushed or committed as the configuration requires) into consume queue
-//!   entries and index keys.
-//! - `consume_queue/`: the consume queues, including light message queues, and topic deletion.
-//! - `index/`: lookup by message key.
-//! - `timers/`: the timer wheel, which indexes the timer topic by time and is maintained by its own job.
-//! - `read/`: [`View`], through which all reads go.
-//! - `replica/`: a follower's writes. `append_replicated` replaces `append` and writes the master's bytes, in whole
-//!   records only.
-//! - `retention/`: deletion of old files, disk space limits and background maintenance.
-//! - `floors/`: hides the messages that a topic's own retention or a purge has removed.
-//! - `archive/`: keeps the messages of topics with a long retention after their commit log files are deleted.
-//! - `recovery/`: opening a store after a shutdown or a crash, and repairing corruption.
+//! The modules form four layers, and none imports a higher one. ARCHITECTURE.md has their exact order.
+//!
+//! The *basics* are formats and settings:
+//!
+//! - `record/`: validates a commit log record, and repairs a corrupt one.
 //! - `files/`: file names, the open file cache and the marker that records which broker owns the store.
-//! - `role.rs`: the switch between leader (master) and follower (slave), which determines whether this store assigns
-//!   queue offsets.
+//! - `error.rs`, `options.rs`, `read_mode.rs`, `checkpoint.rs` and `archive_cache.rs`.
+//!
+//! The *parts* hold the data:
+//!
+//! - `commit_log/`: the log's files and offsets, and the flush policy.
+//! - `consume_queue/`: the consume queues, including light message queues, and the records of deleted topics.
+//! - `index/`: lookup by message key.
+//! - `floors/`: hides the messages that a topic's own retention or a purge has removed.
+//! - `timers/`: the timer wheel, which indexes the timer topic by time and is maintained by its own job.
+//! - `archive/`: keeps the messages of topics with a long retention after their commit log files are deleted.
+//! - `disk_space/` and `clock/`: how much may still be written, and how far the wall clock can be believed.
+//!
+//! The *operations* work on the parts that they receive as arguments:
+//!
+//! - `append/`: assigns offsets to messages and writes them.
+//! - `dispatch/`: turns confirmed records (flushed or committed as the configuration requires) into consume queue
+//!   entries and index keys. `write_tails.rs` writes those to their files.
+//! - `read/`: reads messages from the log.
+//! - `replica/`: a follower's writes, truncation and quarantine.
+//! - `retention/` and `topic_deletion.rs`: deletion of old messages, and of topics.
+//! - `recovery/`: brings the parts up to date after a shutdown or a crash.
+//! - The steps of the timer wheel and the archive, and reads from the archive, are in the directories of those parts.
+//!
+//! The *wiring* owns the parts (`shared.rs`) and passes them to the operations:
+//!
+//! - `store/`: [`Store`], through which all writes go, and its role as leader (master) or follower (slave).
+//! - `view/`: [`View`], through which all reads go.
+//! - `job.rs`: the blocking work.
 //!
 //! Other files on disk include:
 //!
@@ -65,65 +83,73 @@
 //! This module must not depend on topic configuration, consumers or the network, and does not know which requests wait
 //! for a flush.
 
+mod append;
 mod archive;
+mod archive_cache;
+mod checkpoint;
+mod clock;
 mod commit_log;
 mod consume_queue;
+mod disk_space;
 mod dispatch;
 mod error;
 mod files;
 mod floors;
 mod index;
 mod job;
-mod message;
 mod options;
 mod read;
+mod read_mode;
+pub(crate) mod record;
 mod recovery;
 mod replica;
 mod retention;
-mod role;
 mod shared;
-#[expect(clippy::module_inception, reason = "the module's main type has its own file")]
+#[expect(clippy::module_inception, reason = "the module's main type has its own directory")]
 mod store;
 pub mod timers;
+mod topic_deletion;
+mod view;
+mod write_tails;
 
 pub use crate::protocol::retention::TopicRetention;
-pub(crate) use archive::ArchivedRetention;
-pub use archive::schedule::{ArchiveRole, TopicDefinitions};
+pub use append::message::{Append, AppendItem, Appended, NewMessage};
+pub use append::prehashed::PrehashedMessages;
+pub(crate) use archive::read::floors::ArchivedRetention;
 pub use archive::{
-    ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveAccess, ArchiveCache, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy,
-    ArchiveRequests, ArchiveStatus, PeerRequest, exercise_archive_decoders, inspect as stored_archive,
+    ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy, ArchiveRequests,
+    ArchiveRole, ArchiveStatus, PeerRequest, TopicDefinitions, exercise_archive_decoders, inspect as stored_archive,
     marker_has_messages,
 };
+pub use archive_cache::ArchiveCache;
+pub(crate) use checkpoint::Checkpoint;
+pub(crate) use clock::saved::TRUSTED_TIME_FILE;
+pub(crate) use clock::{Clock, Cutoff, Expiring};
 pub(crate) use commit_log::durable_offset;
-pub use commit_log::prehashed::PrehashedMessages;
-pub(crate) use commit_log::record;
-pub use commit_log::segments::ReadMode;
 pub(crate) use consume_queue::end_offsets::encode_queue_ends;
 pub(crate) use consume_queue::expired_ends::complete_queue_ends;
 pub use consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};
 pub use consume_queue::lmq::LMQ_QUEUE_ID;
 pub use consume_queue::queue::{ConsumeQueueEntry, QueueRange};
+pub use disk_space::limits::Priority;
 pub use dispatch::dispatcher::Arrival;
 pub use error::{AppendError, Error, ReadError, TopicError};
 pub(crate) use files::layout;
 pub use files::owner;
 pub use floors::TopicFloor;
-pub use floors::search::{FloorLimits, FoundFloor};
 pub use job::{Job, JobDone};
-pub use message::{Append, AppendItem, Appended, NewMessage};
-pub use options::{CommitOffsetSource, Options};
+pub use options::{ArchiveAccess, CommitOffsetSource, Options};
 pub(crate) use read::estimate::Matches;
 pub use read::get_message::{GetStatus, ReadBatch, ReadRequest, ReadResult};
+pub use read::key_query::{KeyQuery, KeyRecords};
 pub use read::message_at::MessageLookup;
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
-pub use read::view::{KeyQuery, KeyRecords, Usage, View};
-pub(crate) use recovery::checkpoint::Checkpoint;
-pub(crate) use recovery::corruption::{filler_record, next_candidate};
+pub use read_mode::ReadMode;
+pub(crate) use record::corruption::{filler_record, next_candidate};
 pub use recovery::{Phase, Progress, check_log_not_missing};
 pub use replica::quarantine::QuarantineKind;
 pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};
-pub(crate) use retention::clock::{Clock, Cutoff, Expiring};
-pub use retention::disk_limits::Priority;
 pub use retention::disk_usage::{OldestPendingMessages, PinSearch};
-pub(crate) use retention::saved_clock::TRUSTED_TIME_FILE;
+pub use retention::floor_search::{FloorLimits, FoundFloor};
 pub use store::{Event, Store};
+pub use view::{Usage, View};

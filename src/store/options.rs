@@ -1,8 +1,12 @@
-//! The options with which a store is opened.
+//! The options with which a store is opened, and those that change while it is open.
 
-use super::ArchiveAccess;
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use super::archive_cache::ArchiveCache;
 use super::files::owner::StoreOwner;
 use crate::config::{ArchiveTimes, DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Transfer};
+use crate::env::ObjectStore;
 
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -90,5 +94,38 @@ impl Options {
     /// Bytes of one commit log file.
     pub(super) fn segment_bytes(&self) -> i64 {
         i64::try_from(self.store.commit_log_file_bytes).unwrap_or(i64::MAX)
+    }
+}
+
+/// What a store's archive shares with the rest of its container.
+#[derive(Clone)]
+pub struct ArchiveAccess {
+    /// This broker's part of the bucket, or `None` for an archive in the store's directory.
+    pub bucket: Option<Arc<dyn ObjectStore>>,
+    /// The cache for reads.
+    pub cache: ArchiveCache,
+}
+
+impl fmt::Debug for ArchiveAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ArchiveAccess").field("has_bucket", &self.bucket.is_some()).finish_non_exhaustive()
+    }
+}
+
+/// The current values of the store options, which an operator may change at run time. [`Options::store`] keeps the
+/// startup values.
+pub(super) struct LiveSettings(RwLock<Arc<StoreOptions>>);
+
+impl LiveSettings {
+    pub(super) fn new(settings: StoreOptions) -> LiveSettings {
+        LiveSettings(RwLock::new(Arc::new(settings)))
+    }
+
+    pub(super) fn get(&self) -> Arc<StoreOptions> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn set(&self, settings: StoreOptions) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
     }
 }

@@ -1,35 +1,34 @@
-//! The state shared by the task that owns a store, its jobs and its readers.
+//! The state shared by the task that owns a store, its jobs and its readers. It owns the parts, and lends each
+//! operation the ones that it needs.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
-
-use chrono::{Local, TimeZone};
+use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, Mutex};
 
 use super::archive::Archive;
+use super::archive::read::ArchiveReader;
+use super::archive::work::Worker;
+use super::clock::saved::SavedClock;
 use super::commit_log::segments::CommitLog;
 use super::consume_queue::deleted_topics::DeletedTopics;
 use super::consume_queue::end_offsets::QueueEndsFile;
 use super::consume_queue::table::QueueTable;
 use super::consume_queue::tombstones::Tombstones;
+use super::disk_space::DiskStatus;
 use super::error::Error;
 use super::files::open_files::OpenFiles;
 use super::floors::Floors;
 use super::index::Index;
-use super::options::Options;
+use super::options::{LiveSettings, Options};
+use super::read::LogReader;
 use super::read::block_cache::BlockCache;
-use super::retention::policy::Disks;
-use super::retention::saved_clock::SavedClock;
-use super::timers::PublishedTimerState;
-use crate::config::StoreOptions;
-use crate::env::{Disk, DiskSpace, Volume};
-use crate::protocol::ids::{Millis, PhysicalOffset};
+use super::timers::{PublishedTimerState, WheelParts};
+use crate::env::{Disk, Volume};
+use crate::protocol::ids::PhysicalOffset;
 
 /// The parts of the store that several tasks use concurrently.
 pub(super) struct Shared {
     pub(super) options: Options,
-    /// The current values of the store options, which an operator may change at run time. `options.store` keeps the
-    /// startup values.
-    settings: RwLock<Arc<StoreOptions>>,
+    pub(super) settings: LiveSettings,
     pub(super) files: Arc<OpenFiles>,
     /// The file system that holds the store's root directory.
     pub(super) volume: Arc<dyn Volume>,
@@ -45,27 +44,12 @@ pub(super) struct Shared {
     pub(super) tombstones: Tombstones,
     pub(super) floors: Floors,
     pub(super) archive: Archive,
+    /// Locked by the archive's running step.
+    pub(super) archive_worker: Mutex<Worker>,
     pub(super) clock: SavedClock,
-    /// Copies of the store's flushed and dispatched offsets, for other tasks. Records below the dispatched offset are
-    /// in their consume queues and can be read.
-    pub(super) flushed: AtomicI64,
-    pub(super) dispatched: AtomicI64,
-    /// End of the log after recovery. Data below it was written before this start of the broker.
-    recovered_end: AtomicI64,
+    pub(super) disk_status: DiskStatus,
     /// Store time of the newest appended record.
     pub(super) newest_time: AtomicI64,
-    /// Space on the file systems as of the last disk usage check.
-    disks: Mutex<Disks>,
-    /// Whether the last write of the log failed for lack of space, or the disk is too full for further writes.
-    pub(super) is_disk_full: AtomicBool,
-    /// The log offsets up to which the disk space limits allow writes: one for producers' sends, and one for pending
-    /// work, such as the delivery of delayed messages. They are copies of the owning task's
-    /// [`super::retention::disk_limits::ByteLimits`].
-    pub(super) send_limit_offset: AtomicI64,
-    pub(super) pending_work_limit_offset: AtomicI64,
-    /// Retention is waiting to delete the log below this offset, until the records there that are still needed, such as
-    /// undelivered delayed messages, have been copied to the end of the log. It is 0 if retention is not waiting.
-    pub(super) pending_deletion_end: AtomicI64,
 }
 
 impl Shared {
@@ -85,7 +69,7 @@ impl Shared {
             QueueEndsFile::new(store.queue_ends()),
         );
         let index = Index::new(Arc::clone(&files), store.index_dir(), store.index.clone());
-        let settings = RwLock::new(Arc::new(options.store.clone()));
+        let settings = LiveSettings::new(options.store.clone());
         Ok(Shared {
             settings,
             files,
@@ -99,82 +83,39 @@ impl Shared {
             tombstones: Tombstones::default(),
             floors: Floors::default(),
             archive,
+            archive_worker: Mutex::default(),
             clock: SavedClock::default(),
-            flushed: AtomicI64::new(end),
-            dispatched: AtomicI64::new(end),
-            recovered_end: AtomicI64::new(end),
+            disk_status: DiskStatus::default(),
             newest_time: AtomicI64::new(0),
-            disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
-            is_disk_full: AtomicBool::new(false),
-            send_limit_offset: AtomicI64::new(i64::MAX),
-            pending_work_limit_offset: AtomicI64::new(0),
-            pending_deletion_end: AtomicI64::new(0),
             options,
         })
     }
 
-    /// Returns whether the data at `position` was written by an earlier run, and so may have been corrupted on disk
-    /// since.
-    pub(super) fn is_from_previous_run(&self, position: PhysicalOffset) -> bool {
-        position.0 < self.recovered_end.load(Ordering::Relaxed)
+    pub(super) fn log_reader(&self) -> LogReader<'_> {
+        LogReader { log: &self.log, block_cache: &self.block_cache, queues: &self.queues, floors: &self.floors }
     }
 
-    /// Returns the store options, including the changes made at run time.
-    pub(super) fn settings(&self) -> Arc<StoreOptions> {
-        Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner))
+    /// Returns a reader that does not wait for the archive's backend.
+    pub(super) fn archive_reader(&self) -> ArchiveReader<'_> {
+        let Shared { archive, log, queues, floors, tombstones, deleted_topics, .. } = self;
+        ArchiveReader { archive, log, queues, floors, tombstones, deleted_topics, may_wait: false }
     }
 
-    pub(super) fn set_settings(&self, settings: StoreOptions) {
-        *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
-    }
-
-    pub(super) fn dispatched(&self) -> PhysicalOffset {
-        PhysicalOffset(self.dispatched.load(Ordering::Acquire))
-    }
-
-    pub(super) fn pending_deletion_end(&self) -> Option<PhysicalOffset> {
-        Some(PhysicalOffset(self.pending_deletion_end.load(Ordering::Relaxed))).filter(|end| end.0 > 0)
-    }
-
-    pub(super) fn flushed(&self) -> PhysicalOffset {
-        PhysicalOffset(self.flushed.load(Ordering::Acquire))
-    }
-
-    /// Makes all topic deletions so far durable, so that the topics stay deleted after a crash. If such a topic is
-    /// recreated, its queues start at offset 0.
-    pub(super) fn persist_deletions(&self, disk: &dyn Disk) -> Result<(), Error> {
-        self.deleted_topics.save(disk, self.log.start())?;
-        self.queues.ends_file.save(disk, &self.queues)
+    pub(super) fn wheel_parts(&self) -> WheelParts<'_> {
+        WheelParts {
+            store: &self.options.store,
+            files: &self.files,
+            reader: self.log_reader(),
+            disk_status: &self.disk_status,
+            published: &self.timers,
+        }
     }
 
     /// Publishes a truncation to readers. Called before the files are changed.
     pub(super) fn truncate(&self, end: PhysicalOffset) {
         self.log.truncate_readable_range(end);
-        self.flushed.fetch_min(end.0, Ordering::AcqRel);
-        self.dispatched.fetch_min(end.0, Ordering::AcqRel);
         self.deleted_topics.truncate(end);
         self.tombstones.truncate(end);
         self.clock.truncate(end);
     }
-
-    /// Publishes the log's end and the dispatched offset after recovery.
-    pub(super) fn publish_recovered_offsets(&self, end: PhysicalOffset, dispatched: PhysicalOffset) {
-        self.recovered_end.store(end.0, Ordering::Release);
-        self.flushed.store(end.0, Ordering::Release);
-        self.dispatched.store(dispatched.0, Ordering::Release);
-    }
-
-    pub(super) fn disks(&self) -> Disks {
-        *self.disks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn set_disks(&self, disks: Disks) {
-        *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
-    }
-}
-
-/// Returns the name for an index file created at `now`: the local time as the number `yyyyMMddHHmmssSSS`.
-pub(super) fn index_file_name(now: Millis) -> u64 {
-    let local = Local.timestamp_millis_opt(now.0).earliest();
-    local.and_then(|time| time.format("%Y%m%d%H%M%S%3f").to_string().parse().ok()).unwrap_or(0)
 }

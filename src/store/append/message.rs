@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::commit_log::prehashed::PrehashedMessages;
+use super::prehashed::PrehashedMessages;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, RecordView};
 use crate::protocol::sys_flag;

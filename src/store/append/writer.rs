@@ -9,68 +9,32 @@
 //! The write goes to the page cache and runs in the caller's task, because handing it to another thread was measured to
 //! cost more than the write itself.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use super::admission::AppendLimits;
+use super::message::{Append, AppendItem, Appended, NewMessage};
 use super::prehashed::PrehashedMessages;
+use super::{AppendTarget, lmq_offsets};
 use crate::env::File;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties;
 use crate::protocol::record::{self, BLANK_SIZE, NewRecord};
+use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::lmq;
-use crate::store::consume_queue::queue::Queue;
+use crate::store::consume_queue::table::QueueTable;
+use crate::store::disk_space::limits::Priority;
+use crate::store::dispatch::chunk::{Chunk, PrehashedRecord, QueueAssignment};
 use crate::store::dispatch::dispatcher::DispatchHashes;
 use crate::store::error::{AppendError, Error};
 use crate::store::files::layout;
-use crate::store::message::{Append, AppendItem, Appended, NewMessage};
-use crate::store::replica::append::ReplicatedChunk;
-use crate::store::retention::admission::AppendLimits;
-use crate::store::retention::disk_limits::Priority;
-use crate::store::shared::Shared;
+use crate::store::record::topic_or_properties_have_zero_sector;
 
 /// Bytes by which a record may exceed `maxMessageSize`, for its header, topic and properties (Java:
 /// `MessageExtEncoder`).
 const RECORD_OVERHEAD_MAX: usize = 64 * 1024;
-
-/// A range of commit log bytes, held in memory until it is dispatched, that is, until its records have been added to
-/// the consume queues and the index.
-pub(crate) struct Chunk {
-    pub(crate) start: PhysicalOffset,
-    pub(crate) bytes: Bytes,
-    /// The queues of the records, in log order, where known. With these, dispatch skips a lookup in the queue table,
-    /// which costs a CPU cache miss on a broker with ten thousand topics.
-    pub(crate) assignments: VecDeque<QueueAssignment>,
-    /// The records whose tag hash codes and index key hashes are precomputed, in log order.
-    /// Dispatch does not need to parse the records listed here.
-    pub(crate) prehashed_records: VecDeque<PrehashedRecord>,
-}
-
-impl Chunk {
-    /// Creates a chunk without assignments or hashes, so dispatch parses each record and looks up its queue.
-    pub(crate) fn new(start: PhysicalOffset, bytes: Bytes) -> Chunk {
-        Chunk { start, bytes, assignments: VecDeque::new(), prehashed_records: VecDeque::new() }
-    }
-}
-
-/// The queue and queue offset that were assigned to a record before it was written.
-pub(crate) struct QueueAssignment {
-    /// Where the record starts.
-    pub(crate) position: PhysicalOffset,
-    pub(crate) queue: Arc<Queue>,
-    pub(crate) offset: QueueOffset,
-}
-
-/// The values that dispatch needs from a record, apart from its `QueueAssignment`. They are computed at append time
-/// so that dispatch need not parse the record.
-pub(crate) struct PrehashedRecord {
-    pub(crate) position: PhysicalOffset,
-    pub(crate) size: i32,
-    pub(crate) store_time: Millis,
-    pub(crate) dispatch_hashes: DispatchHashes,
-}
 
 /// The outcome of appending a batch.
 pub(crate) struct AppendOutcome {
@@ -87,9 +51,20 @@ pub(crate) struct AppendOutcome {
     pub(crate) zero_sector_end: Option<PhysicalOffset>,
 }
 
+/// Whole records, or the blank marker that ends a file, that are written in a single write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ReplicatedChunk {
+    pub(crate) start: PhysicalOffset,
+    pub(crate) bytes: Bytes,
+    /// Whether the log continues in the next file after this chunk.
+    pub(crate) ends_file: bool,
+    /// Whether the topic or properties of one of the chunk's records are all zeros within a disk sector, which recovery
+    /// could mistake for a torn write.
+    pub(crate) has_zero_sector: bool,
+}
+
 /// The only writer of the commit log.
 pub(crate) struct Writer {
-    shared: Arc<Shared>,
     /// The file being written, with its base offset.
     file: Option<(i64, Arc<dyn File>)>,
     /// Records that are encoded but not yet written.
@@ -131,12 +106,12 @@ fn checked_size(record: &NewRecord<'_>, body_max: usize) -> Result<usize, Append
 }
 
 impl Writer {
-    pub(crate) fn new(shared: Arc<Shared>, end: PhysicalOffset) -> Writer {
+    pub(crate) fn new(log: &CommitLog, end: PhysicalOffset) -> Writer {
         // After recovery, the file that contains `end` exists unless `end` is a file boundary, and no later file
         // exists.
-        let base = shared.log.file_start(end);
+        let base = log.file_start(end);
         let newest_file_base = if base < end.0 { Some(base) } else { None };
-        Writer { shared, file: None, buffer: BytesMut::new(), end, failed_write: None, newest_file_base }
+        Writer { file: None, buffer: BytesMut::new(), end, failed_write: None, newest_file_base }
     }
 
     pub(crate) fn end(&self) -> PhysicalOffset {
@@ -145,13 +120,13 @@ impl Writer {
 
     /// Returns the base offset of the file to create in advance: the file that holds the log's end if it is missing, or
     /// the next file once the current one is half full.
-    pub(crate) fn file_to_preallocate(&self) -> Option<i64> {
-        let base = self.shared.log.file_start(self.end);
+    pub(crate) fn file_to_preallocate(&self, log: &CommitLog) -> Option<i64> {
+        let base = log.file_start(self.end);
         let exists = |base| self.newest_file_base.is_some_and(|newest| newest >= base);
-        let next = base + self.shared.log.segment_bytes();
+        let next = base + log.segment_bytes();
         match exists(base) {
             false => Some(base),
-            true if self.end.0 - base > self.shared.log.segment_bytes() / 2 && !exists(next) => Some(next),
+            true if self.end.0 - base > log.segment_bytes() / 2 && !exists(next) => Some(next),
             true => None,
         }
     }
@@ -164,40 +139,42 @@ impl Writer {
     /// Appends `count` entries, rejecting those that are invalid or for which the disk has no space. An entry is one
     /// message or one batch; `entry` and `priority` look it up by its index. `admission` holds the disk space limits,
     /// and an entry's priority decides which limit applies to it.
-    pub(crate) fn append<'a>(
+    pub(in crate::store) fn append<'a>(
         &mut self,
+        target: AppendTarget<'_>,
         count: usize,
         entry: &dyn Fn(usize) -> AppendItem<'a>,
         (admission, priority): (&AppendLimits, &dyn Fn(usize) -> Priority),
         now: Millis,
     ) -> AppendOutcome {
+        let AppendTarget { log, queues, options, settings } = target;
         let results = Vec::with_capacity(count);
         let mut outcome = AppendOutcome { results, chunks: SmallVec::new(), failure: None, zero_sector_end: None };
-        outcome.failure = self.erase_failed_write().err();
-        let mut pending = self.begin_batch((0..count).map(entry));
-        let body_max = self.shared.settings().max_message_bytes;
+        outcome.failure = self.erase_failed_write(log).err();
+        let mut pending = self.begin_batch(log, (0..count).map(entry));
+        let body_max = settings.max_message_bytes;
         for (index, entry) in (0..count).map(entry).enumerate() {
             // A message of a light message queue or lite topic also gets a property with its offset in that queue.
             // `AppendItem::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does
             // not apply to them.
             let (with_lmq_offsets, body_max) = match entry {
-                AppendItem::Messages(append) => (lmq::with_queue_offsets(&self.shared, append), body_max),
-                AppendItem::Copies(append) => (lmq::with_queue_offsets(&self.shared, append), usize::MAX),
+                AppendItem::Messages(append) => (lmq_offsets::with_queue_offsets(options, queues, append), body_max),
+                AppendItem::Copies(append) => (lmq_offsets::with_queue_offsets(options, queues, append), usize::MAX),
                 AppendItem::Prehashed { .. } => (None, body_max),
             };
             let entry = with_lmq_offsets.as_ref().map_or(entry, AppendItem::Messages);
-            let admitted = admission.check(&self.shared, &entry, self.position(), || priority(index));
-            let size = match admitted.and_then(|()| self.validated_size(&entry, body_max)) {
+            let admitted = admission.check(target, &entry, self.position(), || priority(index));
+            let size = match admitted.and_then(|()| self.validated_size(log, &entry, body_max)) {
                 Ok(size) => size,
                 Err(error) => {
                     outcome.results.push(Err(error));
                     continue;
                 }
             };
-            if outcome.failure.is_none() && !self.fits(size) {
-                self.encode_end_of_file_blank();
+            if outcome.failure.is_none() && !self.fits(log, size) {
+                self.encode_end_of_file_blank(log);
                 let rolls_file = true;
-                self.write(&mut pending, &mut outcome, rolls_file);
+                self.write(log, &mut pending, &mut outcome, rolls_file);
             }
             if outcome.failure.is_some() {
                 // `Stopping` is only a placeholder here. It is replaced below with the real error for every entry that
@@ -207,10 +184,10 @@ impl Writer {
             }
             outcome.results.push(Ok(match &entry {
                 AppendItem::Messages(append) | AppendItem::Copies(append) => {
-                    self.encode(append, with_lmq_offsets.is_some(), now, &mut pending)
+                    self.encode(queues, append, with_lmq_offsets.is_some(), now, &mut pending)
                 }
                 AppendItem::Prehashed { topic, template, messages } => {
-                    self.encode_prehashed((topic, template, messages), now, &mut pending)
+                    self.encode_prehashed(queues, (topic, template, messages), now, &mut pending)
                 }
             }));
             if std::mem::take(&mut pending.has_zero_sector) {
@@ -218,7 +195,7 @@ impl Writer {
             }
         }
         let rolls_file = false;
-        self.write(&mut pending, &mut outcome, rolls_file);
+        self.write(log, &mut pending, &mut outcome, rolls_file);
         if let Some(failure) = &outcome.failure {
             let reason = failure.to_string();
             // `StoreFailed` means that the store accepts no further writes.
@@ -231,7 +208,7 @@ impl Writer {
     }
 
     /// Reserves all the memory that a batch needs in one step, and returns its empty `PendingWrite`.
-    fn begin_batch<'a>(&mut self, entries: impl Iterator<Item = AppendItem<'a>>) -> PendingWrite {
+    fn begin_batch<'a>(&mut self, log: &CommitLog, entries: impl Iterator<Item = AppendItem<'a>>) -> PendingWrite {
         let (mut bytes, mut records) = (0, 0);
         for entry in entries {
             entry.for_each_record(|record| {
@@ -241,7 +218,7 @@ impl Writer {
         }
         // The tail cache, which serves reads of the newest records, holds the previous write's buffer. Release it, so
         // that `reserve` can reuse that memory while it is still in the CPU cache.
-        self.shared.log.tail_cache.clear();
+        log.tail_cache.clear();
         self.buffer.reserve(bytes);
         PendingWrite {
             first_result_index: 0,
@@ -252,7 +229,7 @@ impl Writer {
     }
 
     /// Validates an entry and returns the total size of its records.
-    fn validated_size(&self, entry: &AppendItem<'_>, body_max: usize) -> Result<usize, AppendError> {
+    fn validated_size(&self, log: &CommitLog, entry: &AppendItem<'_>, body_max: usize) -> Result<usize, AppendError> {
         let mut size = 0;
         match entry {
             AppendItem::Messages(append) | AppendItem::Copies(append) => {
@@ -268,7 +245,7 @@ impl Writer {
                 }
             }
         }
-        let file_bytes = usize::try_from(self.shared.log.segment_bytes()).unwrap_or(usize::MAX);
+        let file_bytes = usize::try_from(log.segment_bytes()).unwrap_or(usize::MAX);
         match size {
             0 => Err(AppendError::Empty),
             _ if size + BLANK_SIZE > file_bytes => {
@@ -283,19 +260,19 @@ impl Writer {
         self.end + i64::try_from(self.buffer.len()).unwrap_or(0)
     }
 
-    fn remaining_in_file(&self) -> i64 {
+    fn remaining_in_file(&self, log: &CommitLog) -> i64 {
         let position = self.position();
         // Right after a file is filled, the position is the start of the next file, so a whole file remains.
-        self.shared.log.file_start(position) + self.shared.log.segment_bytes() - position.0
+        log.file_start(position) + log.segment_bytes() - position.0
     }
 
     /// Returns whether `size` bytes fit into the current file, leaving space for the end-of-file blank marker.
-    fn fits(&self, size: usize) -> bool {
-        i64::try_from(size + BLANK_SIZE).is_ok_and(|size| size <= self.remaining_in_file())
+    fn fits(&self, log: &CommitLog, size: usize) -> bool {
+        i64::try_from(size + BLANK_SIZE).is_ok_and(|size| size <= self.remaining_in_file(log))
     }
 
-    fn encode_end_of_file_blank(&mut self) {
-        let remaining = i32::try_from(self.remaining_in_file()).unwrap_or(i32::MAX);
+    fn encode_end_of_file_blank(&mut self, log: &CommitLog) {
+        let remaining = i32::try_from(self.remaining_in_file(log)).unwrap_or(i32::MAX);
         self.buffer.extend_from_slice(&record::blank(remaining));
     }
 
@@ -303,6 +280,7 @@ impl Writer {
     /// also gets an offset in every light message queue that its properties list.
     fn encode(
         &mut self,
+        queues: &QueueTable,
         append: &Append,
         assigns_lmq_offsets: bool,
         now: Millis,
@@ -315,12 +293,12 @@ impl Writer {
             let position = self.position();
             if message.has_queue_offset() {
                 let name = || Arc::clone(&message.topic);
-                let queue = self.shared.queues.get_or_create(&message.topic, message.queue, name);
+                let queue = queues.get_or_create(&message.topic, message.queue, name);
                 offset = queue.assign_offset();
                 pending.assignments.push(QueueAssignment { position, queue, offset });
                 if assigns_lmq_offsets {
                     for (name, _) in lmq::names_and_offsets(&message.topic, &message.properties) {
-                        let queue = lmq::get_or_create(&self.shared, name);
+                        let queue = lmq::get_or_create(queues, name);
                         pending.assignments.push(QueueAssignment { position, offset: queue.assign_offset(), queue });
                     }
                 }
@@ -348,11 +326,12 @@ impl Writer {
     /// record fields that they share.
     fn encode_prehashed(
         &mut self,
+        queues: &QueueTable,
         (topic, template, messages): (&Arc<str>, &NewRecord<'_>, &PrehashedMessages),
         store_time: Millis,
         pending: &mut PendingWrite,
     ) -> Appended {
-        let queue = self.shared.queues.get_or_create(topic, template.queue_id, || Arc::clone(topic));
+        let queue = queues.get_or_create(topic, template.queue_id, || Arc::clone(topic));
         let records = messages.records(template);
         let (first, queues) = (queue.assign_offsets(records.len()), std::iter::repeat_n(queue, records.len()));
         let mut positions = SmallVec::with_capacity(records.len());
@@ -394,23 +373,20 @@ impl Writer {
         let encoded = record::encode_with_crc(record, crc, &mut self.buffer);
         assert!(encoded.is_ok(), "the lengths were checked");
         record::patch(&mut self.buffer[start..], offset, position, now);
-        pending.has_zero_sector |= super::record::topic_or_properties_have_zero_sector(
-            self.position(),
-            record.topic.as_bytes(),
-            record.properties,
-        );
+        pending.has_zero_sector |=
+            topic_or_properties_have_zero_sector(self.position(), record.topic.as_bytes(), record.properties);
     }
 
     /// Writes the buffered records. With `rolls_file`, the file is full and the log continues in the next one.
-    fn write(&mut self, pending: &mut PendingWrite, outcome: &mut AppendOutcome, rolls_file: bool) {
+    fn write(&mut self, log: &CommitLog, pending: &mut PendingWrite, outcome: &mut AppendOutcome, rolls_file: bool) {
         if self.buffer.is_empty() {
             return;
         }
         let start = self.end;
         let bytes = self.buffer.split().freeze();
-        match self.write_at_end(&bytes, rolls_file) {
+        match self.write_at_end(log, &bytes, rolls_file) {
             Ok(()) => {
-                self.shared.log.tail_cache.set(start, &bytes);
+                log.tail_cache.set(start, &bytes);
                 let assignments = std::mem::take(&mut pending.assignments).into();
                 let prehashed_records = std::mem::take(&mut pending.prehashed_records).into();
                 outcome.chunks.push(Chunk { start, bytes, assignments, prehashed_records });
@@ -433,65 +409,60 @@ impl Writer {
 
     /// Writes at the end of the log, and advances the end only if the whole write succeeds. With `rolls_file`, the end
     /// moves to the start of the next file.
-    fn write_at_end(&mut self, bytes: &[u8], rolls_file: bool) -> Result<(), Error> {
+    fn write_at_end(&mut self, log: &CommitLog, bytes: &[u8], rolls_file: bool) -> Result<(), Error> {
         let start = self.end;
-        if let Err(error) = self.write_bytes(start, bytes) {
+        if let Err(error) = self.write_bytes(log, start, bytes) {
             self.failed_write = Some((start, bytes.len()));
             // Erase the partial write now. If that fails, each later append retries it and writes nothing until it
             // succeeds.
-            if let Err(error) = self.erase_failed_write() {
+            if let Err(error) = self.erase_failed_write(log) {
                 tracing::warn!(%error, "cannot erase a failed write from the commit log; appends are rejected until erasing succeeds");
             }
             return Err(error);
         }
-        let base = self.shared.log.file_start(start);
+        let base = log.file_start(start);
         let written = start + i64::try_from(bytes.len()).unwrap_or(0);
-        self.end = if rolls_file { PhysicalOffset(base + self.shared.log.segment_bytes()) } else { written };
-        self.shared.log.set_written(self.end);
+        self.end = if rolls_file { PhysicalOffset(base + log.segment_bytes()) } else { written };
+        log.set_written(self.end);
         Ok(())
     }
 
     /// Writes records replicated from the master.
-    pub(crate) fn append_replicated(&mut self, chunk: &ReplicatedChunk) -> Result<(), Error> {
+    pub(crate) fn append_replicated(&mut self, log: &CommitLog, chunk: &ReplicatedChunk) -> Result<(), Error> {
         assert_eq!(chunk.start, self.end, "replicated bytes must start at the end of the log");
-        self.erase_failed_write()?;
-        self.write_at_end(&chunk.bytes, chunk.ends_file)
-    }
-
-    /// Resets the writer after the log was truncated to `end`. The bytes after `end` have already been erased.
-    pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
-        *self = Writer::new(Arc::clone(&self.shared), end);
+        self.erase_failed_write(log)?;
+        self.write_at_end(log, &chunk.bytes, chunk.ends_file)
     }
 
     /// Moves the start of an empty log to `start`, a file boundary. A file created for the old start is deleted,
     /// because it would leave a gap in the file sequence.
-    pub(crate) fn start_empty_log_at(&mut self, start: PhysicalOffset) -> Result<(), Error> {
-        self.erase_failed_write()?;
-        self.shared.log.remove_segment(self.shared.log.file_start(self.end))?;
-        self.shared.log.set_start(start);
-        self.shared.log.set_written(start);
+    pub(crate) fn start_empty_log_at(&mut self, log: &CommitLog, start: PhysicalOffset) -> Result<(), Error> {
+        self.erase_failed_write(log)?;
+        log.remove_segment(log.file_start(self.end))?;
+        log.set_start(start);
+        log.set_written(start);
         self.end = start;
         self.file = None;
         self.newest_file_base = None;
         Ok(())
     }
 
-    fn write_bytes(&mut self, start: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
-        let base = self.shared.log.file_start(start);
-        let file = self.file_at(base)?;
+    fn write_bytes(&mut self, log: &CommitLog, start: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
+        let base = log.file_start(start);
+        let file = self.file_at(log, base)?;
         let file_offset = (start.0 - base).unsigned_abs();
-        file.write_all_at(file_offset, bytes).map_err(|error| Error::io("write", &self.shared.log.path_of(base))(error))
+        file.write_all_at(file_offset, bytes).map_err(|error| Error::io("write", &log.path_of(base))(error))
     }
 
     /// Returns the file with the base offset `base` and makes it the current file. Creates the file if it is missing.
-    fn file_at(&mut self, base: i64) -> Result<Arc<dyn File>, Error> {
+    fn file_at(&mut self, log: &CommitLog, base: i64) -> Result<Arc<dyn File>, Error> {
         if let Some((open_base, file)) = &self.file
             && *open_base == base
         {
             return Ok(Arc::clone(file));
         }
         let exists = self.newest_file_base.is_some_and(|newest| newest >= base);
-        let file = if exists { self.shared.log.open_segment(base)? } else { self.shared.log.create_segment(base)? };
+        let file = if exists { log.open_segment(base)? } else { log.create_segment(base)? };
         self.on_file_created(base);
         self.file = Some((base, Arc::clone(&file)));
         Ok(file)
@@ -499,12 +470,12 @@ impl Writer {
 
     /// Zeroes the bytes of a failed write. They may contain complete records that were never acknowledged, which
     /// recovery would otherwise accept along with later records.
-    fn erase_failed_write(&mut self) -> Result<(), Error> {
+    fn erase_failed_write(&mut self, log: &CommitLog) -> Result<(), Error> {
         let Some((start, len)) = self.failed_write else { return Ok(()) };
-        let base = self.shared.log.file_start(start);
-        let file = self.file_at(base)?;
+        let base = log.file_start(start);
+        let file = self.file_at(log, base)?;
         let file_offset = (start.0 - base).unsigned_abs();
-        file.zero(file_offset, len as u64).map_err(Error::io("erase", &self.shared.log.path_of(base)))?;
+        file.zero(file_offset, len as u64).map_err(Error::io("erase", &log.path_of(base)))?;
         self.failed_write = None;
         Ok(())
     }

@@ -3,7 +3,6 @@
 //! With a bucket, the directory keeps a copy of each manifest, so that a broker knows its min offsets without the
 //! bucket. It may also still hold the data from before the bucket was configured.
 
-use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,28 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::cache::ArchiveCache;
 use super::format::manifest::{MANIFEST_BYTES_MAX, Manifest};
 use super::format::names::{DATA_DIR, UploadName};
 use super::format::state::{self, PublishedState, STATE_BYTES_MAX};
 use super::format::{corrupt, is_damage};
 use super::status::ArchiveStatus;
 use crate::env::{ObjectDirectory, ObjectEntry, ObjectPage, ObjectStore};
-
-/// What a store's archive shares with the rest of its container.
-#[derive(Clone)]
-pub struct ArchiveAccess {
-    /// This broker's part of the bucket, or `None` for an archive in the store's directory.
-    pub bucket: Option<Arc<dyn ObjectStore>>,
-    /// The cache for reads.
-    pub cache: ArchiveCache,
-}
-
-impl fmt::Debug for ArchiveAccess {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ArchiveAccess").field("has_bucket", &self.bucket.is_some()).finish_non_exhaustive()
-    }
-}
 
 /// As an [`ObjectStore`], this is the bucket if there is one and otherwise the directory, with counted requests.
 pub(super) struct Backend {

@@ -15,7 +15,7 @@
 //! without having rejoined its group starts a new installation, which *inherits* the uploads that it knows.
 //!
 //! - `format/`: the objects. `backend.rs` reaches them, and `catalog.rs` indexes their manifests.
-//! - `read/`: the archive's half of each read of the [`View`].
+//! - `read/`: the archive's half of each read of a `View`. `outage.rs` tracks the reads that have failed.
 //! - `work/`: the background *step*, which does everything that changes the archive. `schedule.rs` starts it.
 //! - `peer.rs`: the requests with which a replica gets the history from before the start of its log.
 //! - `open.rs`: startup, which compares the directory with the store's marker (`marker.rs`).
@@ -31,14 +31,15 @@
 //! - A read that cannot tell whether a message exists fails. It never skips the message.
 
 mod backend;
-mod cache;
 mod catalog;
 mod format;
+mod hidden_counts;
 pub mod inspect;
 mod marker;
 mod open;
+mod outage;
 mod peer;
-mod read;
+pub(super) mod read;
 pub(super) mod schedule;
 mod status;
 mod succession;
@@ -48,20 +49,16 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub use backend::ArchiveAccess;
-pub use cache::ArchiveCache;
 pub use format::exercise_archive_decoders;
 pub use format::names::ArchiveId;
 pub(super) use marker::note_if_copy;
 pub use marker::{ARCHIVE_MARKER_FILE, marker_has_messages};
 pub(super) use open::load;
 pub use peer::{ArchivePeer, ArchivePeers, PeerRequest};
-pub(crate) use read::floors::ArchivedRetention;
-pub(super) use read::floors::ArchivedTopic;
 pub use status::{ArchiveRequests, ArchiveStatus};
 
-use super::View;
-use super::shared::Shared;
+use super::archive_cache::ArchiveCache;
+use super::floors::Floors;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::retention::TopicRetention;
 use backend::Backend;
@@ -80,6 +77,32 @@ pub trait ArchivePolicy: Send + Sync {
     fn archives_any(&self) -> bool;
 }
 
+/// Returns the settings of a topic, which are saved for a broker that is restored from the archive alone.
+pub type TopicDefinitions = Arc<dyn Fn(&str) -> Option<serde_json::Value> + Send + Sync>;
+
+/// The broker's role, as far as the archive depends on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ArchiveRole {
+    /// The broker is the master.
+    Master,
+    /// The broker replicates a log that matches its own.
+    Following,
+    /// Neither is certain.
+    #[default]
+    Undecided,
+}
+
+/// How urgently retention needs the files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Pressure {
+    #[default]
+    None,
+    /// The disk is above `diskSpaceCleanForciblyRatio`.
+    Low,
+    /// The disk is so full that sends are refused.
+    Full,
+}
+
 /// The part of the archive that the store's owner, its readers and the step share.
 pub(super) struct Archive {
     backend: Backend,
@@ -91,10 +114,8 @@ pub(super) struct Archive {
     knowledge: Mutex<Knowledge>,
     /// Whether the file `incomplete` exists. The store creates it and the step removes it, each with this lock.
     incomplete_file: Mutex<bool>,
-    outage: read::failures::Outage,
-    hidden_counts: read::floors::HiddenCounts,
-    /// Locked by the running step.
-    worker: Mutex<work::Worker>,
+    outage: outage::Outage,
+    hidden_counts: hidden_counts::HiddenCounts,
 }
 
 /// What this replica knows about its archive. The lock is never held across I/O.
@@ -175,6 +196,17 @@ impl Archive {
         self.is_used.load(Ordering::Acquire)
     }
 
+    /// Returns whether the store has an archive, or needs one, that is in a bucket.
+    pub(super) fn uses_bucket(&self) -> bool {
+        self.is_used() && self.backend.has_bucket()
+    }
+
+    /// Drops the floors that hide nothing in the log. Those that the archive may need stay until a step has saved them.
+    pub(super) fn forget_floors_before(&self, floors: &Floors, log_start: PhysicalOffset) {
+        let is_archived = self.is_used();
+        floors.forget(|_, position| !is_archived && position <= log_start);
+    }
+
     fn knowledge(&self) -> MutexGuard<'_, Knowledge> {
         self.knowledge.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -192,36 +224,5 @@ impl Archive {
             tracing::error!(%error, "an object of the archive is missing or corrupt, so its messages cannot be read; \
                 restore the object, or move the consumers past it. mqcontainer archive verify lists all such objects");
         }
-    }
-}
-
-impl Shared {
-    /// Returns the position below which a topic's messages are hidden, by a floor or by the deletion of the topic.
-    fn archive_floor(&self, topic: &str) -> PhysicalOffset {
-        // The log's tables are read first, because an entry leaves them only after it has been saved.
-        let in_log = self.floors.of(topic).max(self.tombstones.newest(topic)).max(self.deleted_topics.end_of(topic));
-        let saved = self.archive.knowledge().state.floors.get(topic).copied().unwrap_or(0);
-        in_log.max(PhysicalOffset(saved))
-    }
-
-    /// Drops the floors that hide nothing in the log. Those that the archive may need stay until a step has saved them.
-    pub(super) fn forget_floors_before(&self, log_start: PhysicalOffset) {
-        let is_archived = self.archive.is_used();
-        self.floors.forget(|_, position| !is_archived && position <= log_start);
-    }
-}
-
-impl View {
-    /// Returns a view whose blocking reads may wait for the archive. Use it only on a thread that serves nothing else.
-    /// Other views fail with [`super::ReadError::WouldBlock`] unless the archived data is cached.
-    #[must_use]
-    pub fn with_archive_reads(&self) -> View {
-        View { shared: Arc::clone(&self.shared), reads_archive: true }
-    }
-
-    /// Returns whether the store has an archive, or a topic that needs one.
-    #[must_use]
-    pub fn uses_archive(&self) -> bool {
-        self.shared.archive.is_used()
     }
 }

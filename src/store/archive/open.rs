@@ -6,21 +6,24 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::backend::{ArchiveAccess, Backend, read_manifest};
+use super::backend::{Backend, read_manifest};
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
 use super::format::names::{ArchiveId, DATA_DIR, MANIFESTS_DIR, STATE_DIR, StateName, UploadName};
 use super::format::state::{self, ReplicaState};
+use super::format::waits::Waits;
 use super::format::{corrupt, is_damage};
 use super::marker::{Found, Marker, Verdict};
-use super::work::Worker;
-use super::{ARCHIVE_DIR, Archive, ArchiveCache, Knowledge};
+use super::{ARCHIVE_DIR, Archive, Knowledge};
 use crate::config::ArchiveOptions;
 use crate::env::{Disk, ObjectDirectory, ObjectEntry, ObjectStore, local_timestamp};
 use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::store::archive_cache::ArchiveCache;
+use crate::store::commit_log::segments::CommitLog;
+use crate::store::error::{Error, ReadError};
 use crate::store::files::owner;
-use crate::store::shared::Shared;
-use crate::store::{Error, Options, ReadError, ReadMode};
+use crate::store::options::{ArchiveAccess, Options};
+use crate::store::read_mode::ReadMode;
 
 /// The file with the [`ReplicaState`].
 pub(super) const REPLICA_FILE: &str = "replica";
@@ -46,17 +49,31 @@ impl Archive {
             incomplete_file: Mutex::default(),
             outage: Default::default(),
             hidden_counts: Default::default(),
-            worker: Mutex::default(),
         }
     }
 }
 
+/// What startup passes on to the first step.
+pub(in crate::store) struct WorkerStart {
+    pub(super) copy_id: u64,
+    /// A random number from which the names of uploads are derived.
+    pub(super) seed: u64,
+    pub(super) marker: Marker,
+    pub(super) waits: Waits,
+    pub(super) has_local_data: bool,
+}
+
 /// Must run after recovery, and before the floors are loaded.
-pub(in crate::store) fn load(shared: &Shared, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
-    let archive = &shared.archive;
-    let root = &shared.options.store.root;
+pub(in crate::store) fn load(
+    archive: &Archive,
+    options: &Options,
+    log: &CommitLog,
+    disk: &dyn Disk,
+    now: Millis,
+) -> Result<WorkerStart, Error> {
+    let root = &options.store.root;
     let dir = root.join(ARCHIVE_DIR);
-    if shared.log.written().0 == 0 {
+    if log.written().0 == 0 {
         discard_for_empty_log(disk, root, now).map_err(Error::io("open", &dir))?;
     }
     let mut marker = Marker::read(disk, root)?;
@@ -64,7 +81,7 @@ pub(in crate::store) fn load(shared: &Shared, disk: &dyn Disk, now: Millis) -> R
     knowledge.state.is_listed = !archive.backend.has_bucket();
     if marker.is_some() || disk.exists(&dir) {
         let expected = marker.clone().unwrap_or_default();
-        read_knowledge(shared, disk, expected, &mut knowledge).map_err(Error::io("open", &dir))?;
+        read_knowledge(archive, log, disk, root, expected, &mut knowledge).map_err(Error::io("open", &dir))?;
     }
     if marker.is_none() && knowledge.state.id.is_some() {
         // 0.1.1 wrote none. It cannot wait for a step, because a restore opens the store without running one.
@@ -77,22 +94,27 @@ pub(in crate::store) fn load(shared: &Shared, disk: &dyn Disk, now: Millis) -> R
     }
     let owner = owner::read_marker(disk, root);
     let copy_id = owner.and_then(|owner| u64::from_str_radix(&owner.copy_id, 16).ok());
-    let seed = shared.options.owner.as_ref().map_or(0, |(_, random)| *random) ^ now.0.cast_unsigned().rotate_left(20);
+    let seed = options.owner.as_ref().map_or(0, |(_, random)| *random) ^ now.0.cast_unsigned().rotate_left(20);
     let marker = marker.unwrap_or_default();
     let has_local_data = archive.backend.has_data_to_move && !marker.is_in_bucket;
-    let worker = Worker::new(copy_id.unwrap_or(0), seed, marker, knowledge.state.waits.clone(), has_local_data);
-    *archive.worker.lock().unwrap_or_else(PoisonError::into_inner) = worker;
+    let waits = knowledge.state.waits.clone();
     *archive.incomplete_file() = knowledge.awaited_end.is_some();
     *archive.knowledge() = knowledge;
-    Ok(())
+    Ok(WorkerStart { copy_id: copy_id.unwrap_or(0), seed, marker, waits, has_local_data })
 }
 
-fn read_knowledge(shared: &Shared, disk: &dyn Disk, marker: Marker, knowledge: &mut Knowledge) -> io::Result<()> {
-    let archive = &shared.archive;
-    let dir = shared.options.store.root.join(ARCHIVE_DIR);
+fn read_knowledge(
+    archive: &Archive,
+    log: &CommitLog,
+    disk: &dyn Disk,
+    root: &Path,
+    marker: Marker,
+    knowledge: &mut Knowledge,
+) -> io::Result<()> {
+    let dir = root.join(ARCHIVE_DIR);
     if disk.exists(&dir.join(INCOMPLETE_FILE)) {
         let text = String::from_utf8(disk.read(&dir.join(INCOMPLETE_FILE))?).unwrap_or_default();
-        knowledge.awaited_end = Some(text.trim().parse().map_or(shared.log.start(), PhysicalOffset));
+        knowledge.awaited_end = Some(text.trim().parse().map_or(log.start(), PhysicalOffset));
     }
     let saved = read_replica_file(disk, &dir)?;
     let object_ids = if saved.is_none() { object_ids(&archive.backend.directory)? } else { Vec::new() };
@@ -111,7 +133,7 @@ fn read_knowledge(shared: &Shared, disk: &dyn Disk, marker: Marker, knowledge: &
         (Verdict::Missing(missing), _) => {
             knowledge.state = ReplicaState { id, ..ReplicaState::default() };
             knowledge.missing = Some(missing);
-            let reason = missing.describe(&shared.options.store.root);
+            let reason = missing.describe(root);
             tracing::error!(
                 reason,
                 "the archive is missing, so its messages cannot be read and no commit log file is deleted"
@@ -120,7 +142,7 @@ fn read_knowledge(shared: &Shared, disk: &dyn Disk, marker: Marker, knowledge: &
         }
         (_, Some(state)) => {
             knowledge.state = ReplicaState { is_listed: state.is_listed && verdict == Verdict::Intact, ..state };
-            read_catalog(shared, disk, knowledge)?;
+            read_catalog(archive, log, disk, knowledge)?;
         }
         // Without its floors, the catalog would revive messages. The first step gets both from the published state.
         (_, None) if id.is_some() => knowledge.state = ReplicaState { id, ..ReplicaState::default() },
@@ -158,9 +180,9 @@ fn object_ids(directory: &ObjectDirectory) -> io::Result<Vec<ArchiveId>> {
     Ok(states.map(|name| name.archive).chain(uploads.map(|name| name.archive)).collect())
 }
 
-fn read_catalog(shared: &Shared, disk: &dyn Disk, knowledge: &mut Knowledge) -> io::Result<()> {
-    let directory = &shared.archive.backend.directory;
-    let log_start = shared.log.start();
+fn read_catalog(archive: &Archive, log: &CommitLog, disk: &dyn Disk, knowledge: &mut Knowledge) -> io::Result<()> {
+    let directory = &archive.backend.directory;
+    let log_start = log.start();
     // The log has the records of higher floors, unless it was restored from an older copy.
     knowledge.state.floors.values_mut().for_each(|floor| *floor = log_start.0.min(*floor));
 
@@ -172,7 +194,7 @@ fn read_catalog(shared: &Shared, disk: &dyn Disk, knowledge: &mut Knowledge) -> 
     let mut uploads = BTreeMap::new();
     for result in read_manifests(disk, directory, &entries) {
         match result {
-            Ok(manifest) if manifest.name.base < log_start.0 || has_anchor(shared, &manifest)? => {
+            Ok(manifest) if manifest.name.base < log_start.0 || has_anchor(log, &manifest)? => {
                 knowledge.state.excluded.remove(&manifest.name);
                 uploads.insert(manifest.name, Arc::new(manifest));
             }
@@ -214,12 +236,12 @@ pub(super) fn anchor_end(manifest: &Manifest) -> PhysicalOffset {
 }
 
 /// Returns whether an upload was made from this log. Its file must not have left the log.
-pub(super) fn has_anchor(shared: &Shared, manifest: &Manifest) -> io::Result<bool> {
+pub(super) fn has_anchor(log: &CommitLog, manifest: &Manifest) -> io::Result<bool> {
     let anchor = manifest.anchor;
-    if anchor_end(manifest) > shared.log.written() || anchor.size == 0 {
-        return Ok(anchor_end(manifest) <= shared.log.written());
+    if anchor_end(manifest) > log.written() || anchor.size == 0 {
+        return Ok(anchor_end(manifest) <= log.written());
     }
-    match shared.log.read(anchor.position, anchor.size as usize, ReadMode::Blocking) {
+    match log.read(anchor.position, anchor.size as usize, ReadMode::Blocking) {
         Ok(Some(record)) => Ok(crc32fast::hash(&record) == anchor.checksum),
         Ok(None) | Err(ReadError::WouldBlock) => Ok(false),
         Err(error) => Err(io::Error::other(error)),

@@ -8,11 +8,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::env::ObjectStore;
-use crate::protocol::ids::{Moment, millis};
-use crate::store::archive::format::is_damage;
-use crate::store::archive::format::names::{Part, UploadName};
-use crate::store::shared::Shared;
+use super::format::is_damage;
+use super::format::names::{Part, UploadName};
+use crate::protocol::ids::Moment;
 
 /// The number of failed reads that are remembered. A further one replaces the oldest.
 const FAILED_READS_MAX: usize = 256;
@@ -61,7 +59,7 @@ impl FailedRead {
 /// also only one other read. The rest fail at once. A bucket that hangs therefore holds two threads, and not the
 /// response memory of the connections that also read from the log.
 #[derive(Default)]
-pub(in crate::store::archive) struct Outage {
+pub(super) struct Outage {
     state: Mutex<State>,
     retry_permit: Mutex<()>,
     probe_permit: Mutex<()>,
@@ -110,17 +108,17 @@ impl State {
 
 impl Outage {
     /// Returns the latest error of the reads that still fail.
-    pub(in crate::store::archive) fn reason(&self) -> Option<String> {
+    pub(super) fn reason(&self) -> Option<String> {
         self.lock().reason()
     }
 
     /// Returns whether further reads would probably also wait for their time limits.
-    pub(in crate::store::archive) fn is_unreachable(&self) -> bool {
+    pub(super) fn is_unreachable(&self) -> bool {
         self.lock().is_unreachable()
     }
 
     /// Returns the objects in which reads have found corruption that is still there.
-    pub(in crate::store::archive) fn corrupt_objects(&self) -> BTreeSet<String> {
+    pub(super) fn corrupt_objects(&self) -> BTreeSet<String> {
         self.lock().reads.iter().filter(|read| read.error().is_none()).map(|read| read.extent.object()).collect()
     }
 
@@ -158,9 +156,19 @@ impl Outage {
         result
     }
 
+    /// Returns whether the last repetition is at least `pause_millis` ago, and if so notes that the next one starts now.
+    pub(super) fn start_repeat_if_due(&self, now: Moment, pause_millis: i64) -> bool {
+        let mut state = self.lock();
+        let is_due = state.repeated_at.is_none_or(|at| now.since(at) >= pause_millis);
+        if is_due {
+            state.repeated_at = Some(now);
+        }
+        is_due
+    }
+
     /// Forgets the reads that are not needed or now succeed. It stops at the first that fails again, because each could
     /// take its whole time limit. That one becomes the last in line.
-    fn repeat(&self, is_needed: impl Fn(&Extent) -> bool, read: impl Fn(&Extent) -> io::Result<Bytes>) {
+    pub(super) fn repeat(&self, is_needed: impl Fn(&Extent) -> bool, read: impl Fn(&Extent) -> io::Result<Bytes>) {
         let reads = self.lock().reads.clone();
         let (needed, needless): (Vec<_>, Vec<_>) = reads.into_iter().partition(|failed| is_needed(&failed.extent));
         self.lock().reads.retain(|failed| needless.iter().all(|other| other.extent != failed.extent));
@@ -184,32 +192,6 @@ impl Outage {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Shared {
-    /// Repeats the failed reads about once in a cleaning interval, however often steps run. Blocks on the backend.
-    pub(in crate::store::archive) fn repeat_failed_archive_reads(&self, now: Moment) {
-        let archive = &self.archive;
-        let pause = millis(self.settings().retention.clean_interval) / 2;
-        let mut state = archive.outage.lock();
-        if state.repeated_at.is_some_and(|at| now.since(at) < pause) {
-            return;
-        }
-        state.repeated_at = Some(now);
-        drop(state);
-        let catalog = archive.catalog();
-        let is_needed = |extent: &Extent| {
-            let manifest = catalog.uploads.get(&extent.upload);
-            manifest.is_some_and(|it| it.live_parts(|topic| self.archive_floor(topic)).contains(&extent.part))
-        };
-        archive.outage.repeat(is_needed, |extent| {
-            archive.backend.get(&extent.object(), extent.bytes.clone()).inspect_err(|error| {
-                if is_damage(error) {
-                    archive.report_damage(extent.object(), error);
-                }
-            })
-        });
     }
 }
 

@@ -1,7 +1,7 @@
 //! What an archive reports about itself.
 
-use crate::protocol::ids::{Millis, millis};
-use crate::store::View;
+use super::Archive;
+use crate::protocol::ids::Millis;
 
 /// The state of a store's archive. The counters start at 0 when the broker starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,15 +63,16 @@ pub struct ArchiveRequests {
     pub delete: u64,
 }
 
-impl View {
+impl Archive {
     /// Returns the state of the archive, or `None` if the store uses none. Does not block.
-    #[must_use]
-    pub fn archive_status(&self) -> Option<ArchiveStatus> {
-        let archive = Some(&self.shared.archive).filter(|archive| archive.is_used())?;
-        let ArchiveStatus { requests, errors, read_bytes, written_bytes, .. } = *archive.backend.counters();
-        let read_failure = archive.outage.reason();
-        let corrupt = archive.outage.corrupt_objects();
-        let knowledge = archive.knowledge();
+    pub(in crate::store) fn status(&self) -> Option<ArchiveStatus> {
+        if !self.is_used() {
+            return None;
+        }
+        let ArchiveStatus { requests, errors, read_bytes, written_bytes, .. } = *self.backend.counters();
+        let read_failure = self.outage.reason();
+        let corrupt = self.outage.corrupt_objects();
+        let knowledge = self.knowledge();
         let damaged = knowledge.damaged_objects.len() + corrupt.difference(&knowledge.damaged_objects).count();
         Some(ArchiveStatus {
             damaged_objects: (damaged + knowledge.corrupt_manifests) as u64,
@@ -87,17 +88,9 @@ impl View {
         })
     }
 
-    /// Returns how long the archive keeps the objects of hidden messages.
-    #[must_use]
-    pub fn archive_delete_after_millis(&self) -> i64 {
-        millis(self.shared.options.archive_times.delete_after)
-    }
-
     /// Returns whether this replica still has to get the archive from another, or has lost it. Does not block.
-    #[must_use]
-    pub fn awaits_archive(&self) -> bool {
-        let knowledge = self.shared.archive.knowledge();
-        knowledge.missing.is_some()
-            || knowledge.awaited_end.is_some() && (self.uses_archive() || knowledge.is_asking_master)
+    pub(in crate::store) fn is_awaited(&self) -> bool {
+        let knowledge = self.knowledge();
+        knowledge.missing.is_some() || knowledge.awaited_end.is_some() && (self.is_used() || knowledge.is_asking_master)
     }
 }

@@ -7,6 +7,10 @@
 //! - A jump during a run does not count in that run. The next start treats it like one at startup.
 //!
 //! A step in the opposite direction *corrects* an earlier one, which shows that the data in between has a wrong date.
+//!
+//! `saved` keeps the clock across restarts.
+
+pub(super) mod saved;
 
 use std::ops::RangeInclusive;
 
@@ -15,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 
 /// A difference between two clocks that is not yet a step.
-pub(in crate::store) const SKEW_MILLIS_MAX: i64 = 60_000;
+pub(super) const SKEW_MILLIS_MAX: i64 = 60_000;
 /// The longest downtime that is believed at once, and the running time after which a longer one is.
 const DAY_MILLIS: i64 = 86_400_000;
 /// The number of steps, and of corrections, that are remembered. Older steps are merged, and older corrections dropped.
@@ -109,17 +113,17 @@ pub(crate) struct Doubt {
 
 impl Clock {
     /// Returns a clock that was last known to show `wall`.
-    pub(super) fn at(wall: Millis) -> Clock {
+    fn at(wall: Millis) -> Clock {
         Clock { wall, ..Clock::default() }
     }
 
     /// The wall time of the last observation.
-    pub(super) fn wall(&self) -> Millis {
+    fn wall(&self) -> Millis {
         self.wall
     }
 
     /// Makes the first observation of a run. Returns the step if it exceeds a day.
-    pub(super) fn start(&mut self, now: Now, log_end: PhysicalOffset) -> Option<i64> {
+    fn start(&mut self, now: Now, log_end: PhysicalOffset) -> Option<i64> {
         self.truncate(log_end);
         self.log_end = log_end;
         self.steady = now.steady;
@@ -129,7 +133,7 @@ impl Clock {
     }
 
     /// Compares the two clocks. Returns the step if it exceeds a day.
-    pub(super) fn observe(&mut self, now: Now, log_end: PhysicalOffset) -> Option<i64> {
+    fn observe(&mut self, now: Now, log_end: PhysicalOffset) -> Option<i64> {
         let elapsed = now.steady.since(self.steady);
         self.steady = now.steady;
         self.wall = self.wall.plus(elapsed);
@@ -143,7 +147,7 @@ impl Clock {
     }
 
     /// Notes the date of a record that has just arrived from another broker.
-    pub(super) fn observe_master(&mut self, stored_at: Millis) {
+    fn observe_master(&mut self, stored_at: Millis) {
         self.lead_over_master = Some(Step {
             after: self.wall,
             millis: self.wall.since(stored_at),
@@ -154,7 +158,7 @@ impl Clock {
     }
 
     /// Forgets what is known about the log from `end` on.
-    pub(super) fn truncate(&mut self, end: PhysicalOffset) {
+    fn truncate(&mut self, end: PhysicalOffset) {
         let of_steps = self.steps.iter_mut().chain(&mut self.lead_over_master).map(|step| &mut step.position);
         let of_corrections = self.corrections.iter_mut().flat_map(|it| [&mut it.start, &mut it.end]);
         for position in of_steps.chain(of_corrections).chain([&mut self.log_end]) {
@@ -225,7 +229,7 @@ impl Clock {
     }
 
     /// Returns whether a step of more than a day still waits for its day of running time.
-    pub(super) fn is_counting(&self) -> bool {
+    fn is_counting(&self) -> bool {
         let is_counting = |step: &Step| step.millis.abs() > DAY_MILLIS && step.running_millis < DAY_MILLIS;
         self.steps.iter().chain(self.lead()).any(is_counting)
     }
@@ -253,7 +257,7 @@ impl Clock {
     }
 
     /// Returns the cutoff for a time that an operator has named, which no jump moves.
-    pub(in crate::store) fn cutoff_at(&self, stored_before: Millis) -> Cutoff {
+    pub(super) fn cutoff_at(&self, stored_before: Millis) -> Cutoff {
         // To a clock that is behind the operator's, correct dates seem to lie in the future.
         let may_be_behind = stored_before > self.wall || self.steps.iter().any(|step| step.millis < 0);
         Cutoff {
@@ -268,7 +272,7 @@ impl Clock {
 
 /// What the date of a message or a file says about its expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::store) enum Age {
+pub(super) enum Age {
     Expired,
     Current,
     /// The date is too late to be true. The data has expired if later data in the log has.
@@ -294,7 +298,7 @@ impl Cutoff {
     }
 
     /// Judges the data at `positions`, whose latest date is `dated`.
-    pub(in crate::store) fn age(&self, positions: RangeInclusive<PhysicalOffset>, dated: Millis) -> Age {
+    pub(super) fn age(&self, positions: RangeInclusive<PhysicalOffset>, dated: Millis) -> Age {
         let first = *positions.start();
         let time = self.latest_time(positions, dated);
         let is_after = |it: &Correction| it.error_millis > 0 && first < it.end && dated.since(it.at) > SKEW_MILLIS_MAX;
@@ -308,12 +312,25 @@ impl Cutoff {
     }
 
     /// Returns the latest time, on today's clock, at which data with this date can have been stored.
-    pub(in crate::store) fn latest_time(&self, positions: RangeInclusive<PhysicalOffset>, dated: Millis) -> Millis {
+    pub(super) fn latest_time(&self, positions: RangeInclusive<PhysicalOffset>, dated: Millis) -> Millis {
         let (first, last) = positions.into_inner();
         let behind = self.corrections.iter().filter(|it| it.error_millis < 0 && it.start <= last && first < it.end);
         let corrected = behind.fold(dated, |time, it| time.plus(-it.error_millis).min(it.at).max(time));
         let shifted = self.jumps.iter().fold(corrected, |time, jump| jump.shift(last, time));
         self.lead_over_master.map_or(shifted, |lead| lead.shift(last, corrected).max(shifted))
+    }
+}
+
+/// A message that a search by age has found.
+#[derive(Clone, Copy)]
+pub(super) struct AgedMessage {
+    pub(super) position: PhysicalOffset,
+    pub(super) age: Age,
+}
+
+impl AgedMessage {
+    pub(super) fn new(position: PhysicalOffset, dated: Millis, cutoff: &Cutoff) -> AgedMessage {
+        AgedMessage { position, age: cutoff.age(position..=position, dated) }
     }
 }
 

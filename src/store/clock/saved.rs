@@ -4,14 +4,12 @@
 //! one only makes the downtime seem longer.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::clock::Clock;
+use super::Clock;
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, Now, PhysicalOffset};
-use crate::store::shared::Shared;
-use crate::store::{Store, View};
 
 /// The name of the file in the store's root. It holds JSON followed by its CRC-32.
 pub(crate) const TRUSTED_TIME_FILE: &str = "trustedTime";
@@ -40,11 +38,89 @@ impl SavedClock {
         self.lock().clock.clone()
     }
 
+    /// Returns the clock as of `now`, including a step that the store has not observed yet.
+    pub(in crate::store) fn as_of(&self, now: Now, log_end: PhysicalOffset) -> Clock {
+        let mut clock = self.get();
+        clock.observe(now, log_end);
+        clock
+    }
+
+    /// Compares the clock with the time at which the store was last open. `newest_record` is the date of the last
+    /// record before `dispatched`. Blocks on I/O.
+    pub(in crate::store) fn start(
+        &self,
+        disk: &dyn Disk,
+        root: &Path,
+        now: Now,
+        newest_record: Millis,
+        dispatched: PhysicalOffset,
+        log_end: PhysicalOffset,
+    ) {
+        let has_dated_record = newest_record.0 > 0;
+        let known = read(disk, root).or_else(|| has_dated_record.then(|| Clock::at(newest_record)));
+        // The store that `archive restore` creates has a history, but nothing that dates it.
+        let is_undated = known.is_none() && dispatched.0 > 0;
+        let mut clock = known.unwrap_or_else(|| Clock::at(now.wall));
+        let saved_wall = if is_undated { Millis(0) } else { clock.wall() };
+        let step_millis = clock.start(now, log_end);
+        if is_undated {
+            clock.observe_master(Millis(0));
+        }
+        step_millis.into_iter().for_each(|millis| report_step(&clock, millis));
+        *self.lock() = State { clock, saved_wall, newest_record, holds_back_files: false };
+        // The first new record would replace the evidence of the step.
+        if step_millis.is_some() || is_undated {
+            self.save_if_due(disk, root);
+        }
+    }
+
+    /// Notes a step of the clock, and the date of the newest record from the master. Returns whether the clock has
+    /// stepped so far that the file must be saved soon.
+    pub(in crate::store) fn observe(
+        &self,
+        now: Now,
+        log_end: PhysicalOffset,
+        newest_record: Millis,
+        is_following: bool,
+    ) -> bool {
+        let mut state = self.lock();
+        let step_millis = state.clock.observe(now, log_end);
+        step_millis.into_iter().for_each(|millis| report_step(&state.clock, millis));
+        if std::mem::replace(&mut state.newest_record, newest_record) != newest_record && is_following {
+            state.clock.observe_master(newest_record);
+        }
+        step_millis.is_some()
+    }
+
+    /// Writes the file if the wall clock has moved far enough, which includes every large step. Blocks on I/O.
+    pub(in crate::store) fn save_if_due(&self, disk: &dyn Disk, root: &Path) {
+        let clock = {
+            let mut state = self.lock();
+            let interval = if state.clock.is_counting() { COUNTING_SAVE_INTERVAL_MILLIS } else { SAVE_INTERVAL_MILLIS };
+            if state.clock.wall().since(state.saved_wall).abs() < interval {
+                return;
+            }
+            state.saved_wall = state.clock.wall();
+            state.clock.clone()
+        };
+        let written = serde_json::to_vec(&clock).map_err(std::io::Error::from).and_then(|mut content| {
+            content.extend(crc32fast::hash(&content).to_be_bytes());
+            disk.replace(&root.join(TRUSTED_TIME_FILE), &content, None)
+        });
+        if let Err(error) = written {
+            tracing::warn!(%error, "cannot write the file {TRUSTED_TIME_FILE}; after a restart, messages may expire a day late");
+        }
+    }
+
     pub(in crate::store) fn truncate(&self, end: PhysicalOffset) {
         self.lock().clock.truncate(end);
     }
 
-    pub(super) fn set_holds_back_files(&self, holds_back_files: bool) {
+    pub(in crate::store) fn holds_back_files(&self) -> bool {
+        self.lock().holds_back_files
+    }
+
+    pub(in crate::store) fn set_holds_back_files(&self, holds_back_files: bool) {
         self.lock().holds_back_files = holds_back_files;
     }
 
@@ -53,12 +129,8 @@ impl SavedClock {
     }
 }
 
-fn path(shared: &Shared) -> PathBuf {
-    shared.options.store.root.join(TRUSTED_TIME_FILE)
-}
-
-fn read(shared: &Shared, disk: &dyn Disk) -> Option<Clock> {
-    let content = match disk.read(&path(shared)) {
+fn read(disk: &dyn Disk, root: &Path) -> Option<Clock> {
+    let content = match disk.read(&root.join(TRUSTED_TIME_FILE)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return None,
         result => result.unwrap_or_default(),
     };
@@ -71,62 +143,6 @@ fn read(shared: &Shared, disk: &dyn Disk) -> Option<Clock> {
         );
     }
     clock
-}
-
-/// Writes the file if the wall clock has moved far enough, which includes every large step. Blocks on I/O.
-pub(in crate::store) fn save_if_due(shared: &Shared, disk: &dyn Disk) {
-    let clock = {
-        let mut state = shared.clock.lock();
-        let interval = if state.clock.is_counting() { COUNTING_SAVE_INTERVAL_MILLIS } else { SAVE_INTERVAL_MILLIS };
-        if state.clock.wall().since(state.saved_wall).abs() < interval {
-            return;
-        }
-        state.saved_wall = state.clock.wall();
-        state.clock.clone()
-    };
-    let written = serde_json::to_vec(&clock).map_err(std::io::Error::from).and_then(|mut content| {
-        content.extend(crc32fast::hash(&content).to_be_bytes());
-        disk.replace(&path(shared), &content, None)
-    });
-    if let Err(error) = written {
-        tracing::warn!(%error, "cannot write the file {TRUSTED_TIME_FILE}; after a restart, messages may expire a day late");
-    }
-}
-
-impl Store {
-    /// Compares the clock with the time at which the store was last open. Blocks on I/O.
-    pub(in crate::store) fn start_clock(&self, disk: &dyn Disk, now: Now) {
-        let newest_record = self.reput.newest_time();
-        let has_dated_record = newest_record.0 > 0;
-        let known = read(&self.shared, disk).or_else(|| has_dated_record.then(|| Clock::at(newest_record)));
-        // The store that `archive restore` creates has a history, but nothing that dates it.
-        let is_undated = known.is_none() && self.reput.dispatched().0 > 0;
-        let mut clock = known.unwrap_or_else(|| Clock::at(now.wall));
-        let saved_wall = if is_undated { Millis(0) } else { clock.wall() };
-        let step_millis = clock.start(now, self.written());
-        if is_undated {
-            clock.observe_master(Millis(0));
-        }
-        step_millis.into_iter().for_each(|millis| report_step(&clock, millis));
-        *self.shared.clock.lock() = State { clock, saved_wall, newest_record, holds_back_files: false };
-        // The first new record would replace the evidence of the step.
-        if step_millis.is_some() || is_undated {
-            save_if_due(&self.shared, disk);
-        }
-    }
-
-    /// Notes a step of the clock, and the date of the newest record from the master. Returns whether the clock has
-    /// stepped so far that the file must be saved soon.
-    pub(in crate::store) fn observe_clock(&self, now: Now) -> bool {
-        let mut state = self.shared.clock.lock();
-        let step_millis = state.clock.observe(now, self.written());
-        step_millis.into_iter().for_each(|millis| report_step(&state.clock, millis));
-        let newest_record = self.reput.newest_time();
-        if std::mem::replace(&mut state.newest_record, newest_record) != newest_record && !self.is_leading() {
-            state.clock.observe_master(newest_record);
-        }
-        step_millis.is_some()
-    }
 }
 
 fn report_step(clock: &Clock, millis: i64) {
@@ -142,19 +158,5 @@ fn report_step(clock: &Clock, millis: i64) {
             hours,
             "the clock has moved by more than a day, which expires no message early; check that it is right now"
         );
-    }
-}
-
-impl View {
-    /// Returns the store's clock as of `now`, including a step that the store has not observed yet.
-    pub(crate) fn clock(&self, now: Now) -> Clock {
-        let mut clock = self.shared.clock.get();
-        clock.observe(now, self.shared.log.written());
-        clock
-    }
-
-    /// Returns whether a commit log file would have expired without the clock's doubt.
-    pub(crate) fn holds_back_files(&self) -> bool {
-        self.shared.clock.lock().holds_back_files
     }
 }

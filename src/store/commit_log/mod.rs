@@ -1,9 +1,8 @@
 //! The commit log: the append-only sequence of files that holds the messages of all topics (Java: `CommitLog`).
 //!
-//! `append` assigns offsets to a batch and writes it; `prehashed` does the part of that work that can be done
-//! beforehand, outside the broker's actor. `flush` decides when to fsync, and `durable_offset` persists how far the log
-//! is known to be fsynced. `segments` reads the files, `record` validates a record and `iter` iterates over records.
-//! `tail_cache` keeps the latest write in memory for readers.
+//! `segments` holds the files and the log's offsets. `lookup` reads one record, `iter` iterates over records, and
+//! `scanner` finds the next one after corruption. `flush` decides when to fsync, and `durable_offset` persists how far
+//! the log is known to be fsynced. `tail_cache` keeps the latest write in memory for readers.
 //!
 //! Invariants:
 //!
@@ -11,16 +10,14 @@
 //!   and readers need no lock.
 //! - Each record stores its own physical offset and is valid only at that offset, so stale bytes are never taken for a
 //!   message.
-//! - A failed append releases its queue offsets and erases its bytes.
 //! - One fsync runs at a time. Appends made in the meantime share the next one (group commit).
 //! - With `SYNC_FLUSH`, only fsynced bytes are confirmed, which means that they may be dispatched and read. In a
 //!   DLedger group, only committed bytes are confirmed.
 
-pub(super) mod append;
 pub(crate) mod durable_offset;
 pub(super) mod flush;
 pub(super) mod iter;
-pub(super) mod prehashed;
-pub(crate) mod record;
+mod lookup;
+pub(super) mod scanner;
 pub(super) mod segments;
 mod tail_cache;

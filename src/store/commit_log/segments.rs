@@ -22,19 +22,10 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
+use crate::store::read_mode::ReadMode;
 
 /// Upper limit for one read, in case a record or queue entry has a corrupt size. The largest message is far smaller.
 pub(crate) const READ_BYTES_MAX: usize = 128 << 20;
-
-/// Whether a read may wait for the device.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadMode {
-    /// Never waits, for use in async tasks. Fails with [`ReadError::WouldBlock`] if the bytes are not in the page
-    /// cache.
-    CacheOnly,
-    /// May wait, for use in jobs on the I/O pool.
-    Blocking,
-}
 
 /// The commit log's files and the range of offsets that can be read from them.
 pub(crate) struct CommitLog {
@@ -45,6 +36,12 @@ pub(crate) struct CommitLog {
     start: AtomicI64,
     /// End of the log: the offset after the last written byte, whether or not it is fsynced.
     written: AtomicI64,
+    /// Copies of the store's flushed and dispatched offsets, for other tasks. Records below the dispatched offset are
+    /// in their consume queues and can be read.
+    flushed: AtomicI64,
+    dispatched: AtomicI64,
+    /// End of the log after recovery. Data below it was written before this start of the broker.
+    recovered_end: AtomicI64,
     /// Number of truncations so far.
     truncations: AtomicU64,
     /// Position of the last corrupt record for which a warning was logged.
@@ -58,19 +55,19 @@ pub(crate) struct CommitLog {
 impl CommitLog {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, segment_bytes: i64, start: i64, written: i64) -> CommitLog {
         assert!(start <= written, "the log's start must not exceed its end");
-        let (start, written, last_reported_corrupt) =
-            (AtomicI64::new(start), AtomicI64::new(written), AtomicI64::new(-1));
-        let tail_cache = TailCache::default();
         CommitLog {
             files,
             dir,
             segment_bytes,
-            start,
-            written,
+            start: AtomicI64::new(start),
+            written: AtomicI64::new(written),
+            flushed: AtomicI64::new(written),
+            dispatched: AtomicI64::new(written),
+            recovered_end: AtomicI64::new(written),
             truncations: AtomicU64::new(0),
-            last_reported_corrupt,
+            last_reported_corrupt: AtomicI64::new(-1),
             newest_created_base: Mutex::default(),
-            tail_cache,
+            tail_cache: TailCache::default(),
         }
     }
 
@@ -82,6 +79,41 @@ impl CommitLog {
     /// Returns the end of the log.
     pub(crate) fn written(&self) -> PhysicalOffset {
         PhysicalOffset(self.written.load(Ordering::Acquire))
+    }
+
+    /// Returns the start and end offsets of the log.
+    pub(crate) fn range(&self) -> (PhysicalOffset, PhysicalOffset) {
+        let written = self.written();
+        (self.start().min(written), written)
+    }
+
+    pub(crate) fn flushed(&self) -> PhysicalOffset {
+        PhysicalOffset(self.flushed.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn dispatched(&self) -> PhysicalOffset {
+        PhysicalOffset(self.dispatched.load(Ordering::Acquire))
+    }
+
+    /// Returns whether the data at `position` was written by an earlier run, and so may have been corrupted on disk
+    /// since.
+    pub(crate) fn is_from_previous_run(&self, position: PhysicalOffset) -> bool {
+        position.0 < self.recovered_end.load(Ordering::Relaxed)
+    }
+
+    /// Publishes the log's end and the dispatched offset after recovery.
+    pub(crate) fn publish_recovered_offsets(&self, end: PhysicalOffset, dispatched: PhysicalOffset) {
+        self.recovered_end.store(end.0, Ordering::Release);
+        self.flushed.store(end.0, Ordering::Release);
+        self.dispatched.store(dispatched.0, Ordering::Release);
+    }
+
+    pub(crate) fn set_flushed(&self, flushed: PhysicalOffset) {
+        self.flushed.store(flushed.0, Ordering::Release);
+    }
+
+    pub(crate) fn set_dispatched(&self, dispatched: PhysicalOffset) {
+        self.dispatched.store(dispatched.0, Ordering::Release);
     }
 
     pub(crate) fn set_start(&self, start: PhysicalOffset) {
@@ -99,6 +131,8 @@ impl CommitLog {
         self.set_written(end);
         self.tail_cache.clear();
         self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.flushed.fetch_min(end.0, Ordering::AcqRel);
+        self.dispatched.fetch_min(end.0, Ordering::AcqRel);
     }
 
     /// Returns the number of truncations. A read is valid only if this count is the same before and after it.
@@ -158,6 +192,16 @@ impl CommitLog {
     /// Opens the file that starts at `base`.
     pub(crate) fn open_segment(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         self.files.get_or_open(FileId::Segment(base), &self.path_of(base), OpenMode::Existing)
+    }
+
+    /// Fsyncs the files that hold the bytes between `from` and `to`.
+    pub(crate) fn sync(&self, from: PhysicalOffset, to: PhysicalOffset) -> Result<(), Error> {
+        let mut base = self.file_start(from);
+        while base < to.0 {
+            self.open_segment(base)?.sync().map_err(Error::io("sync", &self.path_of(base)))?;
+            base += self.segment_bytes();
+        }
+        Ok(())
     }
 
     /// Deletes the file that starts at `base` and fsyncs the directory, so that a power loss during several deletions

@@ -23,12 +23,9 @@ use super::table::QueueTable;
 use crate::env::Disk;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
+use crate::store::disk_space::reserve;
 use crate::store::error::Error;
 use crate::store::files::layout;
-use crate::store::job::Work;
-use crate::store::read::view::View;
-use crate::store::retention::reserve;
-use crate::store::store::Store;
 
 /// A first line that marks the file as possibly incomplete: it may lack queues that this replica has never seen.
 pub(super) const PARTIAL_HEADER: &str = "partial\n";
@@ -55,9 +52,18 @@ impl QueueEndsFile {
         QueueEndsFile { path, is_used, is_dirty, has_unsaved_expired_ends, is_partial, write_lock }
     }
 
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the file is partial or missing.
+    pub(crate) fn may_lack_queues(&self, disk: &dyn Disk) -> bool {
+        self.is_partial.load(Ordering::Acquire) || !disk.exists(&self.path)
+    }
+
     /// Marks the file for rewriting if it is in use, for example after queues were removed.
     pub(super) fn mark_dirty(&self) {
-        if self.is_used.load(Ordering::Acquire) {
+        if self.is_used() {
             self.is_dirty.store(true, Ordering::Release);
         }
     }
@@ -155,28 +161,55 @@ impl QueueTable {
     /// Applies the reported ends to all queues when this store becomes leader, and reverts that when it becomes a
     /// follower.
     pub(crate) fn apply_or_revert_reported_ends(&self, is_leader: bool) {
-        if self.ends_file.is_used.load(Ordering::Acquire) {
+        if self.ends_file.is_used() {
             self.all().iter().for_each(|queue| queue.apply_or_revert_reported_end(is_leader));
         }
     }
-}
 
-impl View {
-    /// Returns one page of [`View::queue_ends`], starting with the topic that follows `after`. The page takes at most
-    /// `bytes_max` as JSON, unless its first topic alone is larger. If more topics may follow, the second value is the
-    /// `after` for the next page.
-    #[must_use]
-    pub fn queue_ends_page(&self, after: &str, bytes_max: usize) -> (QueueEnds, Option<Arc<str>>) {
+    /// Replaces the reported ends with those of `reported`.
+    pub(crate) fn set_reported_ends(&self, reported: &QueueEnds) {
+        let end_of = |topic: &str, queue| reported.ends.get(topic).and_then(|ends| ends.get(&queue)).copied();
+        // Overwrite any earlier report, which may have come from another broker.
+        self.all().iter().for_each(|queue| queue.set_reported_end(end_of(&queue.topic, queue.id.0).unwrap_or(0)));
+        for (topic, ends) in reported.ends.iter().filter(|(topic, _)| layout::check_topic(topic).is_ok()) {
+            for (queue, end) in ends.iter().filter(|(queue, end)| **queue >= 0 && **end > 0) {
+                self.get_or_create(topic, QueueId(*queue), || topic.as_str().into()).set_reported_end(*end);
+            }
+        }
+        self.ends_file.is_partial.store(false, Ordering::Release);
+        self.ends_file.is_used.store(true, Ordering::Release);
+        self.ends_file.mark_dirty();
+    }
+
+    /// Returns the max offset of every queue that has had a message. `dispatched` must be read before the call, so that
+    /// the offsets cover at least all records before it.
+    pub(crate) fn ends(&self, dispatched: PhysicalOffset) -> QueueEnds {
+        let mut ends: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+        for queue in self.all() {
+            let end = queue.known_max_offset();
+            if end > 0 {
+                ends.entry(queue.topic.to_string()).or_default().insert(queue.id.0, end);
+            }
+        }
+        QueueEnds { ends, position: dispatched.0 }
+    }
+
+    /// Returns the page of [`QueueTable::ends`] that follows the topic `after`, and the `after` of the next page.
+    pub(crate) fn ends_page(
+        &self,
+        dispatched: PhysicalOffset,
+        after: &str,
+        bytes_max: usize,
+    ) -> (QueueEnds, Option<Arc<str>>) {
         /// Upper bound on the JSON of one queue's id and max offset, or of a topic's punctuation.
         const ENTRY_BYTES: usize = 40;
-        // Read the dispatched commit log position first, so that the max offsets cover at least all records before it.
-        let mut page = QueueEnds { position: self.shared.dispatched().0, ends: BTreeMap::new() };
+        let mut page = QueueEnds { position: dispatched.0, ends: BTreeMap::new() };
         let topics_max = bytes_max / ENTRY_BYTES + 2;
         let (mut bytes, mut previous_topic) = (0, None);
         // Each topic adds at least `ENTRY_BYTES`, so `topics_max` topics always overflow the page. If the loop runs to
         // its end, there are therefore no further topics.
-        for topic in self.shared.queues.topics_after(after, topics_max) {
-            let queues = self.shared.queues.queues_for_topic(&topic);
+        for topic in self.topics_after(after, topics_max) {
+            let queues = self.queues_for_topic(&topic);
             // Escaping at most doubles a name, because names have no control characters.
             bytes += 2 * topic.len() + (1 + queues.len()) * ENTRY_BYTES;
             if bytes > bytes_max && previous_topic.is_some() {
@@ -190,77 +223,5 @@ impl View {
             previous_topic = Some(topic);
         }
         (page, None)
-    }
-}
-
-impl Store {
-    /// Sets the max offsets reported by the broker that this store replicates. When this store becomes leader, queues
-    /// that never received a message here continue from these offsets. They are durable once
-    /// [`Store::reported_ends_position`] returns `reported.position`, the other broker's commit log offset at the time
-    /// of the report.
-    pub fn set_reported_ends(&mut self, reported: &QueueEnds) {
-        if self.is_leading() {
-            return;
-        }
-        let queues = &self.shared.queues;
-        let end_of = |topic: &str, queue| reported.ends.get(topic).and_then(|ends| ends.get(&queue)).copied();
-        // Overwrite any earlier report, which may have come from another broker.
-        queues.all().iter().for_each(|queue| queue.set_reported_end(end_of(&queue.topic, queue.id.0).unwrap_or(0)));
-        for (topic, ends) in reported.ends.iter().filter(|(topic, _)| layout::check_topic(topic).is_ok()) {
-            for (queue, end) in ends.iter().filter(|(queue, end)| **queue >= 0 && **end > 0) {
-                queues.get_or_create(topic, QueueId(*queue), || topic.as_str().into()).set_reported_end(*end);
-            }
-        }
-        queues.ends_file.is_partial.store(false, Ordering::Release);
-        queues.ends_file.is_used.store(true, Ordering::Release);
-        queues.ends_file.mark_dirty();
-        self.maintenance.unsaved_queue_ends_position = Some(PhysicalOffset(reported.position));
-    }
-
-    /// Discards the reported ends, because this store, whose log is empty, is about to replicate from a different
-    /// broker.
-    pub fn clear_reported_ends(&mut self) {
-        if self.shared.queues.ends_file.is_used.load(Ordering::Acquire) {
-            self.reported_ends_position = None;
-            self.set_reported_ends(&QueueEnds::default());
-        }
-    }
-
-    /// Returns whether the log starts after offset 0 and no broker has ever reported the max offsets of the queues that
-    /// have no message in this log.
-    #[must_use]
-    pub fn needs_queue_ends(&self, disk: &dyn Disk) -> bool {
-        let ends_file = &self.shared.queues.ends_file;
-        self.shared.log.start() > PhysicalOffset(0)
-            && (ends_file.is_partial.load(Ordering::Acquire) || !disk.exists(&ends_file.path))
-    }
-
-    /// Returns the commit log position that the reporting broker had reached when it reported the ends that are now on
-    /// disk. Returns `None` if no reported ends were saved since the store was opened.
-    #[must_use]
-    pub fn reported_ends_position(&self) -> Option<PhysicalOffset> {
-        self.reported_ends_position
-    }
-
-    /// Takes the pending save of the reported ends, if there is one, and returns it as work for the I/O pool.
-    pub(in crate::store) fn take_save_queue_ends_work(&mut self) -> Option<Work> {
-        self.maintenance
-            .unsaved_queue_ends_position
-            .take()
-            .map(|reported_log_end| Work::SaveQueueEnds { reported_log_end })
-    }
-
-    /// Handles the result of saving the reported ends. After a failure, `reported_ends_position` is not updated, so the
-    /// broker requests the ends again.
-    pub(crate) fn on_ends_saved(&mut self, result: Result<PhysicalOffset, Error>) {
-        self.maintenance.is_job_running = false;
-        match result {
-            // A newer report arrived during the save.
-            Ok(_) if self.maintenance.unsaved_queue_ends_position.is_some() => {}
-            Ok(position) => self.reported_ends_position = Some(position),
-            Err(error) => {
-                tracing::warn!(%error, "cannot save the max offsets reported by another broker; they will be requested again")
-            }
-        }
     }
 }

@@ -11,12 +11,11 @@ use std::sync::Arc;
 
 use super::lmq::LMQ_QUEUE_ID;
 use super::queue::OffsetSource;
+use super::table::QueueTable;
 use crate::protocol::ids::{QueueId, QueueOffset};
-use crate::protocol::lite;
 use crate::protocol::record::RecordView;
-use crate::protocol::topic_name;
-use crate::store::recovery::corruption;
-use crate::store::shared::Shared;
+use crate::protocol::{lite, topic_name};
+use crate::store::record::corruption;
 
 /// The queue of [`topic_name::LITE_JOURNAL`] that holds these records.
 pub const LITE_DELETIONS_QUEUE: QueueId = QueueId(0);
@@ -71,7 +70,7 @@ impl fmt::Display for LiteDeletion<'_> {
 /// A master may already have appended later messages whose offsets continue a removed queue. That queue is then
 /// recreated at those offsets instead of restarting at 0. Such messages can exist only if
 /// `offset_source` is `Local` or `Inherited`, which means that this broker is the master.
-pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
+pub(crate) fn apply(queues: &QueueTable, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL
         || record.queue_id != LITE_DELETIONS_QUEUE
         || corruption::is_lost_message_placeholder(record)
@@ -80,12 +79,12 @@ pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: Off
     }
     let names = LiteDeletion::parse_all(record.body).flat_map(|deletion| match deletion {
         LiteDeletion::Expired { queue, end } => {
-            let unchanged = shared.queues.get(queue, LMQ_QUEUE_ID).filter(|queue| queue.range().max <= end);
+            let unchanged = queues.get(queue, LMQ_QUEUE_ID).filter(|queue| queue.range().max <= end);
             unchanged.map(|queue| Arc::clone(&queue.topic)).into_iter().collect()
         }
-        LiteDeletion::Parent(topic) => shared.queues.lite_queue_names(Some(topic)),
+        LiteDeletion::Parent(topic) => queues.lite_queue_names(Some(topic)),
     });
-    names.map(|name| (name.to_string(), shared.queues.remove_during_dispatch(&name, offset_source))).collect()
+    names.map(|name| (name.to_string(), queues.remove_during_dispatch(&name, offset_source))).collect()
 }
 
 #[cfg(test)]

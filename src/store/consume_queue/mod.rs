@@ -2,9 +2,8 @@
 //! `ConsumeQueueStore`).
 //!
 //! The module `queue` defines one queue, and `table` holds all queues. A queue's newest entries are in memory (`tail`),
-//! and the others are in files, which `queue_files` loads at startup. When the broker becomes master, `next_offsets`
-//! derives each queue's next offset from the commit log. For a queue that has no message in the log, `end_offsets`
-//! supplies the max offset. `lmq` assigns offsets in light message queues, which also store lite topics.
+//! and the others are in files, which `queue_files` loads at startup. For a queue that has no message in the log,
+//! `end_offsets` supplies the max offset. `lmq` handles light message queues, which also store lite topics.
 //! `lite_deletions` deletes lite topics. The deletion of an ordinary topic is recorded in a local file
 //! (`deleted_topics`) and in the commit log (`tombstones`).
 //!
@@ -20,7 +19,6 @@ pub(super) mod end_offsets;
 pub(super) mod expired_ends;
 pub(super) mod lite_deletions;
 pub(super) mod lmq;
-pub(super) mod next_offsets;
 pub(super) mod queue;
 pub(super) mod queue_files;
 pub(super) mod search;

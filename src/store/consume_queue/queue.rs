@@ -369,13 +369,13 @@ impl Queue {
 
     /// Makes `offset` the next queue offset to assign. The records with lower offsets are in the log, but may not all
     /// be dispatched.
-    pub(super) fn preset_next_offset(&self, offset: QueueOffset) {
+    pub(crate) fn preset_next_offset(&self, offset: QueueOffset) {
         let mut state = self.lock();
         (state.next_offset, state.is_next_offset_preset) = (offset.0, true);
     }
 
     /// Makes the max offset the next queue offset to assign, for a queue whose records are all dispatched.
-    pub(super) fn reset_next_offset_to_max(&self) {
+    pub(crate) fn reset_next_offset_to_max(&self) {
         let mut state = self.lock();
         (state.next_offset, state.is_next_offset_preset) = (state.max(), false);
     }

@@ -16,10 +16,10 @@ use super::table::{QueueTable, TopicQueues};
 use crate::env::{DirEntry, Disk, File, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name;
-use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::FileId;
+use crate::store::read_mode::ReadMode;
 
 /// How loading finds the files of a light message queue (LMQ).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

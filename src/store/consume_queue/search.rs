@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use super::queue::{ConsumeQueueEntry, Queue};
 use super::table::QueueTable;
-use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
+use crate::store::read_mode::ReadMode;
 
 /// Number of entries per read while a run of blanks is scanned.
 pub(super) const BLANK_SCAN_ENTRIES: i64 = 16 * 1024;

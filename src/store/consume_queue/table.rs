@@ -24,10 +24,10 @@ use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::{lite, topic_name};
-use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
+use crate::store::read_mode::ReadMode;
 
 /// A queue file that was written and needs an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,7 +224,7 @@ impl QueueTable {
     }
 
     /// Returns the queue that replaces a removed one, creating it if needed.
-    pub(super) fn get_or_create_replacement(&self, removed: &Queue) -> Arc<Queue> {
+    pub(crate) fn get_or_create_replacement(&self, removed: &Queue) -> Arc<Queue> {
         self.get_or_create(&removed.topic, removed.id, || Arc::clone(&removed.topic))
     }
 

@@ -1,7 +1,7 @@
 //! Topic tombstones: records that mark where in the commit log a topic was deleted.
 //!
 //! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's
-//! queues. The deletion therefore appends a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's
+//! queues. The deletion therefore appends a tombstone: a message of `TOPIC_TOMBSTONES` whose body is the topic's
 //! name. A waiting message that precedes a tombstone of its topic is never delivered. Unlike other waiting messages, it
 //! is not copied to the end of the log when its log file expires. Tombstones are replicated with the log, and retention
 //! deletes a tombstone only after all records before it.
@@ -16,35 +16,35 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hashbrown::HashMap;
 
 use super::queue::OffsetSource;
-use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use super::table::QueueTable;
+use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::RecordView;
-use crate::protocol::topic_name::TOPIC_TOMBSTONES;
-use crate::store::error::Error;
-use crate::store::read::view::View;
-use crate::store::recovery::corruption;
-use crate::store::shared::Shared;
+use crate::store::commit_log::segments::CommitLog;
+use crate::store::options::Options;
+use crate::store::record::corruption;
 
 /// Maximum number of tombstones kept in memory. If more are written within the retention time, the oldest are dropped.
 const TOMBSTONES_MAX: usize = 200_000;
 
 /// Returns the topic that a tombstone names, or `None` if the record is corrupt.
-pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
+pub(crate) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
     str::from_utf8(tombstone.body).ok().filter(|_| !corruption::is_lost_message_placeholder(tombstone))
 }
 
 /// Removes the queues of a tombstone's topic, if it has any. Returns the topic and the number of entries that its
 /// queues held in memory. The caller must schedule the deletion of the files.
 pub(crate) fn remove_topic_queues(
-    shared: &Shared,
+    options: &Options,
+    queues: &QueueTable,
     tombstone: &RecordView<'_>,
     offset_source: OffsetSource,
 ) -> Option<(String, usize)> {
     // If this store wrote the tombstone (`OffsetSource::Local`), it deleted the queues at that time. Any queues that it
     // has now belong to a recreated topic. The exception is Controller mode (`may_truncate_committed`), where the master
     // keeps the queues until now, because a failover may discard an unconfirmed tombstone.
-    let is_already_applied = offset_source == OffsetSource::Local && !shared.options.may_truncate_committed;
-    let topic = deleted_topic(tombstone).filter(|topic| !is_already_applied && shared.queues.has_topic(topic))?;
-    Some((topic.to_owned(), shared.queues.remove_during_dispatch(topic, offset_source)))
+    let is_already_applied = offset_source == OffsetSource::Local && !options.may_truncate_committed;
+    let topic = deleted_topic(tombstone).filter(|topic| !is_already_applied && queues.has_topic(topic))?;
+    Some((topic.to_owned(), queues.remove_during_dispatch(topic, offset_source)))
 }
 
 /// The tombstones that have been dispatched.
@@ -63,14 +63,6 @@ struct State {
 }
 
 impl Tombstones {
-    /// Loads the tombstones from their consume queue after recovery. Blocks on I/O.
-    pub(crate) fn load(view: &View) -> Result<(), Error> {
-        let shared = &view.shared;
-        view.for_each_record(TOPIC_TOMBSTONES, QueueOffset(0), |record| {
-            shared.tombstones.add(record, shared.log.start())
-        })
-    }
-
     /// Adds a dispatched tombstone and drops those before `log_start`.
     pub(crate) fn add(&self, record: &RecordView<'_>, log_start: PhysicalOffset) {
         if let Some(topic) = deleted_topic(record) {
@@ -86,6 +78,11 @@ impl Tombstones {
     /// Returns the position of each topic's newest tombstone.
     pub(crate) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
         self.lock().newest.iter().map(|(topic, position)| (Arc::clone(topic), *position)).collect()
+    }
+
+    /// Returns whether `topic` was deleted after `position`, or `None` if an undispatched record may say so.
+    pub(crate) fn is_deleted_after(&self, log: &CommitLog, topic: &str, position: PhysicalOffset) -> Option<bool> {
+        self.lock().is_deleted_after(topic, position, log.dispatched())
     }
 
     /// Records that this store became leader when the log ended at `end`.
@@ -127,16 +124,6 @@ impl State {
     fn is_deleted_after(&self, topic: &str, position: PhysicalOffset, dispatched: PhysicalOffset) -> Option<bool> {
         let is_deleted = self.newest.get(topic).is_some_and(|tombstone| position < *tombstone);
         (is_deleted || self.previous_leader_log_end <= dispatched.max(position)).then_some(is_deleted)
-    }
-}
-
-impl View {
-    /// Returns whether `topic` was deleted after the log position `position`, according to the dispatched tombstones.
-    /// Returns `None` if that is not known yet, because records of an earlier leader are still being dispatched and may
-    /// include a tombstone.
-    #[must_use]
-    pub fn is_deleted_after(&self, topic: &str, position: PhysicalOffset) -> Option<bool> {
-        self.shared.tombstones.lock().is_deleted_after(topic, position, self.dispatched())
     }
 }
 

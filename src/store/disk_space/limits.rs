@@ -67,7 +67,7 @@ pub(crate) struct ByteLimits {
     /// replicated data.
     pub(crate) pending_work_limit_offset: PhysicalOffset,
     /// The next disk usage check is due when the log reaches this position, if not earlier.
-    pub(super) disk_check_offset: PhysicalOffset,
+    pub(crate) disk_check_offset: PhysicalOffset,
 }
 
 impl Default for ByteLimits {
@@ -104,8 +104,8 @@ pub(crate) struct LogDisk {
     /// Size of one commit log file.
     pub(crate) file_bytes: u64,
     /// `diskSpaceWarningLevelRatio`.
-    pub(super) warning_percent: u8,
-    pub(super) is_leader: bool,
+    pub(crate) warning_percent: u8,
+    pub(crate) is_leader: bool,
 }
 
 impl LogDisk {
@@ -118,13 +118,13 @@ impl LogDisk {
     }
 
     /// Returns whether nothing but the headroom is free.
-    pub(super) fn has_only_headroom_left(&self) -> bool {
+    pub(crate) fn has_only_headroom_left(&self) -> bool {
         self.space.available <= self.headroom()
     }
 
     /// Returns whether the space above the warning level is too small for copying one file's pending work forward.
     /// Sends may fill the disk up to that level, so the copies can rely only on the space above it.
-    pub(super) fn is_too_small(&self) -> bool {
+    pub(crate) fn is_too_small(&self) -> bool {
         part_above_percent(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
     }
 
@@ -163,9 +163,9 @@ impl LogDisk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueLimits {
     /// No send may create a queue once this many queues have been created.
-    pub(super) refuse_at_queue_count: u64,
+    pub(crate) refuse_at_queue_count: u64,
     /// At this count, the queues are written to disk and disk usage is checked again.
-    pub(super) checkpoint_at_queue_count: u64,
+    pub(crate) checkpoint_at_queue_count: u64,
 }
 
 impl Default for QueueLimits {

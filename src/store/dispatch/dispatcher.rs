@@ -6,29 +6,23 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::chunk::{PrehashedRecord, QueueAssignment};
 use crate::config::DelayLevels;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset, millis};
-use crate::protocol::java_hash;
-use crate::protocol::lite;
 use crate::protocol::lmq::{dispatch_list, is_non_lite_lmq};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::RecordView;
-use crate::protocol::sys_flag;
-use crate::protocol::topic_name;
-use crate::store::commit_log::append::{PrehashedRecord, QueueAssignment};
-use crate::store::consume_queue::lite_deletions;
-use crate::store::consume_queue::lmq;
+use crate::protocol::{java_hash, lite, sys_flag, topic_name};
 use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue};
-use crate::store::consume_queue::tombstones;
+use crate::store::consume_queue::table::QueueTable;
+use crate::store::consume_queue::{lite_deletions, lmq, tombstones};
 use crate::store::files::layout;
-use crate::store::index::Key;
-use crate::store::recovery::corruption;
-use crate::store::shared::Shared;
+use crate::store::index::{Index, Key, tag_hash};
+use crate::store::options::Options;
+use crate::store::record::corruption;
 
 /// The topic of delayed messages. Its queue entries hold the due time instead of a tags code.
 const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
-/// The index type in tag keys, which have the form `topic#T#tag` (RocketMQ 5.5).
-const TAG_INDEX: &str = "T";
 
 /// Notification that a message has become readable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,8 +56,7 @@ pub(crate) struct QueueGap {
 pub(crate) enum Dispatched {
     /// The record was added to its queue.
     Readable(Enqueued),
-    /// The record gets no queue entry: it is a half or rolled back message, its topic is deleted, or its topic is not a
-    /// valid directory name.
+    /// The record gets no queue entry: it is a half or rolled back message, or its topic is not a valid directory name.
     NotEnqueued,
 }
 
@@ -89,8 +82,8 @@ pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
 }
 
 /// Returns the record's queue, creating it if needed, or `None` if the record has no queue offset.
-pub(crate) fn get_or_create_queue(shared: &Shared, record: &RecordView<'_>) -> Option<Arc<Queue>> {
-    has_queue_offset(record).then(|| shared.queues.get_or_create(record.topic, record.queue_id, || record.topic.into()))
+pub(crate) fn get_or_create_queue(queues: &QueueTable, record: &RecordView<'_>) -> Option<Arc<Queue>> {
+    has_queue_offset(record).then(|| queues.get_or_create(record.topic, record.queue_id, || record.topic.into()))
 }
 
 /// Returns the light message queues (LMQs) that a record lists, each with the record's offset in it. Missing queues are
@@ -100,21 +93,21 @@ pub(crate) fn get_or_create_queue(shared: &Shared, record: &RecordView<'_>) -> O
 /// Other LMQs are still returned: they may hold messages of several topics, and skipping this record would leave a gap
 /// in their offsets.
 pub(crate) fn get_or_create_lmqs(
-    shared: &Shared,
+    queues: &QueueTable,
     record: &RecordView<'_>,
     is_deleted: impl Fn(&str) -> bool,
 ) -> SmallVec<[(Arc<Queue>, QueueOffset); 4]> {
     let listed = lmq::names_and_offsets(record.topic, record.properties).into_iter();
     let live = listed
         .filter(|(name, _)| has_queue_offset(record) && !is_deleted(name) && !is_deleted(lite::parent_or_self(name)));
-    live.map(|(name, offset)| (lmq::get_or_create(shared, name), offset)).collect()
+    live.map(|(name, offset)| (lmq::get_or_create(queues, name), offset)).collect()
 }
 
 /// Returns whether a record changes the replicated metadata (such as topics or consumer offsets) of this log's DLedger
 /// group. Outside DLedger and Controller mode there is no `commit_offset_source`, and the store treats such records as
 /// ordinary messages.
-pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bool {
-    shared.options.commit_offset_source.is_some()
+pub(crate) fn is_metadata_change(options: &Options, record: &RecordView<'_>) -> bool {
+    options.commit_offset_source.is_some()
         && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
 }
 
@@ -122,23 +115,24 @@ pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bo
 /// are already dispatched, and messages after it start again at queue offset 0. Returns each removed topic with the
 /// number of queue entries that it held in memory. The caller must schedule the deletion of the files.
 pub(crate) fn remove_deleted_queues(
-    shared: &Shared,
+    options: &Options,
+    queues: &QueueTable,
     record: &RecordView<'_>,
     offset_source: OffsetSource,
 ) -> Vec<(String, usize)> {
     if record.topic == topic_name::TOPIC_TOMBSTONES {
-        return tombstones::remove_topic_queues(shared, record, offset_source).into_iter().collect();
+        return tombstones::remove_topic_queues(options, queues, record, offset_source).into_iter().collect();
     }
-    if !is_metadata_change(shared, record) {
-        return lite_deletions::apply(shared, record, offset_source);
+    if !is_metadata_change(options, record) {
+        return lite_deletions::apply(queues, record, offset_source);
     }
     let topic = record.property(key::DELETED_TOPIC).filter(|topic| layout::check_topic(topic).is_ok());
     let remove_queues = |topic: &str| match is_non_lite_lmq(topic) {
         // While the deletion of an ordinary topic is uncommitted, the leader holds back sends to that topic. It does
         // not do so for a light message queue, so messages after this record may already have offsets in the deleted
         // queue. `remove_during_dispatch` makes the new queue continue after those offsets.
-        true => shared.queues.remove_during_dispatch(topic, offset_source),
-        false => shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum(),
+        true => queues.remove_during_dispatch(topic, offset_source),
+        false => queues.remove(topic).iter().map(|queue| queue.delete()).sum(),
     };
     topic.map(|topic| (topic.to_owned(), remove_queues(topic))).into_iter().collect()
 }
@@ -147,29 +141,30 @@ pub(crate) fn remove_deleted_queues(
 /// store, a master or recovery. `known_queue` is the record's queue if that is still known from appending the record,
 /// which saves a lookup.
 pub(crate) fn dispatch(
-    shared: &Shared,
+    options: &Options,
+    queues: &QueueTable,
+    index: &Index,
     record: &RecordView<'_>,
     offset_source: OffsetSource,
     known_queue: Option<Arc<Queue>>,
 ) -> Result<Dispatched, QueueGap> {
-    // Recovery must not bring back a message that was deleted with its topic.
-    if matches!(offset_source, OffsetSource::Recovered)
-        && shared.deleted_topics.covers(record.topic, record.physical_offset, record.store_timestamp)
-    {
-        return Ok(Dispatched::NotEnqueued);
-    }
     let props = DispatchProperties::parse(record.properties);
     let known_queue = known_queue.filter(|queue| !queue.is_deleted());
-    let dispatched = match known_queue.or_else(|| get_or_create_queue(shared, record)) {
-        Some(queue) => {
-            Dispatched::Readable(enqueue(shared, (&queue, record.queue_offset), record, &props, offset_source)?)
-        }
+    let dispatched = match known_queue.or_else(|| get_or_create_queue(queues, record)) {
+        Some(queue) => Dispatched::Readable(enqueue(
+            options,
+            queues,
+            (&queue, record.queue_offset),
+            record,
+            &props,
+            offset_source,
+        )?),
         None => Dispatched::NotEnqueued,
     };
     let rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
-    if shared.index.is_enabled() && !rolled_back {
+    if index.is_enabled() && !rolled_back {
         let key = |hash| Key { hash, physical_offset: record.physical_offset, store_time: record.store_timestamp };
-        shared.index.push(key_hashes(record.topic, &props).map(key));
+        index.push(key_hashes(record.topic, &props).map(key));
     }
     Ok(dispatched)
 }
@@ -208,16 +203,17 @@ impl DispatchHashes {
 
 /// Like [`dispatch`], but uses the precomputed hashes instead of parsing the record.
 pub(super) fn dispatch_prehashed(
-    shared: &Shared,
+    queues: &QueueTable,
+    index: &Index,
     assignment: &QueueAssignment,
     record: &PrehashedRecord,
     offset_source: OffsetSource,
 ) -> Result<Dispatched, QueueGap> {
     let &PrehashedRecord { position: physical_offset, size, store_time, ref dispatch_hashes } = record;
     let entry = ConsumeQueueEntry { physical_offset, size, tags_code: dispatch_hashes.tags_code };
-    let enqueued = push_entry(shared, (&assignment.queue, assignment.offset), (entry, store_time), offset_source)?;
-    if shared.index.is_enabled() {
-        shared.index.push(dispatch_hashes.key_hashes.iter().map(|&hash| Key { hash, physical_offset, store_time }));
+    let enqueued = push_entry(queues, (&assignment.queue, assignment.offset), (entry, store_time), offset_source)?;
+    if index.is_enabled() {
+        index.push(dispatch_hashes.key_hashes.iter().map(|&hash| Key { hash, physical_offset, store_time }));
     }
     Ok(Dispatched::Readable(enqueued))
 }
@@ -225,14 +221,15 @@ pub(super) fn dispatch_prehashed(
 /// Adds a record to the light message queues that it lists, and passes each result to `on_enqueued`. `is_deleted` is as
 /// for [`get_or_create_lmqs`].
 pub(crate) fn dispatch_to_lmqs(
-    shared: &Shared,
+    options: &Options,
+    queues: &QueueTable,
     record: &RecordView<'_>,
     offset_source: OffsetSource,
     is_deleted: impl Fn(&str) -> bool,
     mut on_enqueued: impl FnMut(Enqueued),
 ) {
-    let queues = get_or_create_lmqs(shared, record, is_deleted);
-    if queues.is_empty() {
+    let lmqs = get_or_create_lmqs(queues, record, is_deleted);
+    if lmqs.is_empty() {
         return;
     }
     // A Java broker deletes an LMQ without writing a record to the log, so the LMQ's offsets may jump even in an intact
@@ -240,8 +237,8 @@ pub(crate) fn dispatch_to_lmqs(
     // gap.
     let offset_source = if offset_source == OffsetSource::Recovered { OffsetSource::Replicated } else { offset_source };
     let props = DispatchProperties::parse(record.properties);
-    for (queue, offset) in queues {
-        match enqueue(shared, (&queue, offset), record, &props, offset_source) {
+    for (queue, offset) in lmqs {
+        match enqueue(options, queues, (&queue, offset), record, &props, offset_source) {
             Ok(enqueued) => on_enqueued(enqueued),
             Err(gap) => tracing::error!(
                 ?gap,
@@ -252,7 +249,8 @@ pub(crate) fn dispatch_to_lmqs(
 }
 
 fn enqueue(
-    shared: &Shared,
+    options: &Options,
+    queues: &QueueTable,
     (queue, offset): (&Arc<Queue>, QueueOffset),
     record: &RecordView<'_>,
     props: &DispatchProperties<'_>,
@@ -260,13 +258,13 @@ fn enqueue(
 ) -> Result<Enqueued, QueueGap> {
     // The size always fits, because a record is no larger than a commit log file.
     let size = i32::try_from(record.bytes.len()).unwrap_or(i32::MAX);
-    let tags_code = tags_code(record, props, &shared.options.delay_levels);
+    let tags_code = tags_code(record, props, &options.delay_levels);
     let entry = ConsumeQueueEntry { physical_offset: record.physical_offset, size, tags_code };
-    push_entry(shared, (queue, offset), (entry, record.store_timestamp), offset_source)
+    push_entry(queues, (queue, offset), (entry, record.store_timestamp), offset_source)
 }
 
 fn push_entry(
-    shared: &Shared,
+    queues: &QueueTable,
     (queue, offset): (&Arc<Queue>, QueueOffset),
     (entry, store_time): (ConsumeQueueEntry, Millis),
     offset_source: OffsetSource,
@@ -281,8 +279,8 @@ fn push_entry(
         size,
         physical_offset,
     };
-    let pushed = queue.push(offset, entry, offset_source, &shared.queues.slabs);
-    shared.queues.add_to_write_lists(queue, pushed.write_lists);
+    let pushed = queue.push(offset, entry, offset_source, &queues.slabs);
+    queues.add_to_write_lists(queue, pushed.write_lists);
     let reset_queue = match pushed.outcome {
         PushOutcome::Appended => None,
         PushOutcome::Restarted => Some(Arc::clone(queue)),
@@ -344,9 +342,4 @@ fn key_hashes(topic: &str, props: &DispatchProperties<'_>) -> impl Iterator<Item
     let hashes = hashes.map(|key_text| java_hash::index_key_hash(topic, key_text));
     let tag = props.tags.filter(|_| !topic.starts_with(topic_name::REVIVE_LOG_PREFIX)).map(|tag| tag_hash(topic, tag));
     hashes.chain(tag)
-}
-
-/// The index hash of `topic#T#tag`.
-pub(crate) fn tag_hash(topic: &str, tag: &str) -> i32 {
-    java_hash::index_key_hash_of(topic, [TAG_INDEX, "#", tag])
 }

@@ -16,15 +16,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::chunk::{Chunk, PrehashedRecord, QueueAssignment};
 use super::dispatcher::{self, Arrival, Dispatched, QueueGap};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::commit_log::append::{Chunk, PrehashedRecord, QueueAssignment};
-use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::queue::{OffsetSource, Queue};
-use crate::store::recovery::corruption;
-use crate::store::shared::Shared;
+use crate::store::consume_queue::table::QueueTable;
+use crate::store::consume_queue::tombstones::Tombstones;
+use crate::store::floors::Floors;
+use crate::store::index::Index;
+use crate::store::options::Options;
+use crate::store::record::{self, RecordParseResult, corruption};
 
 /// Maximum bytes buffered for dispatch. With `SYNC_FLUSH`, records stay in the buffer until they are fsynced. At
 /// 200 MB/s, this size is enough for an fsync that takes 40 ms.
@@ -33,6 +37,17 @@ const BUFFERED_BYTES_MAX: usize = 8 << 20;
 const IDLE_CHUNK_CAPACITY: usize = 4;
 /// Minimum size of a read-back from the log.
 const READ_BACK_BYTES: usize = 1 << 20;
+
+/// The log that dispatch reads, and everything that it derives from the records.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct DispatchTarget<'a> {
+    pub(in crate::store) options: &'a Options,
+    pub(in crate::store) log: &'a CommitLog,
+    pub(in crate::store) queues: &'a QueueTable,
+    pub(in crate::store) index: &'a Index,
+    pub(in crate::store) tombstones: &'a Tombstones,
+    pub(in crate::store) floors: &'a Floors,
+}
 
 /// The state of dispatch.
 pub(crate) struct Reput {
@@ -112,17 +127,18 @@ impl ReputOutput<'_> {
     /// Collects a dispatched record if it is a DLedger metadata change, and removes any queues that the record deletes.
     fn handle_metadata_changes(
         &mut self,
-        shared: &Shared,
+        options: &Options,
+        queues: &QueueTable,
         record: &RecordView<'_>,
         bytes: &Bytes,
         offset_source: OffsetSource,
     ) {
         // Skip a corrupt record that recovery has marked as lost, because its damaged content could be misread as a
         // different metadata change.
-        if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost_message_placeholder(record) {
+        if dispatcher::is_metadata_change(options, record) && !corruption::is_lost_message_placeholder(record) {
             self.metadata_changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
         }
-        for (topic, entry_count) in dispatcher::remove_deleted_queues(shared, record, offset_source) {
+        for (topic, entry_count) in dispatcher::remove_deleted_queues(options, queues, record, offset_source) {
             self.tail_growth -= entry_count.cast_signed();
             self.deleted_topics.push(topic);
         }
@@ -191,21 +207,27 @@ impl Reput {
     }
 
     /// Dispatches at most `records_left` records, up to `confirmed`.
-    pub(crate) fn advance(
+    pub(in crate::store) fn advance(
         &mut self,
-        shared: &Shared,
+        target: DispatchTarget<'_>,
         confirmed: PhysicalOffset,
         mut records_left: usize,
         origin: OffsetSourceByPosition,
         output: &mut ReputOutput<'_>,
     ) -> Result<(), ReputError> {
+        let DispatchTarget { options, log, queues, index, tombstones, floors } = target;
         if self.dispatched < confirmed {
             output.arrivals.reserve(self.chunks.front().map_or(0, |chunk| chunk.assignments.len()));
         }
-        while self.dispatched < confirmed && records_left > 0 && shared.index.has_capacity() {
+        while self.dispatched < confirmed && records_left > 0 && index.has_capacity() {
             if let Some((assignment, record)) = self.take_prehashed(confirmed) {
-                let dispatched =
-                    dispatcher::dispatch_prehashed(shared, &assignment, &record, origin.source_at(assignment.position));
+                let dispatched = dispatcher::dispatch_prehashed(
+                    queues,
+                    index,
+                    &assignment,
+                    &record,
+                    origin.source_at(assignment.position),
+                );
                 output.add(dispatched.map_err(ReputError::Gap)?);
                 self.advance_past_record(record.size.into(), record.store_time);
                 records_left -= 1;
@@ -221,24 +243,25 @@ impl Reput {
                 RecordParseResult::Record(record) => {
                     if !self.is_topic_deleted(record.topic) {
                         let queue = self.take_assigned_queue(position);
-                        let dispatched = dispatcher::dispatch(shared, &record, origin.source_at(position), queue);
+                        let dispatched =
+                            dispatcher::dispatch(options, queues, index, &record, origin.source_at(position), queue);
                         output.add(dispatched.map_err(ReputError::Gap)?);
                     }
                     let (is_deleted, add) =
                         (|name: &str| self.is_topic_deleted(name), |entry| output.add(Dispatched::Readable(entry)));
-                    dispatcher::dispatch_to_lmqs(shared, &record, origin.source_at(position), is_deleted, add);
+                    dispatcher::dispatch_to_lmqs(options, queues, &record, origin.source_at(position), is_deleted, add);
                     if record.topic == topic_name::TOPIC_TOMBSTONES {
-                        shared.tombstones.add(&record, shared.log.start());
+                        tombstones.add(&record, log.start());
                     }
-                    shared.floors.on_record(&record);
-                    output.handle_metadata_changes(shared, &record, &bytes, origin.source_at(position));
+                    floors.on_record(&record);
+                    output.handle_metadata_changes(options, queues, &record, &bytes, origin.source_at(position));
                     self.advance_past_record(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
                     records_left -= 1;
                 }
                 // A blank is the marker that ends a log file.
-                RecordParseResult::Blank if shared.log.file_end(position) > confirmed => break,
+                RecordParseResult::Blank if log.file_end(position) > confirmed => break,
                 RecordParseResult::Blank => {
-                    self.dispatched = shared.log.file_end(position);
+                    self.dispatched = log.file_end(position);
                 }
                 RecordParseResult::Incomplete { needed } if ends_at_or_before(position, needed, confirmed) => {
                     // The chunk ends inside a confirmed record, which happens only if the chunk was read back. Replace
@@ -249,9 +272,7 @@ impl Reput {
                 }
                 // On a replica, the confirmed offset comes from the master and may lie inside a record. Wait until the
                 // whole record is confirmed.
-                RecordParseResult::Incomplete { needed }
-                    if ends_at_or_before(position, needed, shared.log.written()) =>
-                {
+                RecordParseResult::Incomplete { needed } if ends_at_or_before(position, needed, log.written()) => {
                     break;
                 }
                 RecordParseResult::Incomplete { .. } => {

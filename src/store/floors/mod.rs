@@ -4,17 +4,17 @@
 //! from every read. Unlike queue offsets, commit log offsets do not restart when a topic is deleted and created again,
 //! so a floor can never hide a message that was stored after it.
 //!
-//! 1. The master finds the floor that an age or a size requires (`search.rs`), and appends it to the log as a message of
-//!    `TOPIC_FLOORS`. Replicas therefore agree regardless of their clocks and of later changes to the settings.
+//! 1. The master finds the floor that an age or a size requires (`retention/floor_search.rs`), and appends it to the
+//!    log as a message of `TOPIC_FLOORS`. Replicas therefore agree regardless of their clocks and of later changes to
+//!    the settings.
 //! 2. Dispatch enters the floor into [`Floors`]. From then on, reads treat the entries below it as blanks.
-//! 3. A job translates the floor into the min offset of each queue ([`apply`]).
+//! 3. A job translates the floor into the min offset of each queue ([`Floors::apply`]).
 //!
 //! The records are the only source of truth. Retention deletes one only after the messages that it hides, or after the
 //! archive has saved its floor. The table is loaded from them at startup and after a truncation (`load.rs`).
 
 pub(super) mod load;
-pub(super) mod search;
-mod sizes;
+pub(super) mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,10 +23,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueFloor};
 use super::consume_queue::search::{EntryReader, Search};
-use super::recovery::corruption;
-use super::shared::Shared;
-use super::{Error, ReadError, ReadMode, View};
-use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use super::consume_queue::table::QueueTable;
+use super::error::Error;
+use super::record::corruption;
+use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::lite;
 use crate::protocol::record::RecordView;
 use crate::protocol::topic_name::TOPIC_FLOORS;
@@ -74,7 +74,7 @@ pub(super) struct Floors {
     /// Whether the store has had a floor since it was opened. Other stores never take the lock.
     is_used: AtomicBool,
     table: Mutex<Table>,
-    sizes: sizes::QueueSizes,
+    pub(super) sizes: sizes::QueueSizes,
 }
 
 #[derive(Default)]
@@ -118,9 +118,25 @@ impl Floors {
         table.and_then(|table| table.by_topic.get(lite::parent_or_self(topic)).copied()).unwrap_or_default()
     }
 
-    /// Returns whether [`apply`] has work.
+    /// Returns whether [`Floors::apply`] has work.
     pub(super) fn has_unapplied(&self) -> bool {
         self.lock_if_used().is_some_and(|table| !table.unapplied.is_empty())
+    }
+
+    /// Returns whether the store has had a floor since it was opened.
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the table reflects a record at or after `position`, so that a truncation there outdates it.
+    pub(super) fn has_record_from(&self, position: PhysicalOffset) -> bool {
+        self.lock().newest_record.is_some_and(|record| record.position >= position.0)
+    }
+
+    /// Returns whether the table has space for this topic's floor.
+    pub(super) fn has_space_for(&self, topic: &str) -> bool {
+        let table = self.lock();
+        table.by_topic.len() < FLOORS_MAX || table.by_topic.contains_key(topic)
     }
 
     pub(super) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
@@ -133,87 +149,41 @@ impl Floors {
         self.sizes.forget_unreadable();
     }
 
+    /// Raises the min offsets of the queues whose floor has risen. Blocks on I/O.
+    pub(super) fn apply(&self, queues: &QueueTable) {
+        let topics = std::mem::take(&mut self.lock().unapplied);
+        if topics.is_empty() {
+            return;
+        }
+        for queue in queues.of_topics_and_their_lite_topics(&topics) {
+            if let Err(error) = self.apply_to_queue(queues, &queue) {
+                tracing::warn!(topic = %queue.topic, queue = %queue.id, %error,
+                "cannot raise a queue's min offset; its expired messages are not delivered, but count as lag until \
+                 further ones expire or the broker restarts");
+            }
+        }
+    }
+
+    fn apply_to_queue(&self, queues: &QueueTable, queue: &Queue) -> Result<(), Error> {
+        let floor = self.of(&queue.topic);
+        let truncations = queue.truncations();
+        if queue.floor().valid_up_to >= floor {
+            return Ok(());
+        }
+        let range = queue.readable_range();
+        let is_hidden = |entry: ConsumeQueueEntry| entry.physical_offset < floor;
+        let (offset, first_kept) =
+            EntryReader::new(queues, queue).first_message(Search::Exponential, range.min.0..range.max.0, is_hidden)?;
+        let valid_up_to = first_kept.map(|entry| entry.physical_offset).unwrap_or_default();
+        queue.set_floor(QueueFloor { offset, valid_up_to }, truncations);
+        Ok(())
+    }
+
     fn lock_if_used(&self) -> Option<MutexGuard<'_, Table>> {
-        self.is_used.load(Ordering::Acquire).then(|| self.lock())
+        self.is_used().then(|| self.lock())
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Raises the min offsets of the queues whose floor has risen. Blocks on I/O.
-pub(super) fn apply(shared: &Shared) {
-    let topics = std::mem::take(&mut shared.floors.lock().unapplied);
-    if topics.is_empty() {
-        return;
-    }
-    for queue in shared.queues.of_topics_and_their_lite_topics(&topics) {
-        if let Err(error) = apply_to_queue(shared, &queue) {
-            tracing::warn!(topic = %queue.topic, queue = %queue.id, %error,
-                "cannot raise a queue's min offset; its expired messages are not delivered, but count as lag until \
-                 further ones expire or the broker restarts");
-        }
-    }
-}
-
-fn apply_to_queue(shared: &Shared, queue: &Queue) -> Result<(), Error> {
-    let floor = shared.floors.of(&queue.topic);
-    let truncations = queue.truncations();
-    if queue.floor().valid_up_to >= floor {
-        return Ok(());
-    }
-    let range = queue.readable_range();
-    let is_hidden = |entry: ConsumeQueueEntry| entry.physical_offset < floor;
-    let (offset, first_kept) = EntryReader::new(&shared.queues, queue).first_message(
-        Search::Exponential,
-        range.min.0..range.max.0,
-        is_hidden,
-    )?;
-    let valid_up_to = first_kept.map(|entry| entry.physical_offset).unwrap_or_default();
-    queue.set_floor(QueueFloor { offset, valid_up_to }, truncations);
-    Ok(())
-}
-
-impl View {
-    /// Returns the queue offset below which a floor hides a queue's messages, or 0 if none does.
-    #[must_use]
-    pub fn floor_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
-        let in_log = QueueOffset(self.shared.queues.get(topic, queue).map_or(0, |queue| queue.floor().offset));
-        self.archived_queue(topic, queue).map_or(in_log, |archived| archived.range.min)
-    }
-
-    /// Returns the entry of a queue's oldest message in the log, even if a floor hides it. Blocks on I/O.
-    pub(crate) fn first_entry_in_log(
-        &self,
-        topic: &str,
-        queue: QueueId,
-    ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
-        let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(None) };
-        let entries = self.shared.queues.read(&queue, queue.range().min.0, 1, ReadMode::Blocking)?;
-        Ok(entries.into_iter().find(|entry| !entry.is_blank()))
-    }
-
-    /// Returns whether the table of floors has space for this topic's.
-    #[must_use]
-    pub fn has_space_for_floor(&self, topic: &str) -> bool {
-        let table = self.shared.floors.lock();
-        table.by_topic.len() < FLOORS_MAX || table.by_topic.contains_key(topic)
-    }
-
-    /// Reads queue entries, with blanks for those below the floor. The queue's min offset may not exclude them yet.
-    pub(super) fn visible_entries(
-        &self,
-        queue: &Queue,
-        from: QueueOffset,
-        count: usize,
-        read_mode: ReadMode,
-    ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
-        let mut entries = self.shared.queues.read(queue, from.0, count, read_mode)?;
-        let floor = self.shared.floors.of(&queue.topic);
-        for entry in entries.iter_mut().take_while(|entry| (0..floor.0).contains(&entry.physical_offset.0)) {
-            *entry = ConsumeQueueEntry::BLANK;
-        }
-        Ok(entries)
     }
 }

@@ -7,17 +7,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::store::consume_queue::queue::Queue;
 use crate::store::consume_queue::table::QueueTable;
-use crate::store::{ReadError, ReadMode};
+use crate::store::error::ReadError;
+use crate::store::read_mode::ReadMode;
 
 /// The entries of a chunk. Its sum takes about a thousandth of their size.
 const CHUNK_ENTRIES: i64 = 1_024;
 
 /// The number of new chunks (80 MiB of entries) that one search may sum, so that it does not hold an I/O thread for long.
-pub(super) const CHUNKS_PER_SEARCH_MAX: usize = 4_096;
+pub(in crate::store) const CHUNKS_PER_SEARCH_MAX: usize = 4_096;
 
 /// The sums of each measured queue, by its serial.
 #[derive(Default)]
-pub(super) struct QueueSizes(Mutex<BTreeMap<u64, ChunkSums>>);
+pub(in crate::store) struct QueueSizes(Mutex<BTreeMap<u64, ChunkSums>>);
 
 struct ChunkSums {
     queue: Arc<Queue>,
@@ -29,7 +30,7 @@ struct ChunkSums {
 impl QueueSizes {
     /// Returns the total size of the records at `offsets`, or `None` if that needs more new sums than `chunks_left`.
     /// The next call then continues the work. Blocks on I/O.
-    pub(super) fn bytes(
+    pub(in crate::store) fn bytes(
         &self,
         queues: &QueueTable,
         queue: &Arc<Queue>,

@@ -8,10 +8,11 @@
 
 use std::path::Path;
 
-use super::super::error::Error;
-use super::super::index::{Header, Index, IndexFile, Item, slot_of};
+use super::file::{Header, Item, slot_of};
+use super::{Index, IndexFile};
 use crate::env::{Disk, File};
 use crate::protocol::ids::PhysicalOffset;
+use crate::store::error::Error;
 
 /// Number of items that are read at a time.
 const ITEMS_PER_READ: i32 = 64 * 1024;
@@ -22,7 +23,7 @@ const SECTOR_BYTES: usize = 512;
 /// Loads the index files and returns the names of those that it truncated and kept. A file name is a 17-digit
 /// timestamp, held as a `u64`. After a crash, keys of records at or after `durable_end` are dropped, because the log
 /// replay adds them again.
-pub(super) fn load_index(
+pub(in crate::store) fn load_index(
     index: &Index,
     disk: &dyn Disk,
     crashed: bool,

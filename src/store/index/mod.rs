@@ -7,23 +7,26 @@
 //!
 //! An index file is a hash table: each hash slot points to a chain of items, and an item is one key. Java memory-maps
 //! its 420 MB files and touches two random pages for every key. Here keys are buffered in memory, and a job writes them
-//! in batches.
+//! in batches (`write`). `load` reads the files at startup, and truncates them.
 
 mod file;
+pub(super) mod load;
 mod write;
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use chrono::{Local, TimeZone};
+
 use super::error::Error;
 use super::files::open_files::{FileId, OpenFiles};
 use crate::config::KeyIndex;
 use crate::env::{Disk, File, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use file::{HEADER_BYTES, SLOT_BYTES};
+use crate::protocol::java_hash;
+use file::{HEADER_BYTES, Header, Item, SLOT_BYTES, slot_of};
 
-pub(super) use file::{Header, Item, slot_of};
 pub(super) use write::IndexWriteResult;
 
 /// Maximum number of keys buffered in memory, at 24 bytes each. A write starts at half this number.
@@ -32,6 +35,9 @@ pub(super) use write::IndexWriteResult;
 /// hash slots, so a batch touches all 4,900 memory pages of the slot table whether it has 10,000 keys or 200,000. With
 /// a single topic, a batch may touch fewer pages, because its keys often hash to neighbouring slots.
 pub(super) const PENDING_KEYS_MAX: usize = 512 * 1024;
+
+/// The index type in tag keys, which have the form `topic#T#tag` (RocketMQ 5.5).
+const TAG_INDEX: &str = "T";
 
 /// One key of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -303,6 +309,17 @@ impl Index {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the name for an index file created at `now`: the local time as the number `yyyyMMddHHmmssSSS`.
+pub(super) fn index_file_name(now: Millis) -> u64 {
+    let local = Local.timestamp_millis_opt(now.0).earliest();
+    local.and_then(|time| time.format("%Y%m%d%H%M%S%3f").to_string().parse().ok()).unwrap_or(0)
+}
+
+/// The index hash of `topic#T#tag`.
+pub(super) fn tag_hash(topic: &str, tag: &str) -> i32 {
+    java_hash::index_key_hash_of(topic, [TAG_INDEX, "#", tag])
 }
 
 impl State {

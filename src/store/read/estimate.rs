@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use super::view::View;
+use super::LogReader;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{QueueId, QueueOffset};
-use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::ReadError;
+use crate::store::read_mode::ReadMode;
 
 /// The sample ends after this many queue entries (Java: `maxConsumeQueueScan`).
 const SAMPLED_ENTRIES_MAX: i64 = 20_000;
@@ -29,10 +29,10 @@ impl Matches {
     }
 }
 
-impl View {
+impl LogReader<'_> {
     /// Counts the matches among the first messages of `offsets` that are in the commit log, and extrapolates from them.
     /// It never reads the archive, so all messages count as matches if all are archived.
-    pub(crate) fn estimate_matches(
+    pub(in crate::store) fn estimate_matches(
         &self,
         topic: &str,
         queue: QueueId,
@@ -41,7 +41,7 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<Matches, ReadError> {
         let is_filtered = *tags != TagFilter::All && !offsets.is_empty();
-        let Some(queue) = is_filtered.then(|| self.shared.queues.get(topic, queue)).flatten() else {
+        let Some(queue) = is_filtered.then(|| self.queues.get(topic, queue)).flatten() else {
             return Ok(Matches::all(offsets));
         };
         let in_log = queue.readable_range();

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use super::block_cache::{BLOCK_BYTES, Block, BlockCache, BlockLookup};
 use crate::protocol::ids::PhysicalOffset;
-use crate::store::commit_log::segments::{CommitLog, ReadMode};
+use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::queue::ConsumeQueueEntry;
 use crate::store::error::ReadError;
+use crate::store::read_mode::ReadMode;
 
 /// Contiguous records of at least this total size bypass the block cache, because the extra copy would cost more than
 /// the file read.

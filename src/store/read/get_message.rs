@@ -4,14 +4,15 @@
 
 use bytes::Bytes;
 
+use super::LogReader;
 use super::gather::RecordGatherer;
-use super::view::View;
 use crate::config::Transfer;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 use crate::store::error::ReadError;
-use crate::store::recovery::corruption;
+use crate::store::options::{LiveSettings, Options};
+use crate::store::read_mode::ReadMode;
+use crate::store::record::corruption;
 
 /// Lower bound for a request's byte limit, as in Java.
 const READ_BYTES_MIN: usize = 100;
@@ -103,46 +104,18 @@ impl ReadBatch {
     }
 }
 
-impl View {
-    /// Reads messages of one queue.
-    ///
-    /// # Errors
-    /// [`ReadError::WouldBlock`] if a `ReadMode::CacheOnly` read would wait for the disk, or [`ReadError::Failed`] on
-    /// an I/O error.
-    pub fn read(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadResult, ReadError> {
-        let ReadBatch { result: mut read, mut records, lengths } = self.read_batch(request, read_mode)?;
-        read.messages = lengths.into_iter().map(|len| records.split_to(len)).collect();
-        Ok(read)
-    }
-
+impl LogReader<'_> {
     /// Reads messages of one queue into a single buffer.
-    ///
-    /// # Errors
-    /// As [`View::read`].
-    pub fn read_batch(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
-        self.read_across_archive(|| {
-            let Some(archived) = self.archived_queue(request.topic, request.queue) else {
-                return self.read_batch_from_log(request, read_mode);
-            };
-            if archived.serves(request.from) {
-                return archived.read_batch(self, request, read_mode);
-            }
-            let mut batch = self.read_batch_from_log(request, read_mode)?;
-            if batch.result.max < archived.range.max {
-                // This follower has no message of the queue in its log.
-                let is_at_end = request.from == archived.range.max;
-                let status = if is_at_end { GetStatus::OffsetOverflowOne } else { GetStatus::OffsetOverflowBadly };
-                return Ok(ReadBatch::empty(status, archived.range.max, archived.range));
-            }
-            batch.result.min = archived.range.min;
-            Ok(batch)
-        })
-    }
-
-    fn read_batch_from_log(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+    pub(in crate::store) fn read_batch(
+        &self,
+        request: &ReadRequest<'_>,
+        options: &Options,
+        settings: &LiveSettings,
+        read_mode: ReadMode,
+    ) -> Result<ReadBatch, ReadError> {
         let from = request.from;
-        let truncation_count_before = self.shared.log.truncations();
-        let Some(queue) = self.shared.queues.get(request.topic, request.queue) else {
+        let truncation_count_before = self.log.truncations();
+        let Some(queue) = self.queues.get(request.topic, request.queue) else {
             return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), QueueRange::default()));
         };
         let range = queue.readable_range();
@@ -156,7 +129,7 @@ impl View {
             return Ok(ReadBatch::empty(GetStatus::OffsetOverflowBadly, range.max, range));
         }
         let limits = Limits {
-            transfer: self.shared.settings().transfer.clone(),
+            transfer: settings.get().transfer.clone(),
             max_messages: request.max_messages,
             max_bytes: request.max_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX),
         };
@@ -171,19 +144,24 @@ impl View {
             let range = queue.readable_range();
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
-        let selection = self.select_entries(request, &entries, &limits);
+        let selection = self.select_entries(request, &entries, &limits, options.hot_bytes(&limits.transfer));
         let batch = self.load_records(selection, range, read_mode)?;
-        if self.shared.log.truncations() != truncation_count_before {
+        if self.log.truncations() != truncation_count_before {
             // The log was truncated, so the entries may now point to different records.
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.readable_range()));
         }
         Ok(batch)
     }
 
-    /// Selects queue entries until the batch is full.
-    fn select_entries(&self, request: &ReadRequest<'_>, entries: &[ConsumeQueueEntry], limits: &Limits) -> Selection {
-        let log_end = self.shared.log.written();
-        let hot_bytes = self.shared.options.hot_bytes(&limits.transfer);
+    /// Selects queue entries until the batch is full. The last `hot_bytes` of the log count as hot.
+    fn select_entries(
+        &self,
+        request: &ReadRequest<'_>,
+        entries: &[ConsumeQueueEntry],
+        limits: &Limits,
+        hot_bytes: i64,
+    ) -> Selection {
+        let log_end = self.log.written();
         let entries_max = entries.len().min(limits.largest_message_limit());
         let mut selection =
             Selection { entries: Vec::with_capacity(entries_max), bytes: 0, next: request.from, is_cold: false };
@@ -213,10 +191,10 @@ impl View {
     ) -> Result<ReadBatch, ReadError> {
         let mut read = ReadResult::empty(GetStatus::NoMatchedMessage, selection.next, range);
         read.is_cold = selection.is_cold;
-        let log = &self.shared.log;
+        let log = self.log;
         // Limit the allocation, because a corrupt entry may have any size.
         let expected_bytes = selection.bytes.min(PREALLOCATED_BYTES_MAX);
-        let mut gatherer = RecordGatherer::new(log, &self.shared.block_cache, read_mode, expected_bytes);
+        let mut gatherer = RecordGatherer::new(log, self.block_cache, read_mode, expected_bytes);
         let mut lengths = Vec::with_capacity(selection.entries.len());
         let mut remaining_entries = selection.entries.as_slice();
         while let Some((adjacent_entries, len)) = contiguous_prefix(remaining_entries, log.segment_bytes()) {
@@ -242,9 +220,7 @@ impl View {
         read.bytes = gatherer.bytes.len();
         Ok(ReadBatch { result: read, records: gatherer.bytes.into(), lengths })
     }
-}
 
-impl View {
     /// Removes corrupt records from the buffer, because clients stop at such a record and drop all that follow. The
     /// records of `adjacent_entries` begin at `bytes[start]`, and the length of each valid one is added to `lengths`.
     /// Body CRCs are checked only for records that are likely to come from the disk: cold ones, and those written
@@ -264,7 +240,7 @@ impl View {
             if corruption::is_readable(
                 record,
                 entry.physical_offset,
-                is_cold || self.shared.is_from_previous_run(entry.physical_offset),
+                is_cold || self.log.is_from_previous_run(entry.physical_offset),
             ) {
                 lengths.push(end - read_at);
                 if read_at != write_at {
@@ -272,7 +248,7 @@ impl View {
                 }
                 write_at += end - read_at;
             } else {
-                self.shared.log.report_corrupt(entry.physical_offset);
+                self.log.report_corrupt(entry.physical_offset);
             }
             read_at = end;
         }

@@ -6,19 +6,22 @@
 
 use bytes::Bytes;
 
-use super::view::View;
+use super::LogReader;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{MAGIC_V1, RECORD_SIZE_MIN, RecordHeader};
 use crate::protocol::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
-use crate::store::commit_log::segments::ReadMode;
+use crate::store::consume_queue::deleted_topics::DeletedTopics;
+use crate::store::consume_queue::tombstones::Tombstones;
 use crate::store::error::ReadError;
+use crate::store::read_mode::ReadMode;
+use crate::store::record::store_time_of;
 
 /// The bytes that precede a record's body if both of its hosts are IPv6 addresses.
 const HEAD_BYTES_MAX: usize = RECORD_SIZE_MIN - 3 + 24;
 /// The size of the longest topic that can have a queue directory, with its length field.
 const TOPIC_BYTES_MAX: usize = 2 + 255;
 
-/// The result of [`View::message_at`].
+/// The result of [`crate::store::View::message_at`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageLookup {
     /// The record of the message that starts at the offset.
@@ -71,28 +74,17 @@ impl Claim {
     }
 }
 
-impl View {
-    /// Returns the dispatched message that starts at `position`. Every offset that a request supplies must be read with
-    /// this method instead of [`View::record_at`].
-    ///
-    /// The record is read only after the proof, so a forged size cannot make the store allocate memory.
-    ///
-    /// # Errors
-    /// As [`View::record_at`].
-    pub fn message_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<MessageLookup, ReadError> {
-        self.read_across_archive(|| match self.uses_archive() && (0..self.shared.log.start().0).contains(&position.0) {
-            true => self.archived_message_at(position, read_mode),
-            false => self.message_in_log_at(position, read_mode),
-        })
-    }
-
-    /// Like [`View::message_at`], for a message of a topic that is never archived.
-    ///
-    /// # Errors
-    /// As [`View::record_at`].
-    pub fn message_in_log_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<MessageLookup, ReadError> {
-        let log = &self.shared.log;
-        let end = self.shared.dispatched();
+impl LogReader<'_> {
+    /// Returns the dispatched message that starts at `position`. The record is read only after the proof.
+    pub(in crate::store) fn message_at(
+        &self,
+        tombstones: &Tombstones,
+        deleted_topics: &DeletedTopics,
+        position: PhysicalOffset,
+        read_mode: ReadMode,
+    ) -> Result<MessageLookup, ReadError> {
+        let log = self.log;
+        let end = log.dispatched();
         if position.0 < 0 || position >= end {
             return Ok(MessageLookup::NotFound);
         }
@@ -103,14 +95,14 @@ impl View {
         let after_body =
             log.read_up_to(position + claim.topic_at, end, TOPIC_BYTES_MAX, read_mode)?.unwrap_or_default();
         let Some(topic) = claim.topic(&after_body) else { return Ok(MessageLookup::NotFound) };
-        let entry = self.queue_entry_in_log(topic, claim.queue, claim.queue_offset, read_mode)?;
+        let entry = self.queue_entry(topic, claim.queue, claim.queue_offset, read_mode)?;
         if entry.is_some_and(|entry| entry.physical_offset == position) {
-            return Ok(self.record_at(position, read_mode)?.map_or(MessageLookup::NotFound, MessageLookup::Found));
+            return Ok(log.record_at(position, read_mode)?.map_or(MessageLookup::NotFound, MessageLookup::Found));
         }
-        let store_time = super::view::store_time_of(&head).unwrap_or_default();
-        let is_deleted = self.is_deleted_after(topic, position) == Some(true)
-            || position < self.shared.floors.of(topic)
-            || self.shared.deleted_topics.covers(topic, position, store_time);
+        let store_time = store_time_of(&head).unwrap_or_default();
+        let is_deleted = tombstones.is_deleted_after(log, topic, position) == Some(true)
+            || position < self.floors.of(topic)
+            || deleted_topics.covers(topic, position, store_time);
         Ok(if is_deleted { MessageLookup::TopicDeleted } else { MessageLookup::NotFound })
     }
 }

@@ -3,16 +3,16 @@
 
 use bytes::Bytes;
 
+use super::LogReader;
 use super::gather::RecordGatherer;
-use super::view::View;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
-use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::ConsumeQueueEntry;
 use crate::store::error::{Error, ReadError};
-use crate::store::recovery::corruption;
+use crate::store::read_mode::ReadMode;
+use crate::store::record::corruption;
 
-/// The size of each read of [`View::for_each_record`].
+/// The size of each read of [`LogReader::for_each_record`].
 const REPLAY_LIMIT: ScanLimit = ScanLimit { messages: 4_096, bytes: 1 << 20 };
 
 /// The size limits of one scan.
@@ -48,12 +48,9 @@ pub struct ScanEntry {
     pub record: Option<Bytes>,
 }
 
-impl View {
+impl LogReader<'_> {
     /// Scans a queue from `from`, or from its min offset if that is greater. Verifies body CRCs.
-    ///
-    /// # Errors
-    /// As [`View::read`].
-    pub fn scan_queue(
+    pub(in crate::store) fn scan_queue(
         &self,
         topic: &str,
         queue: QueueId,
@@ -61,23 +58,9 @@ impl View {
         limit: ScanLimit,
         read_mode: ReadMode,
     ) -> Result<QueueScan, ReadError> {
-        self.read_across_archive(|| match self.archived_queue(topic, queue).filter(|it| it.serves(from)) {
-            Some(archived) => archived.scan(self, from, limit, read_mode),
-            None => self.scan_log_queue(topic, queue, from, limit, read_mode),
-        })
-    }
-
-    pub(in crate::store) fn scan_log_queue(
-        &self,
-        topic: &str,
-        queue: QueueId,
-        from: QueueOffset,
-        limit: ScanLimit,
-        read_mode: ReadMode,
-    ) -> Result<QueueScan, ReadError> {
-        let truncations_before = self.shared.log.truncations();
+        let truncations_before = self.log.truncations();
         let empty_scan = |next| Ok(QueueScan { entries: Vec::new(), next });
-        let Some(queue) = self.shared.queues.get(topic, queue) else { return empty_scan(from) };
+        let Some(queue) = self.queues.get(topic, queue) else { return empty_scan(from) };
         let range = queue.readable_range();
         let first_offset = from.max(range.min);
         let count = usize::try_from(range.max - first_offset).unwrap_or(0).min(limit.messages);
@@ -86,7 +69,7 @@ impl View {
         }
         let entries = self.visible_entries(&queue, first_offset, count, read_mode)?;
         let (mut records, lengths) = self.gather_records(&entries, limit.bytes, read_mode)?;
-        if self.shared.log.truncations() != truncations_before {
+        if self.log.truncations() != truncations_before {
             // The log was truncated, so the entries may now point to different records.
             return empty_scan(first_offset);
         }
@@ -134,7 +117,7 @@ impl View {
         max_bytes: usize,
         read_mode: ReadMode,
     ) -> Result<(Bytes, Vec<usize>), ReadError> {
-        let mut gatherer = RecordGatherer::new(&self.shared.log, &self.shared.block_cache, read_mode, 0);
+        let mut gatherer = RecordGatherer::new(self.log, self.block_cache, read_mode, 0);
         let mut lengths = Vec::with_capacity(entries.len());
         for (index, entry) in entries.iter().enumerate() {
             let len = usize::try_from(entry.size).unwrap_or(0);

@@ -15,31 +15,24 @@
 //! The store recognizes a placeholder by this value and keeps the lost message's queue offset occupied, so that the
 //! queue has no gap. As many of the original bytes as possible are preserved.
 
-use bytes::Bytes;
-
+use super::RecordParseResult;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{
     BLANK_MAGIC, BLANK_SIZE, BodyCrc, MAGIC_V1, MAGIC_V2, RECORD_SIZE_MIN, RecordFrame, RecordView, blank, body_crc,
 };
 use crate::protocol::sys_flag;
-use crate::store::commit_log::record::{self, RecordParseResult};
-use crate::store::commit_log::segments::{CommitLog, ReadMode};
-use crate::store::error::{Error, ReadError};
+use crate::store::record;
 
-/// The search for a valid record in a file stops after this many consecutive zero bytes.
-const ZERO_BYTES_MAX: usize = 4 << 20;
-/// The log is searched in windows of this many bytes.
-const WINDOW_BYTES: usize = 1 << 20;
 /// Maximum size of one replacement record. A longer corrupt range is filled with several records, so that reading one
 /// needs no more memory than reading a message.
-const REPLACEMENT_BYTES_MAX: usize = 16 << 20;
+pub(crate) const REPLACEMENT_BYTES_MAX: usize = 16 << 20;
 /// Size of a record up to its body, if the born host and the store host are IPv4 addresses.
 const HEADER_BYTES: usize = 88;
 /// Byte offset of the body CRC within a record. The following constants locate other fields in the same way.
 const CRC_AT: usize = 8;
 const QUEUE_OFFSET_AT: usize = 20;
 const PHYSICAL_OFFSET_AT: usize = 28;
-const SYS_FLAG_AT: usize = 36;
+pub(crate) const SYS_FLAG_AT: usize = 36;
 
 /// The replacement for a corrupt record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,7 +47,7 @@ pub(crate) struct Replacement {
 
 impl Replacement {
     /// Returns an end-of-file blank for a file that is unreadable from `position` on.
-    pub(super) fn end_of_file_blank(position: PhysicalOffset, file_end: PhysicalOffset) -> Replacement {
+    pub(crate) fn end_of_file_blank(position: PhysicalOffset, file_end: PhysicalOffset) -> Replacement {
         let remaining = i32::try_from(file_end - position).unwrap_or(i32::MAX);
         let mut bytes = blank(remaining).to_vec();
         bytes.truncate(usize::try_from(remaining).unwrap_or(0));
@@ -120,7 +113,7 @@ pub(crate) fn is_readable(bytes: &[u8], position: PhysicalOffset, check_body: bo
 }
 
 /// Returns the length of the record at the start of `bytes` if its framing is valid. The body CRC is not checked.
-pub(super) fn len_if_framing_valid(bytes: &[u8], position: PhysicalOffset) -> Option<usize> {
+pub(crate) fn len_if_framing_valid(bytes: &[u8], position: PhysicalOffset) -> Option<usize> {
     match record::parse_at(bytes, position, BodyCrc::Trust) {
         RecordParseResult::Record(record) => Some(record.bytes.len()),
         _ => None,
@@ -147,34 +140,6 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Replacement {
         }
     }
     Replacement { bytes: filler_record(corrupt, position), ..Replacement::default() }
-}
-
-/// Returns the end of the record at `position` if a single flipped bit is all that makes it invalid. No record follows
-/// the last one to show where it ends, so without this search it would be truncated like a partly written one.
-pub(super) fn end_if_one_bit_is_flipped(
-    log: &CommitLog,
-    position: PhysicalOffset,
-    end: PhysicalOffset,
-) -> Result<Option<PhysicalOffset>, Error> {
-    let header = read(log, position, end, BLANK_SIZE)?;
-    let stored_len = header.first_chunk().map_or(0, |size| u32::from_be_bytes(*size) as usize);
-    if header.iter().all(|byte| *byte == 0) {
-        return Ok(None);
-    }
-    let lens = std::iter::once(stored_len).chain((0..u32::BITS).map(|bit| stored_len ^ (1 << bit)));
-    for len in lens.filter(|len| (RECORD_SIZE_MIN..=REPLACEMENT_BYTES_MAX).contains(len)) {
-        let bytes = read(log, position, end, len)?;
-        // A write that was cut short ends in zeros.
-        if bytes.len() < len || bytes.last() == Some(&0) {
-            continue;
-        }
-        let repaired = repair(&bytes, position);
-        let flipped_bits: u32 = bytes.iter().zip(&repaired.bytes).map(|(old, new)| (old ^ new).count_ones()).sum();
-        if repaired.is_lossless && flipped_bits == 1 {
-            return Ok(Some(position + i64::try_from(len).unwrap_or(0)));
-        }
-    }
-    Ok(None)
 }
 
 /// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. Returns
@@ -231,14 +196,14 @@ fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) 
 }
 
 /// Overwrites the queue offset of a record.
-pub(super) fn set_queue_offset(bytes: &mut [u8], queue_offset: i64) {
+pub(crate) fn set_queue_offset(bytes: &mut [u8], queue_offset: i64) {
     write_field(bytes, QUEUE_OFFSET_AT, &queue_offset.to_be_bytes());
 }
 
 /// Hides a record whose topic or queue id is corrupt, by setting only the rollback flag. Unlike `mark_lost`, it leaves
 /// `prepared_transaction_offset` unchanged. The record therefore does not become a lost-message placeholder and
 /// occupies no queue offset.
-pub(super) fn mark_rolled_back(bytes: &mut [u8], record: &RecordView<'_>) {
+pub(crate) fn mark_rolled_back(bytes: &mut [u8], record: &RecordView<'_>) {
     let flags = sys_flag::with_transaction(record.sys_flag, sys_flag::TRANSACTION_ROLLBACK);
     write_field(bytes, SYS_FLAG_AT, &flags.to_be_bytes());
 }
@@ -297,89 +262,6 @@ pub(crate) fn next_candidate(
     None
 }
 
-fn is_end_of_file_blank(bytes: &[u8], position: PhysicalOffset, file_end: PhysicalOffset) -> bool {
+pub(crate) fn is_end_of_file_blank(bytes: &[u8], position: PhysicalOffset, file_end: PhysicalOffset) -> bool {
     i32::try_from(file_end - position).is_ok_and(|remaining| bytes.get(..BLANK_SIZE) == Some(&blank(remaining)[..]))
-}
-
-/// Finds where the log resumes after corruption at `position`: at a valid record or the blank of the same file, or in a
-/// later file. Returns `None` if nothing up to `end` is valid.
-pub(crate) fn find_next_valid(
-    log: &CommitLog,
-    position: PhysicalOffset,
-    end: PhysicalOffset,
-) -> Result<Option<PhysicalOffset>, Error> {
-    let header = read(log, position, end, BLANK_SIZE)?;
-    let size = header.get(..4).and_then(|size| size.try_into().ok()).map_or(0, i32::from_be_bytes);
-    let stated_end = position + i64::from(size);
-    if stated_end - position >= RECORD_SIZE_MIN as i64
-        && stated_end < log.file_end(position)
-        && is_valid_at(log, stated_end, end)?
-    {
-        return Ok(Some(stated_end));
-    }
-    let (mut from, mut file_end) = (position + RECORD_SIZE_MIN as i64, log.file_end(position));
-    loop {
-        if let Some(found) = find_in_file(log, from, file_end)? {
-            return Ok(Some(found));
-        }
-        if file_end >= end {
-            return Ok(None);
-        }
-        if is_valid_at(log, file_end, end)? {
-            return Ok(Some(file_end));
-        }
-        (from, file_end) = (file_end + RECORD_SIZE_MIN as i64, log.file_end(file_end));
-    }
-}
-
-/// Returns the position of the first valid record or blank in `from..file_end`.
-fn find_in_file(
-    log: &CommitLog,
-    from: PhysicalOffset,
-    file_end: PhysicalOffset,
-) -> Result<Option<PhysicalOffset>, Error> {
-    let (mut start, mut consecutive_zero_bytes) = (from, 0);
-    while start < file_end && consecutive_zero_bytes < ZERO_BYTES_MAX {
-        let bytes = read(log, start, file_end, WINDOW_BYTES)?;
-        if bytes.is_empty() {
-            break;
-        }
-        let is_zero = bytes == vec![0; bytes.len()];
-        consecutive_zero_bytes = if is_zero { consecutive_zero_bytes + bytes.len() } else { 0 };
-        let mut at = 0;
-        while !is_zero && let Some(candidate) = next_candidate(&bytes, start, at, file_end) {
-            let position = start + i64::try_from(candidate).unwrap_or(0);
-            if is_valid_at(log, position, file_end)? {
-                return Ok(Some(position));
-            }
-            at = candidate + 1;
-        }
-        // A record is recognized by its first `SYS_FLAG_AT` bytes. Consecutive windows overlap by that many bytes, so
-        // that a record at the boundary is not missed.
-        let step = if bytes.len() < WINDOW_BYTES { bytes.len() } else { WINDOW_BYTES - SYS_FLAG_AT };
-        start = start + i64::try_from(step).unwrap_or(0);
-    }
-    Ok(None)
-}
-
-/// Returns whether a valid record or end-of-file blank starts at `position`. Nothing at or after `end` is read.
-fn is_valid_at(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset) -> Result<bool, Error> {
-    let mut bytes = read(log, position, end, 4096)?;
-    if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Check) {
-        bytes = read(log, position, end, needed)?;
-    }
-    Ok(match record::parse_at(&bytes, position, BodyCrc::Check) {
-        RecordParseResult::Record(_) => true,
-        RecordParseResult::Blank => is_end_of_file_blank(&bytes, position, log.file_end(position)),
-        RecordParseResult::Incomplete { .. } | RecordParseResult::Invalid(_) => false,
-    })
-}
-
-/// Reads up to `len` bytes, stopping at the end of the file or of the log.
-pub(crate) fn read(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset, len: usize) -> Result<Bytes, Error> {
-    match log.read_up_to(position, end, len, ReadMode::Blocking) {
-        Ok(bytes) => Ok(bytes.unwrap_or_default()),
-        Err(ReadError::Failed(error)) => Err(error),
-        Err(ReadError::WouldBlock) => Ok(Bytes::new()),
-    }
 }

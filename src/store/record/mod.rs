@@ -10,8 +10,12 @@
 //! The body CRC does not cover topic and properties, so after a power loss it can match although the disk sector that
 //! holds them is still all zeros. [`has_zero_sector`] identifies the records that could be affected. Parsing does not
 //! reject such records, because only recovery knows whether power may have been lost.
+//!
+//! `corruption` repairs a record that is not valid.
 
-use crate::protocol::ids::PhysicalOffset;
+pub(super) mod corruption;
+
+use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
 /// The name of the CRC property (Java: `PROPERTY_CRC32`), always the last property of a record that has it.
@@ -109,6 +113,19 @@ fn property_crc(covered_bytes: &[u8]) -> [u8; CRC_PROPERTY_BYTES] {
         crc /= 10;
     }
     property
+}
+
+/// The STORETIMESTAMP field ends within this many bytes from the start of a record, even with an IPv6 born host.
+pub(super) const BYTES_THROUGH_STORE_TIME: usize = 76;
+
+/// Extracts STORETIMESTAMP from the first 76 bytes of a record.
+pub(crate) fn store_time_of(bytes: &[u8]) -> Option<Millis> {
+    // The IPv6 bit of SYSFLAG says whether the born host, which precedes the store time, has 8 or 20 bytes.
+    // Byte 39 is the lowest byte of SYSFLAG, and the born host starts at byte 48.
+    let is_born_host_ipv6 = bytes.get(39)? & 0x10 != 0;
+    let at = if is_born_host_ipv6 { 68 } else { 56 };
+    let time = i64::from_be_bytes(*bytes.get(at..)?.first_chunk()?);
+    (time > 0).then_some(Millis(time))
 }
 
 #[cfg(test)]

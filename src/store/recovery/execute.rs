@@ -10,36 +10,44 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::error::{Error, ReadError};
-use super::super::index;
-use super::super::job::{self, WriteTails};
-use super::super::options::{CommitOffsetSource, Options};
-use super::super::shared::{Shared, index_file_name};
-use super::checkpoint::Checkpoint;
-use super::index::load_index;
-use super::lost_messages;
 use super::plan::{self, DiskState, Plan};
 use super::repair::{ExpectedOffsets, OffsetCheck};
-use super::{Phase, Progress};
+use super::{Phase, Progress, lost_messages};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc};
+use crate::store::checkpoint::Checkpoint;
 use crate::store::commit_log::durable_offset;
-use crate::store::commit_log::record::{self, RecordParseResult};
-use crate::store::commit_log::segments::ReadMode;
+use crate::store::commit_log::segments::CommitLog;
+use crate::store::consume_queue::deleted_topics::DeletedTopics;
 use crate::store::consume_queue::end_offsets;
 use crate::store::consume_queue::queue::{OffsetSource, Queue, TailSelection};
 use crate::store::consume_queue::queue_files::{LmqFileSearch, StaleEntries};
-use crate::store::consume_queue::table::QueueFile;
+use crate::store::consume_queue::table::{QueueFile, QueueTable};
 use crate::store::dispatch::dispatcher::{self, Dispatched, Enqueued, QueueGap};
-use crate::store::retention::maintenance::TAIL_UNITS_MAX;
+use crate::store::error::{Error, ReadError};
+use crate::store::index::load::load_index;
+use crate::store::index::{self, Index, index_file_name};
+use crate::store::options::{CommitOffsetSource, Options};
+use crate::store::read_mode::ReadMode;
+use crate::store::record::{self, RecordParseResult};
+use crate::store::topic_deletion;
+use crate::store::write_tails::{TAIL_UNITS_MAX, write_tails};
 
 /// The log is read in pieces of this many bytes; progress is reported after each.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// A store that is ready to run.
+/// The log that recovery replays, and the parts that it loads and brings up to date.
+pub(in crate::store) struct RecoveryTarget<'a> {
+    pub(in crate::store) options: &'a Options,
+    pub(in crate::store) log: &'a CommitLog,
+    pub(in crate::store) queues: &'a QueueTable,
+    pub(in crate::store) index: &'a Index,
+    pub(in crate::store) deleted_topics: &'a DeletedTopics,
+}
+
+/// The state in which recovery leaves a store.
 pub(in crate::store) struct RecoveredStore {
-    pub(in crate::store) shared: Arc<Shared>,
     /// The end of the commit log.
     pub(in crate::store) end: PhysicalOffset,
     /// All records below this position are in the consume queues.
@@ -63,7 +71,11 @@ pub(in crate::store) struct RecoveredStore {
 
 /// State of a running recovery.
 pub(super) struct Recovery<'a> {
-    pub(super) shared: Arc<Shared>,
+    pub(super) options: &'a Options,
+    pub(super) log: &'a CommitLog,
+    pub(super) queues: &'a QueueTable,
+    index: &'a Index,
+    deleted_topics: &'a DeletedTopics,
     pub(super) disk: &'a dyn Disk,
     pub(super) disk_state: &'a DiskState,
     progress: &'a Progress,
@@ -102,21 +114,25 @@ enum ScanEnd {
     Gap(QueueGap),
 }
 
-pub(super) fn execute(
-    options: Options,
-    disk: &Arc<dyn Disk>,
+pub(in crate::store) fn execute(
+    target: RecoveryTarget<'_>,
+    disk: &dyn Disk,
     disk_state: &DiskState,
     progress: &Progress,
     now: Millis,
 ) -> Result<RecoveredStore, Error> {
-    let shared = Arc::new(Shared::new(options, Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
-    let committed = shared.options.commit_offset_source.map(|source| match source {
+    let RecoveryTarget { options, log, queues, index, deleted_topics } = target;
+    let committed = options.commit_offset_source.map(|source| match source {
         CommitOffsetSource::Unknown => PhysicalOffset(0),
         CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirm_offset.max(0)),
     });
     let mut recovery = Recovery {
-        shared,
-        disk: disk.as_ref(),
+        options,
+        log,
+        queues,
+        index,
+        deleted_topics,
+        disk,
         disk_state,
         progress,
         now,
@@ -140,11 +156,10 @@ pub(super) fn execute(
     }
     let plan = plan::plan(disk_state);
     let (end, newest_time) = if plan.is_log_empty { recovery.start_empty()? } else { recovery.run(plan)? };
-    let lost_messages_path = &recovery.shared.options.store.lost_messages();
+    let lost_messages_path = &options.store.lost_messages();
     let has_lost_messages =
         lost_messages::has_loss_at_or_after(recovery.disk, lost_messages_path, PhysicalOffset(disk_state.log_start))?;
     Ok(RecoveredStore {
-        shared: recovery.shared,
         end,
         dispatched: recovery.dispatched,
         committed,
@@ -163,7 +178,7 @@ impl Recovery<'_> {
     /// missing from its configured path. As in Java, all data that points into the log is deleted, and the deletion is
     /// durable. Returns the end of the log and the newest store time, which are both 0.
     fn start_empty(&mut self) -> Result<(PhysicalOffset, Millis), Error> {
-        for dir in [self.shared.options.store.consume_queue(), self.shared.options.store.index_dir()] {
+        for dir in [self.options.store.consume_queue(), self.options.store.index_dir()] {
             let entries = self.disk.list(&dir).map_err(Error::io("list", &dir))?;
             for entry in &entries {
                 let path = dir.join(&entry.name);
@@ -174,10 +189,10 @@ impl Recovery<'_> {
                 self.disk.sync_dir(&dir).map_err(Error::io("sync", &dir))?;
             }
         }
-        lost_messages::remove_file(self.disk, &self.shared.options.store.lost_messages())?;
-        end_offsets::remove_file(self.disk, &self.shared.options.store.queue_ends())?;
+        lost_messages::remove_file(self.disk, &self.options.store.lost_messages())?;
+        end_offsets::remove_file(self.disk, &self.options.store.queue_ends())?;
         self.lower_checkpoint(PhysicalOffset(0))?;
-        durable_offset::lower(self.disk, &durable_offset::path(&self.shared.options.store), PhysicalOffset(0))?;
+        durable_offset::lower(self.disk, &durable_offset::path(&self.options.store), PhysicalOffset(0))?;
         Ok((PhysicalOffset(0), Millis(0)))
     }
 
@@ -200,7 +215,7 @@ impl Recovery<'_> {
             if std::mem::replace(&mut search, LmqFileSearch::ListAll) != LmqFileSearch::ListAll && !queues_complete {
                 continue;
             }
-            delete_queues_of_deleted_topics(&self.shared, self.disk, plan.start, &mut self.checkpoint)?;
+            self.delete_queues_of_deleted_topics(plan.start)?;
             self.queues_to_trim.retain(|queue| !queue.is_deleted());
             let scan_end = if queues_complete { Some(self.replay_log(plan.start, is_rebuilding)?) } else { None };
             match scan_end {
@@ -241,17 +256,16 @@ impl Recovery<'_> {
     /// Loads the consume queue and index entries of the records before `plan.start`, where the replay begins.
     fn load_queues_and_index(&mut self, plan: &Plan, search: LmqFileSearch) -> Result<(), Error> {
         let log_start = PhysicalOffset(self.disk_state.log_start);
-        self.stale_entries = self.shared.queues.load(self.disk, &(log_start..plan.start), search)?;
+        self.stale_entries = self.queues.load(self.disk, &(log_start..plan.start), search)?;
         self.queues_to_trim.clear();
-        self.shared.queues.ends_file.load(self.disk, &self.shared.queues, log_start)?;
+        self.queues.ends_file.load(self.disk, self.queues, log_start)?;
         self.unsynced_files.clear();
         self.tail_units = 0;
-        if self.shared.index.is_enabled() {
+        if self.index.is_enabled() {
             let position = self.disk_state.checkpoint.queues_flushed_up_to;
             let durable_end =
                 if self.disk_state.is_within_log_files(position) { position.max(plan.start) } else { plan.start };
-            self.unsynced_index_files =
-                load_index(&self.shared.index, self.disk, self.disk_state.crashed, durable_end)?;
+            self.unsynced_index_files = load_index(self.index, self.disk, self.disk_state.crashed, durable_end)?;
         }
         Ok(())
     }
@@ -259,7 +273,7 @@ impl Recovery<'_> {
     /// Returns whether the loaded queues seem complete: the sum of their max offsets equals the sum that the checkpoint
     /// recorded. Returns true if the plan has no sum to compare with.
     fn are_queues_complete(&self, plan: &Plan) -> bool {
-        plan.expected_offset_sum.is_none_or(|expected| expected == self.shared.queues.max_offset_sum())
+        plan.expected_offset_sum.is_none_or(|expected| expected == self.queues.max_offset_sum())
     }
 
     /// Reads and dispatches the log from `start` to its end, repairing corrupt records on the way. If an intact
@@ -270,7 +284,7 @@ impl Recovery<'_> {
     /// read again.
     fn replay_log(&mut self, start: PhysicalOffset, accept_gaps: bool) -> Result<ScanEnd, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
-        let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
+        let crc = if self.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
         let (mut position, mut newest_time, mut record_count) = (start, None, 0);
         let (mut window, mut expected_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
         self.progress.begin_replay(files_end - start);
@@ -324,8 +338,8 @@ impl Recovery<'_> {
                 }
                 // A blank is the marker that ends a log file.
                 RecordParseResult::Blank => {
-                    self.data_ends.insert(self.shared.log.file_start(position), position + BLANK_SIZE as i64);
-                    let next = self.shared.log.file_end(position);
+                    self.data_ends.insert(self.log.file_start(position), position + BLANK_SIZE as i64);
+                    let next = self.log.file_end(position);
                     if position < dispatch_until {
                         self.dispatched = next;
                     }
@@ -354,7 +368,7 @@ impl Recovery<'_> {
     /// Reads the next window of the log. Returns `None` if the file has fewer than `needed` bytes left.
     fn read_window(&self, position: PhysicalOffset, needed: usize) -> Result<Option<bytes::Bytes>, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
-        let read = self.shared.log.read_up_to(position, files_end, needed.max(WINDOW_BYTES), ReadMode::Blocking);
+        let read = self.log.read_up_to(position, files_end, needed.max(WINDOW_BYTES), ReadMode::Blocking);
         match read {
             Ok(bytes) => Ok(bytes.filter(|bytes| bytes.len() >= needed)),
             Err(ReadError::Failed(error)) => Err(error),
@@ -373,28 +387,30 @@ impl Recovery<'_> {
             self.tail_units = self.tail_units.saturating_add_signed(enqueued.tail_growth);
             self.queues_to_trim.extend(enqueued.reset_queue);
         };
-        match dispatcher::dispatch(&self.shared, record, offset_source, None) {
-            Ok(Dispatched::Readable(enqueued)) => on_enqueued(enqueued),
-            Ok(Dispatched::NotEnqueued) => {}
-            Err(gap) => return Ok(Err(gap)),
+        let is_deleted = |name: &str| self.deleted_topics.covers(name, record.physical_offset, record.store_timestamp);
+        // Recovery must not bring back a message that was deleted with its topic.
+        if offset_source != OffsetSource::Recovered || !is_deleted(record.topic) {
+            match dispatcher::dispatch(self.options, self.queues, self.index, record, offset_source, None) {
+                Ok(Dispatched::Readable(enqueued)) => on_enqueued(enqueued),
+                Ok(Dispatched::NotEnqueued) => {}
+                Err(gap) => return Ok(Err(gap)),
+            }
         }
-        let is_deleted =
-            |name: &str| self.shared.deleted_topics.covers(name, record.physical_offset, record.store_timestamp);
-        dispatcher::dispatch_to_lmqs(&self.shared, record, offset_source, is_deleted, on_enqueued);
+        dispatcher::dispatch_to_lmqs(self.options, self.queues, record, offset_source, is_deleted, on_enqueued);
         let (topics, entry_counts): (Vec<_>, Vec<_>) =
-            dispatcher::remove_deleted_queues(&self.shared, record, offset_source).into_iter().unzip();
+            dispatcher::remove_deleted_queues(self.options, self.queues, record, offset_source).into_iter().unzip();
         if !topics.is_empty() {
             self.tail_units = self.tail_units.saturating_sub(entry_counts.iter().sum());
             self.queues_to_trim.retain(|queue| !queue.is_deleted());
             self.unsynced_files.retain(|file| !file.queue.is_deleted());
-            job::delete_topics(&self.shared, self.disk, &topics, &mut self.checkpoint)?;
+            self.delete_topics(&topics)?;
         }
         if self.is_out_of_space {
             return Ok(Ok(()));
         }
         if self.tail_units >= TAIL_UNITS_MAX {
             self.write_tails(Some(TailSelection::All))?;
-        } else if self.shared.index.pending_count() >= index::PENDING_KEYS_MAX {
+        } else if self.index.pending_count() >= index::PENDING_KEYS_MAX {
             // Write only the index keys, which all go to one file. Writing the queues too could take tens of thousands
             // of writes, one per queue, of only one or two entries each.
             self.write_tails(None)?;
@@ -405,12 +421,11 @@ impl Recovery<'_> {
     /// Writes the pending index keys and the buffered entries of the selected queues to their files. If `queues` is
     /// `None`, only the index keys are written.
     fn write_tails(&mut self, queues: Option<TailSelection>) -> Result<(), Error> {
-        let tails = WriteTails { queues, new_index_file_name: Some(index_file_name(self.now)), checkpoint_work: None };
-        let written = tails.run(&self.shared, self.disk);
+        let written = write_tails(self.queues, self.index, self.disk, queues, Some(index_file_name(self.now)));
         self.unsynced_files.extend(written.files);
         if let Some(index) = written.index {
             self.unsynced_index_files.extend(index.written_files.iter().copied());
-            self.shared.index.complete_write(index);
+            self.index.complete_write(index);
         }
         match written.failure {
             Some(error) if error.is_disk_full() => {
@@ -443,10 +458,10 @@ impl Recovery<'_> {
                 }
                 written => written?,
             }
-            job::sync_log(&self.shared, unsynced_from, end)?;
+            self.log.sync(unsynced_from, end)?;
         }
-        self.shared.log.set_written(end);
-        self.shared.publish_recovered_offsets(end, self.dispatched);
+        self.log.set_written(end);
+        self.log.publish_recovered_offsets(end, self.dispatched);
         // After a process crash, the replay usually produces a replacement for every stale entry, so none needs to be
         // erased. Writing the queues can then be left to the next checkpoint, which runs in the background.
         let needs_trim =
@@ -457,7 +472,7 @@ impl Recovery<'_> {
             self.queues_to_trim.sort_by_key(|queue| queue.serial);
             self.queues_to_trim.dedup_by_key(|queue| queue.serial);
             for queue in &self.queues_to_trim {
-                self.shared.queues.erase_stale_entries(self.disk, queue)?;
+                self.queues.erase_stale_entries(self.disk, queue)?;
             }
         }
         Ok(())
@@ -468,7 +483,7 @@ impl Recovery<'_> {
     /// from the page cache, but no fsync persists them unless they are written again. Holes are skipped, since filling
     /// them would need free space.
     fn rewrite_range(&self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
-        let log = &self.shared.log;
+        let log = self.log;
         let mut position = start;
         while position < end {
             let base = log.file_start(position);
@@ -497,8 +512,8 @@ impl Recovery<'_> {
         if self.checkpoint.queues_flushed_up_to > end {
             self.lower_checkpoint(end)?;
         }
-        durable_offset::lower(self.disk, &durable_offset::path(&self.shared.options.store), end)?;
-        let log = &self.shared.log;
+        durable_offset::lower(self.disk, &durable_offset::path(&self.options.store), end)?;
+        let log = self.log;
         let base = log.file_start(end);
         let file_end = base + log.segment_bytes();
         let has_later_files = file_end < self.disk_state.files_end;
@@ -527,7 +542,7 @@ impl Recovery<'_> {
     /// is non-zero, or they cannot be read. Such bytes could later be mistaken for a record.
     fn has_data_after(&self, end: PhysicalOffset) -> bool {
         let files_end = PhysicalOffset(self.disk_state.files_end);
-        match self.shared.log.read_up_to(end, files_end, 8, ReadMode::Blocking) {
+        match self.log.read_up_to(end, files_end, 8, ReadMode::Blocking) {
             Ok(Some(bytes)) => bytes.iter().any(|byte| *byte != 0),
             _ => true,
         }
@@ -552,25 +567,25 @@ impl Recovery<'_> {
         if self.checkpoint == old && !self.disk_state.crashed {
             return Ok(());
         }
-        self.checkpoint.save(self.disk, &self.shared.options.store.checkpoint())
+        self.checkpoint.save(self.disk, &self.options.store.checkpoint())
     }
-}
 
-/// Deletes the queues of topics that were deleted at log position `start` or later. If the broker crashed soon after a
-/// deletion, such queues may still exist, whole or in part. If a topic was recreated, the log replay restores its newer
-/// messages.
-fn delete_queues_of_deleted_topics(
-    shared: &Shared,
-    disk: &dyn Disk,
-    start: PhysicalOffset,
-    checkpoint: &mut Checkpoint,
-) -> Result<(), Error> {
-    let topics = shared.deleted_topics.deleted_since(start);
-    if topics.is_empty() {
-        return Ok(());
+    /// Deletes the queues of topics that were deleted at log position `start` or later. If the broker crashed soon after a
+    /// deletion, such queues may still exist, whole or in part. If a topic was recreated, the log replay restores its newer
+    /// messages.
+    fn delete_queues_of_deleted_topics(&mut self, start: PhysicalOffset) -> Result<(), Error> {
+        let topics = self.deleted_topics.deleted_since(start);
+        if topics.is_empty() {
+            return Ok(());
+        }
+        for queue in topics.iter().flat_map(|topic| self.queues.remove(topic)) {
+            queue.delete();
+        }
+        self.delete_topics(&topics)
     }
-    for queue in topics.iter().flat_map(|topic| shared.queues.remove(topic)) {
-        queue.delete();
+
+    fn delete_topics(&mut self, topics: &[String]) -> Result<(), Error> {
+        let Recovery { options, log, queues, deleted_topics, disk, .. } = *self;
+        topic_deletion::delete_topics(&options.store, log, queues, deleted_topics, disk, topics, &mut self.checkpoint)
     }
-    job::delete_topics(shared, disk, &topics, checkpoint)
 }

@@ -8,10 +8,10 @@
 
 use std::path::Path;
 
-use super::super::error::Error;
-use super::checkpoint::Checkpoint;
 use crate::config::StoreOptions;
 use crate::env::{DirEntry, Disk};
+use crate::store::checkpoint::Checkpoint;
+use crate::store::error::Error;
 use crate::store::files::layout;
 
 /// Checks that the commit log exists if the consume queues or the checkpoint refer to messages. A store that never held

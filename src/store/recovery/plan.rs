@@ -4,23 +4,23 @@
 //! The checkpoint's extension is the part of the `checkpoint` file that only mqcontainer writes, so it is absent after
 //! a Java broker has used the store.
 
-use super::checkpoint::Checkpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::store::checkpoint::Checkpoint;
 use crate::store::consume_queue::queue_files::LmqFileSearch;
 
 /// The state of the store's files, as recovery finds them at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DiskState {
+pub(in crate::store) struct DiskState {
     /// Whether the `abort` file exists, which means that the last shutdown was not graceful.
-    pub(super) crashed: bool,
+    pub(in crate::store) crashed: bool,
     /// Whether the machine went down, not just the process, so that data that was not fsynced may be partly lost.
     pub(super) power_lost: bool,
     /// The log is known to have been durable below this position.
     pub(super) durable_end: PhysicalOffset,
     /// Start of the oldest log file.
-    pub(super) log_start: i64,
+    pub(in crate::store) log_start: i64,
     /// End of the newest log file; equal to `log_start` if there is none.
-    pub(super) files_end: i64,
+    pub(in crate::store) files_end: i64,
     /// Length of each log file.
     pub(super) segment_bytes: i64,
     pub(super) checkpoint: Checkpoint,

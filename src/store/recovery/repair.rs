@@ -20,18 +20,19 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use super::super::error::Error;
-use super::corruption::{self, Replacement};
 use super::execute::Recovery;
 use super::lost_messages;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHeader, RecordView};
 use crate::protocol::sys_flag;
 use crate::store::commit_log::iter::walk;
-use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::commit_log::scanner;
 use crate::store::consume_queue::queue::GAP_UNITS_MAX;
 use crate::store::dispatch::dispatcher::{self, QueueGap};
+use crate::store::error::Error;
 use crate::store::files::layout;
+use crate::store::record::corruption::{self, Replacement};
+use crate::store::record::{self, RecordParseResult};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: i64 = 512;
@@ -72,7 +73,7 @@ impl Recovery<'_> {
         }
         let (topic, queue, found) = (record.topic, record.queue_id, record.queue_offset);
         let expectation = expected_offsets.entry((topic.to_owned(), queue)).or_insert_with(|| {
-            let range = self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default();
+            let range = self.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default();
             (range.max.0, range.min < range.max)
         });
         let (expected, is_reliable) = *expectation;
@@ -99,8 +100,7 @@ impl Recovery<'_> {
     /// A difference in the lowest bit does not count. An offset is also off by one if an earlier message is missing
     /// from the queue because its topic or queue id is corrupt.
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
-        let (differing_bits, lost_messages_path) =
-            (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
+        let (differing_bits, lost_messages_path) = (gap.found.0 ^ gap.expected, self.options.store.lost_messages());
         let has_commit_offset = self.committed.is_some();
         let looks_like_bit_flip = has_commit_offset && differing_bits.count_ones() == 1 && differing_bits != 1;
         Ok(looks_like_bit_flip
@@ -112,12 +112,12 @@ impl Recovery<'_> {
     /// placeholder that a repair writes over messages so corrupt that their queues are unknown. The log itself is
     /// searched, because the `lostMessages` file does not list fillers that were replicated from another member.
     fn has_filler_record(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
-        let queues = &self.shared.queues;
+        let queues = self.queues;
         let last =
             queues.get(&gap.topic, gap.queue).map(|queue| queues.newest_physical_offset(&queue)).transpose()?.flatten();
         let from = last.unwrap_or_default().max(PhysicalOffset(self.disk_state.log_start));
         let mut is_found = false;
-        walk(&self.shared, from, position, |record| {
+        walk(self.log, from, position, |record| {
             is_found = corruption::is_lost_message_placeholder(record) && record.topic.is_empty();
             if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
@@ -162,7 +162,7 @@ impl Recovery<'_> {
             corruption::set_queue_offset(&mut bytes, gap.expected);
         }
         self.overwrite_and_fsync(position, &bytes)?;
-        let path = self.shared.log.path_of(self.shared.log.file_start(position));
+        let path = self.log.path_of(self.log.file_start(position));
         let (topic, queue, expected) = (&gap.topic, gap.queue, gap.expected);
         tracing::warn!(path = %path.display(), %position, topic, %queue, found, expected, "repaired a corrupt queue offset in the commit log");
         Ok(OffsetCheck::Repaired)
@@ -182,7 +182,7 @@ impl Recovery<'_> {
         corruption::mark_rolled_back(&mut bytes, record);
         self.record_loss(position)?;
         self.overwrite_and_fsync(position, &bytes)?;
-        let path = self.shared.log.path_of(self.shared.log.file_start(position));
+        let path = self.log.path_of(self.log.file_start(position));
         tracing::error!(path = %path.display(), %position, topic = ?record.topic, "commit log corruption: one message has an invalid topic and is lost");
         Ok(true)
     }
@@ -192,7 +192,7 @@ impl Recovery<'_> {
         let from = record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(0);
         let to = PhysicalOffset(self.disk_state.files_end).min(from + LOOK_AHEAD_BYTES);
         let mut offset = None;
-        walk(&self.shared, from, to, |next| {
+        walk(self.log, from, to, |next| {
             if next.queue_id != record.queue_id || next.topic != record.topic {
                 return ControlFlow::Continue(());
             }
@@ -206,23 +206,23 @@ impl Recovery<'_> {
     /// if the log ends there.
     pub(super) fn try_repair(&mut self, position: PhysicalOffset) -> Result<bool, Error> {
         let end = PhysicalOffset(self.disk_state.files_end);
-        let next_valid = corruption::find_next_valid(&self.shared.log, position, end)?;
+        let next_valid = scanner::find_next_valid(self.log, position, end)?;
         if self.may_be_torn(position) && (next_valid.is_none() || self.has_zero_sector(position)?) {
             if let Some(next_valid) = next_valid {
-                let path = self.shared.log.path_of(self.shared.log.file_start(position));
+                let path = self.log.path_of(self.log.file_start(position));
                 tracing::warn!(path = %path.display(), %position, %next_valid, "truncating the commit log here: power was lost before the following data was fully flushed");
             }
             return Ok(false);
         }
         let end_from_length_fields = self.end_from_length_fields(position)?;
         let known_end = match end_from_length_fields.or(next_valid) {
-            None => corruption::end_if_one_bit_is_flipped(&self.shared.log, position, end)?,
+            None => scanner::end_if_one_bit_is_flipped(self.log, position, end)?,
             known_end => known_end,
         };
         let Some(next) = known_end.or_else(|| self.checkpoint_after(position)) else {
             let durable = self.disk_state.durable_end;
             if position < durable {
-                let path = self.shared.log.path_of(self.shared.log.file_start(position));
+                let path = self.log.path_of(self.log.file_start(position));
                 tracing::error!(path = %path.display(), %position, %durable, "truncating the commit log here: no valid record follows, so flushed data is lost");
             }
             return Ok(false);
@@ -238,11 +238,11 @@ impl Recovery<'_> {
 
     /// Returns whether the record at `position` has a sector of only zeros.
     fn has_zero_sector(&self, position: PhysicalOffset) -> Result<bool, Error> {
-        let (log, end) = (&self.shared.log, PhysicalOffset(self.disk_state.files_end));
+        let (log, end) = (self.log, PhysicalOffset(self.disk_state.files_end));
         // The first `BLANK_SIZE` bytes of a record hold its length and magic number.
-        let header = corruption::read(log, position, end, BLANK_SIZE)?;
+        let header = scanner::read(log, position, end, BLANK_SIZE)?;
         let len = RecordHeader::parse(&header).map_or(RECORD_SIZE_MIN, |header| header.total_size);
-        let bytes = corruption::read(log, position, end, len)?;
+        let bytes = scanner::read(log, position, end, len)?;
         let first_sector_len = usize::try_from(SECTOR_BYTES - position.0 % SECTOR_BYTES).unwrap_or(0).min(bytes.len());
         let (first_sector, rest) = bytes.split_at(first_sector_len);
         let is_all_zeros = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
@@ -251,10 +251,10 @@ impl Recovery<'_> {
 
     /// Returns the end of the record at `position` if its length fields are consistent.
     fn end_from_length_fields(&self, position: PhysicalOffset) -> Result<Option<PhysicalOffset>, Error> {
-        let (log, end) = (&self.shared.log, PhysicalOffset(self.disk_state.files_end));
-        let mut bytes = corruption::read(log, position, end, BLANK_SIZE)?;
+        let (log, end) = (self.log, PhysicalOffset(self.disk_state.files_end));
+        let mut bytes = scanner::read(log, position, end, BLANK_SIZE)?;
         if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Trust) {
-            bytes = corruption::read(log, position, end, needed)?;
+            bytes = scanner::read(log, position, end, needed)?;
         }
         Ok(corruption::len_if_framing_valid(&bytes, position).map(|len| position + i64::try_from(len).unwrap_or(0)))
     }
@@ -266,20 +266,20 @@ impl Recovery<'_> {
         let checkpoint = &self.disk_state.checkpoint;
         let checkpoint_position = checkpoint.queues_flushed_up_to;
         let is_later_in_same_file = checkpoint_position - position >= RECORD_SIZE_MIN as i64
-            && checkpoint_position <= self.shared.log.file_end(position);
+            && checkpoint_position <= self.log.file_end(position);
         (checkpoint.extension.is_some() && is_later_in_same_file).then_some(checkpoint_position)
     }
 
     /// Durably replaces the corrupt bytes from `position` with one valid record, which ends at or before
     /// `next_valid_position`.
     fn repair(&mut self, position: PhysicalOffset, next_valid_position: PhysicalOffset) -> Result<(), Error> {
-        let log = &self.shared.log;
+        let log = self.log;
         let file_end = log.file_end(position);
         let repaired = if next_valid_position >= file_end {
             Replacement::end_of_file_blank(position, file_end)
         } else {
             let len = corruption::replacement_len(usize::try_from(next_valid_position - position).unwrap_or(0));
-            corruption::repair(&corruption::read(log, position, next_valid_position, len)?, position)
+            corruption::repair(&scanner::read(log, position, next_valid_position, len)?, position)
         };
         if !repaired.is_lossless {
             self.record_loss(position)?;
@@ -290,7 +290,7 @@ impl Recovery<'_> {
     }
 
     fn overwrite_and_fsync(&self, position: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
-        let log = &self.shared.log;
+        let log = self.log;
         let base = log.file_start(position);
         let path = log.path_of(base);
         let file = log.open_segment(base)?;
@@ -301,11 +301,11 @@ impl Recovery<'_> {
     /// Records a lost message. Call this before the repair, which removes the evidence of the loss.
     fn record_loss(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         self.first_lost_position = self.first_lost_position.or(Some(position));
-        lost_messages::record_loss(self.disk, &self.shared.options.store.lost_messages(), position)
+        lost_messages::record_loss(self.disk, &self.options.store.lost_messages(), position)
     }
 
     fn log_repair(&self, position: PhysicalOffset, next: PhysicalOffset, repaired: &Replacement) {
-        let path = self.shared.log.path_of(self.shared.log.file_start(position));
+        let path = self.log.path_of(self.log.file_start(position));
         let path = path.display();
         if repaired.is_lossless {
             tracing::warn!(%path, %position, "commit log corruption was repaired; no message is lost");

@@ -3,19 +3,20 @@
 
 use std::sync::Arc;
 
-use super::super::error::Error;
-use super::super::options::Options;
-use super::super::shared::Shared;
-use super::checkpoint::Checkpoint;
 use super::plan::{AtCheckpoint, DiskState};
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;
+use crate::store::checkpoint::Checkpoint;
 use crate::store::commit_log::durable_offset;
-use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::consume_queue::end_offsets::QueueEndsFile;
 use crate::store::consume_queue::queue_files::LmqFileSearch;
+use crate::store::consume_queue::table::QueueTable;
+use crate::store::error::Error;
 use crate::store::files::layout;
-use crate::store::read::view::store_time_of;
+use crate::store::files::open_files::OpenFiles;
+use crate::store::options::Options;
+use crate::store::record::{self, RecordParseResult, store_time_of};
 
 /// Size of the fixed-length fields of a record. Reading this many bytes is enough to get its magic, position and store
 /// time.
@@ -25,7 +26,7 @@ const RECORD_HEADER_BYTES: usize = 91;
 /// the checkpoint. If the checkpoint has no usable position, this function collects a fallback: the highest log
 /// position in the consume queues or, if the store crashed or has no queues, the store time of the first record in each
 /// log file (segment).
-pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<DiskState, Error> {
+pub(in crate::store) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<DiskState, Error> {
     let disk = shared_disk.as_ref();
     let store = &options.store;
     let segment_starts = list_segment_starts(options, disk)?;
@@ -97,10 +98,13 @@ fn max_position_in_queues(
     disk: &Arc<dyn Disk>,
     log_start: i64,
 ) -> Result<Option<PhysicalOffset>, Error> {
-    let shared = Shared::new(options.clone(), Arc::clone(disk), log_start, log_start)?;
+    let store = &options.store;
+    let files = Arc::new(OpenFiles::new(Arc::clone(disk), options.open_files_max));
+    let ends_file = QueueEndsFile::new(store.queue_ends());
+    let queues = QueueTable::new(files, store.consume_queue(), store.consume_queue_file_bytes, ends_file);
     let range = PhysicalOffset(log_start)..PhysicalOffset(i64::MAX);
-    shared.queues.load(disk.as_ref(), &range, LmqFileSearch::ListAll)?;
-    shared.queues.max_physical_offset()
+    queues.load(disk.as_ref(), &range, LmqFileSearch::ListAll)?;
+    queues.max_physical_offset()
 }
 
 /// Determines whether a record or an end-of-file blank starts at the checkpoint's position.

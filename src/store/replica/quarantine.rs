@@ -25,12 +25,11 @@ use crate::env::{DirEntry, Disk, OpenMode, local_timestamp};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::RECORD_SIZE_MIN;
 use crate::store::archive::ARCHIVE_DIR;
-use crate::store::commit_log::segments::ReadMode;
+use crate::store::commit_log::segments::CommitLog;
 use crate::store::error::{Error, ReadError};
-use crate::store::files::layout;
-use crate::store::files::owner;
-use crate::store::recovery::corruption;
-use crate::store::shared::Shared;
+use crate::store::files::{layout, owner};
+use crate::store::read_mode::ReadMode;
+use crate::store::record::corruption;
 
 /// Name of the directory that holds all quarantined data of a store.
 const DIR_NAME: &str = "set-aside";
@@ -70,19 +69,20 @@ pub(crate) fn remove_incomplete_quarantine(disk: &dyn Disk, root: &Path) {
 /// Durably copies the log from position `from` to its end. The log must not be written meanwhile. A
 /// failed copy is removed to free its space for the next attempt, which follows a second later.
 pub(crate) fn quarantine_tail(
-    shared: &Shared,
+    log: &CommitLog,
+    root: &Path,
     disk: &dyn Disk,
     from: PhysicalOffset,
     quarantine_dir: &Path,
 ) -> Result<(), Error> {
     // The truncation also removes a record that `from` lies within.
-    let from = record_boundary(shared, from)?;
+    let from = record_boundary(log, from)?;
     let parent = quarantine_dir.parent().unwrap_or(quarantine_dir);
     let unfinished = parent.join(UNFINISHED_DIR_NAME);
     disk.remove_dir(&unfinished).map_err(Error::io("delete", &unfinished))?;
     enforce_limit(disk, parent, quarantine_dir)?;
-    check_free_space(shared, disk, from, parent)?;
-    let copied = copy_log_files(shared, disk, from, &unfinished).and_then(|()| {
+    check_free_space(log, root, disk, from, parent)?;
+    let copied = copy_log_files(log, disk, from, &unfinished).and_then(|()| {
         disk.rename(&unfinished, quarantine_dir).map_err(Error::io("rename", &unfinished))?;
         let dirs = [Some(parent), parent.parent()];
         dirs.into_iter().flatten().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
@@ -112,8 +112,13 @@ fn enforce_limit(disk: &dyn Disk, parent: &Path, new_dir: &Path) -> Result<(), E
 }
 
 /// Checks in advance that the copy fits, so that it does not fill a disk shared with other brokers.
-fn check_free_space(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, parent: &Path) -> Result<(), Error> {
-    let (log, root) = (&shared.log, &shared.options.store.root);
+fn check_free_space(
+    log: &CommitLog,
+    root: &Path,
+    disk: &dyn Disk,
+    from: PhysicalOffset,
+    parent: &Path,
+) -> Result<(), Error> {
     let needed = log.written() - from.max(log.start());
     let available = disk.space(root).map_err(Error::io("measure", root))?.available;
     if available >= needed.unsigned_abs() {
@@ -123,8 +128,7 @@ fn check_free_space(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, pare
     Err(Error::io("copy the end of the log to", parent)(reason))
 }
 
-fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quarantine_dir: &Path) -> Result<(), Error> {
-    let log = &shared.log;
+fn copy_log_files(log: &CommitLog, disk: &dyn Disk, from: PhysicalOffset, quarantine_dir: &Path) -> Result<(), Error> {
     let target = quarantine_dir.join("commitlog");
     disk.create_dir(&target).map_err(Error::io("create", &target))?;
     let end = log.written();

@@ -1,4 +1,4 @@
-//! Appending to a replica's log. The log is a byte-for-byte copy of the master's, received in frames that may split a
+//! The bytes for a replica's log. The log is a byte-for-byte copy of the master's, received in frames that may split a
 //! record anywhere (Java: `CommitLog.appendData`). A *blank* is the marker that ends the records of a commit log file.
 //! The rest of that file is padding.
 //!
@@ -15,31 +15,17 @@
 //!
 //! Data that is not a valid record for its position is rejected. The valid records before it are still written. If the
 //! master sends the same invalid data again, its own log is corrupt there. The replica then writes a repaired record,
-//! either the restored original or a placeholder (`recovery/corruption.rs`), and continues after it.
+//! either the restored original or a placeholder (`record/corruption.rs`), and continues after it.
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RecordError, RecordHeader};
-use crate::store::commit_log::append::Chunk;
-use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::append::writer::ReplicatedChunk;
 use crate::store::commit_log::segments::READ_BYTES_MAX;
 use crate::store::error::AppendError;
-use crate::store::recovery::corruption::CorruptionEndSearch;
-use crate::store::role::{Promotion, Role};
-use crate::store::store::Store;
-
-/// Whole records, or the blank marker that ends a file, that are written in a single write.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ReplicatedChunk {
-    pub(crate) start: PhysicalOffset,
-    pub(crate) bytes: Bytes,
-    /// Whether the log continues in the next file after this chunk.
-    pub(crate) ends_file: bool,
-    /// Whether the topic or properties of one of the chunk's records are all zeros within a disk sector, which recovery
-    /// could mistake for a torn write.
-    pub(crate) has_zero_sector: bool,
-}
+use crate::store::record::corruption::CorruptionEndSearch;
+use crate::store::record::{self, RecordParseResult};
 
 /// Reassembles replication frames into chunks of whole records.
 #[derive(Debug)]
@@ -249,134 +235,10 @@ impl ReplicaStream {
     }
 }
 
-impl Store {
-    /// Returns the position up to which the master's bytes have been received. It exceeds [`Store::written`] by the
-    /// bytes of an incomplete record, of a file's blank and padding, or of corrupt data that awaits repair. The
-    /// unwritten bytes are discarded with the connection, and a new connection starts at [`Store::written`].
-    #[must_use]
-    pub fn received(&self) -> PhysicalOffset {
-        match &self.role {
-            Role::Leading { .. } => self.written(),
-            Role::Following { stream, .. } => stream.received(),
-        }
-    }
-
-    /// Appends bytes of the master's log, which may begin and end within a record. Complete records are written to the
-    /// page cache in the caller's task, and an incomplete one is buffered in memory. Returns [`Store::received`].
-    ///
-    /// `at` must be [`Store::received`], or [`Store::written`] to restart from there. If the log is empty, `at` may
-    /// also be any later file boundary, because a Java master sends a new slave only its newest file. The padding after
-    /// an end-of-file blank is received but not stored.
-    ///
-    /// # Errors
-    /// After an error, some complete records from the beginning of `bytes` may have been written, but nothing else.
-    /// Continue at [`Store::written`]. The store remains usable even after [`AppendError::Corrupt`].
-    pub fn append_replicated(
-        &mut self,
-        at: PhysicalOffset,
-        mut bytes: Bytes,
-        now: Millis,
-    ) -> Result<PhysicalOffset, AppendError> {
-        if let Some(rejection) = self.replicated_append_rejection() {
-            return Err(rejection);
-        }
-        self.seek_to(at)?;
-        let outcome = loop {
-            let Role::Following { stream, .. } = &mut self.role else { break Err(AppendError::NotFollowing) };
-            // The inner `Err` is not a failure: all bytes are consumed, and it holds the position received so far.
-            match stream.next_chunk(&mut bytes).map(|chunk| chunk.ok_or(stream.received())) {
-                Ok(Ok(chunk)) => {
-                    if let Err(error) = self.write_chunk(chunk, now) {
-                        break Err(error);
-                    }
-                }
-                Ok(Err(received)) => break Ok(received),
-                Err(corruption) => break Err(corruption),
-            }
-        };
-        if outcome.is_err() {
-            self.reset_replication_stream();
-        }
-        outcome
-    }
-
-    /// Returns the reason why the master's bytes cannot be appended now, if there is one.
-    fn replicated_append_rejection(&self) -> Option<AppendError> {
-        match self.role {
-            Role::Following { promotion: Promotion::NotRequested, .. } if self.is_truncating() => {
-                Some(AppendError::Busy)
-            }
-            Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
-                // Accept the master's data even above `diskSpaceWarningLevelRatio`, because the replica may need that
-                // data to free space. Retention keeps a file while it holds pending messages, such as timers. They stay
-                // pending until the master delivers them or copies them to the end of its log, and the replica receives
-                // the resulting records. The limit here is therefore `pending_work_limit_offset`, the higher one for
-                // finishing accepted work.
-                let is_admitted = self.written() < self.admission.byte_limits.pending_work_limit_offset;
-                self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
-            }),
-            Role::Following { .. } | Role::Leading { .. } => Some(AppendError::NotFollowing),
-        }
-    }
-
-    /// Validates `at` as the next write position and prepares the log for it.
-    fn seek_to(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
-        let (written, received) = (self.written(), self.received());
-        if at == received {
-            return Ok(());
-        }
-        if at != written {
-            if written != self.shared.log.start() || at < written {
-                return Err(AppendError::NotAtEnd { at, end: received });
-            }
-            self.start_empty_log_at(at)?;
-        }
-        self.reset_replication_stream();
-        Ok(())
-    }
-
-    /// Moves the start of an empty log to `at`, which must be a file boundary.
-    fn start_empty_log_at(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
-        let segment_bytes = self.shared.log.segment_bytes();
-        if at.0.rem_euclid(segment_bytes) != 0 {
-            return Err(AppendError::NotFileStart { at, segment_bytes });
-        }
-        if self.maintenance.creating_segment.is_some() || self.must_check_archive_before_new_start() {
-            return Err(AppendError::Busy);
-        }
-        if let Err(error) = self.await_history_before(at).and_then(|()| self.writer.start_empty_log_at(at)) {
-            return Err(self.on_write_failed(&error));
-        }
-        self.flush.start_empty_log_at(at);
-        self.reput.start_empty_log_at(at);
-        self.shared.publish_recovered_offsets(at, at);
-        Ok(())
-    }
-
-    pub(crate) fn reset_replication_stream(&mut self) {
-        let written = self.written();
-        if let Role::Following { stream, .. } = &mut self.role {
-            stream.restart(written);
-        }
-    }
-
-    fn write_chunk(&mut self, chunk: ReplicatedChunk, now: Millis) -> Result<(), AppendError> {
-        if let Err(error) = self.writer.append_replicated(&chunk) {
-            return Err(self.on_write_failed(&error));
-        }
-        self.on_write_succeeded();
-        self.reput.buffer_chunk(Chunk::new(chunk.start, chunk.bytes));
-        self.flush.on_appended(self.writer.end());
-        self.flush.note_zero_sector(chunk.has_zero_sector.then(|| self.writer.end()));
-        self.update_newest_time(now);
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ids::{QueueId, QueueOffset};
+    use crate::protocol::ids::{Millis, QueueId, QueueOffset};
     use crate::protocol::record::{NewRecord, blank, encode, patch};
 
     const SEGMENT_BYTES: usize = 1024;

@@ -4,14 +4,16 @@
 
 use std::path::{Path, PathBuf};
 
-use super::policy::{self, Disks, SegmentInfo};
-use super::reserve;
+use super::policy::{self, SegmentInfo};
+use crate::config::StoreOptions;
 use crate::env::{Disk, Inodes, OpenMode};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
+use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::search::{EntryReader, Search};
+use crate::store::consume_queue::table::QueueTable;
+use crate::store::disk_space::{Disks, reserve};
 use crate::store::error::Error;
-use crate::store::shared::Shared;
 
 /// The queue offsets of the oldest unresolved half message and undelivered delayed messages. Converting them to log
 /// positions may need disk I/O, so the broker leaves that to the disk usage check.
@@ -34,9 +36,9 @@ pub(crate) struct DiskCheckInput {
     pub(crate) written: PhysicalOffset,
     /// How many of the consume queues loaded or created since the store was opened have files on disk. The others get
     /// their files at the next checkpoint, so the measured inode usage does not include them yet.
-    pub(super) queues_with_files: u64,
-    pub(super) oldest_pending: OldestPendingMessages,
-    pub(super) pin_search: Option<PinSearch>,
+    pub(crate) queues_with_files: u64,
+    pub(crate) oldest_pending: OldestPendingMessages,
+    pub(crate) pin_search: Option<PinSearch>,
 }
 
 /// The result of a disk usage check.
@@ -47,25 +49,31 @@ pub(crate) struct DiskReport {
     /// The total and available space of the disks that hold the commit log and the consume queues.
     pub(crate) disks: Disks,
     /// Inode usage of the disk that holds the consume queues.
-    pub(super) inodes: Option<Inodes>,
+    pub(crate) inodes: Option<Inodes>,
     /// No unresolved half message lies before this position.
-    pub(super) oldest_half_position: Option<PhysicalOffset>,
+    pub(crate) oldest_half_position: Option<PhysicalOffset>,
     /// No undelivered message of a delay level lies before this position.
     pub(crate) oldest_delayed_position: Option<PhysicalOffset>,
     /// The result of the [`PinSearch`], if this check has run one.
-    pub(super) searched_pin: Option<PhysicalOffset>,
+    pub(crate) searched_pin: Option<PhysicalOffset>,
 }
 
 /// Measures disk and inode usage, and finds the oldest log positions that pending messages still need. Also creates the
 /// reserve file if it is missing. That file holds back a little space, so that the broker can start on a full disk.
-pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, mut input: DiskCheckInput) -> Result<DiskReport, Error> {
-    let (log_dir, queues_dir) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
+pub(crate) fn check_disk(
+    store: &StoreOptions,
+    log: &CommitLog,
+    queues: &QueueTable,
+    disk: &dyn Disk,
+    mut input: DiskCheckInput,
+) -> Result<DiskReport, Error> {
+    let (log_dir, queues_dir) = (&store.commit_log, &store.consume_queue());
     let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
     let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("inspect", dir));
     let entries = disk.list(log_dir).map_err(Error::io("list", log_dir))?;
     let is_separate_disk = device(log_dir)? != device(queues_dir)?;
     let disks = Disks { log: space(log_dir)?, queues: is_separate_disk.then(|| space(queues_dir)).transpose()? };
-    if let Err(error) = reserve::ensure(disk, &shared.options.store.reserve(), disks.queues.unwrap_or(disks.log)) {
+    if let Err(error) = reserve::ensure(disk, &store.reserve(), disks.queues.unwrap_or(disks.log)) {
         tracing::warn!(%error, "cannot create the reserve file; the broker may be unable to start on a full disk");
     }
     let inodes = disk.inodes(queues_dir).map_err(Error::io("measure", queues_dir))?;
@@ -77,10 +85,10 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, mut input: DiskCheckI
         // created.
         inodes: inodes.filter(|inodes| inodes.available > 0 || !can_create_file(disk, queues_dir)),
         oldest_half_position: oldest_half_offset
-            .and_then(|offset| oldest_pending_position(shared, TRANSACTION_HALF, QueueId(0), offset)),
+            .and_then(|offset| oldest_pending_position(log, queues, TRANSACTION_HALF, QueueId(0), offset)),
         oldest_delayed_position: oldest_delayed_offsets
             .iter()
-            .filter_map(|(queue, offset)| oldest_pending_position(shared, SCHEDULE, *queue, *offset))
+            .filter_map(|(queue, offset)| oldest_pending_position(log, queues, SCHEDULE, *queue, *offset))
             .min(),
         searched_pin: input.pin_search.take().map(|search| search()),
         input,
@@ -96,21 +104,22 @@ fn can_create_file(disk: &dyn Disk, dir: &Path) -> bool {
 /// Returns a lower bound for the log positions of the queue's messages from `offset` on, or `None` if the queue does
 /// not exist.
 fn oldest_pending_position(
-    shared: &Shared,
+    log: &CommitLog,
+    queues: &QueueTable,
     topic: &str,
     queue: QueueId,
     offset: QueueOffset,
 ) -> Option<PhysicalOffset> {
     // If the queue has no pending message, the bound is the dispatched offset. Read it before the queue's range, so
     // that it is also a lower bound for a message that is dispatched between the two reads.
-    let dispatched = shared.dispatched();
-    let queue = shared.queues.get(topic, queue)?;
+    let dispatched = log.dispatched();
+    let queue = queues.get(topic, queue)?;
     let range = queue.range();
     let oldest = offset.max(range.min);
     if oldest >= range.max {
         return Some(dispatched);
     }
-    let mut reader = EntryReader::new(&shared.queues, &queue);
+    let mut reader = EntryReader::new(queues, &queue);
     // The closure skips no message, so this finds the first message in the range.
     match reader.first_message(Search::Exponential, oldest.0..range.max.0, |_| false) {
         Ok((_, entry)) => Some(entry.map_or(dispatched, |entry| entry.physical_offset)),

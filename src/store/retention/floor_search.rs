@@ -3,13 +3,16 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::sizes::CHUNKS_PER_SEARCH_MAX;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use crate::store::archive::ArchivedTopic;
+use crate::store::archive::read::ArchiveReader;
+use crate::store::archive::read::floors::ArchivedTopic;
+use crate::store::clock::{Age, AgedMessage, Cutoff, SKEW_MILLIS_MAX};
 use crate::store::consume_queue::queue::{ConsumeQueueEntry, Queue};
 use crate::store::consume_queue::search::{EntryReader, Search};
-use crate::store::retention::clock::{Age, Cutoff, SKEW_MILLIS_MAX};
-use crate::store::{ReadError, ReadMode, View};
+use crate::store::error::ReadError;
+use crate::store::floors::sizes::CHUNKS_PER_SEARCH_MAX;
+use crate::store::read::LogReader;
+use crate::store::read_mode::ReadMode;
 
 /// The number of stretches of messages that are dated ahead which one search passes. The next search continues after them.
 const STRETCHES_PER_SEARCH_MAX: usize = 16;
@@ -23,26 +26,13 @@ pub struct FloorLimits {
     pub bytes_to_keep: Option<i64>,
 }
 
-/// The result of [`View::find_floor`].
+/// The result of [`crate::store::View::find_floor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundFloor {
     /// The floor.
     pub position: PhysicalOffset,
     /// The number of messages that it hides and the current floor does not.
     pub messages: i64,
-}
-
-/// A message that a search by age has found.
-#[derive(Clone, Copy)]
-pub(in crate::store) struct AgedMessage {
-    pub(in crate::store) position: PhysicalOffset,
-    pub(in crate::store) age: Age,
-}
-
-impl AgedMessage {
-    pub(in crate::store) fn new(position: PhysicalOffset, dated: Millis, cutoff: &Cutoff) -> AgedMessage {
-        AgedMessage { position, age: cutoff.age(position..=position, dated) }
-    }
 }
 
 /// The floor that a size limit requires in the log, and how much of the limit the messages above it leave.
@@ -58,64 +48,35 @@ struct Candidates {
     offsets: Range<i64>,
 }
 
-impl View {
-    /// Finds the floor with which a topic's messages before `log_end` meet `limits`. The log must be dispatched up to
-    /// `log_end`. Returns `None` if the topic is too large to be measured in one call; the next call continues the work.
-    /// Blocks on I/O.
-    ///
-    /// # Errors
-    /// A read fails.
-    pub fn find_floor(
-        &self,
-        topic: &str,
-        limits: FloorLimits,
-        log_end: PhysicalOffset,
-    ) -> Result<Option<FoundFloor>, ReadError> {
-        let cutoff = limits.stored_before.map(|time| self.shared.clock.get().cutoff_at(time));
-        self.find_floor_by_cutoff(topic, cutoff.as_ref(), limits.bytes_to_keep, log_end)
-    }
+/// Searches the messages of a topic in both the log and the archive.
+pub(in crate::store) struct FloorSearch<'a> {
+    pub(in crate::store) reader: LogReader<'a>,
+    pub(in crate::store) archive_reader: ArchiveReader<'a>,
+}
 
-    /// Like [`View::find_floor`], with a cutoff instead of a fixed time.
-    pub(crate) fn find_floor_by_cutoff(
+impl FloorSearch<'_> {
+    /// Finds the floor with which the messages before `log_end` meet both limits. Returns `None` if the topic is too
+    /// large to be measured in one call. Blocks on I/O.
+    pub(in crate::store) fn find(
         &self,
         topic: &str,
         cutoff: Option<&Cutoff>,
         bytes_to_keep: Option<i64>,
         log_end: PhysicalOffset,
     ) -> Result<Option<FoundFloor>, ReadError> {
-        self.read_across_archive(|| self.search_floor(topic, cutoff, bytes_to_keep, log_end))
-    }
-
-    /// Returns whether a message of the log has expired by its own date, or no longer exists. Blocks on I/O.
-    pub(crate) fn has_expired(
-        &self,
-        topic: &str,
-        queue: QueueId,
-        offset: QueueOffset,
-        cutoff: &Cutoff,
-    ) -> Result<bool, ReadError> {
-        let Some(entry) = self.queue_entry_in_log(topic, queue, offset, ReadMode::Blocking)? else { return Ok(true) };
-        let dated = self.entry_store_time(&entry, ReadMode::Blocking)?;
-        Ok(dated.is_none_or(|dated| AgedMessage::new(entry.physical_offset, dated, cutoff).age == Age::Expired))
-    }
-
-    fn search_floor(
-        &self,
-        topic: &str,
-        cutoff: Option<&Cutoff>,
-        bytes_to_keep: Option<i64>,
-        log_end: PhysicalOffset,
-    ) -> Result<Option<FoundFloor>, ReadError> {
-        let current = self.shared.floors.of(topic).min(log_end);
-        let archived = self.archived_topic(topic);
+        let current = self.reader.floors.of(topic).min(log_end);
+        let archived = self.archive_reader.topic(topic);
         if bytes_to_keep != Some(0) {
             archived.check_certain()?;
         }
         // The queues may still have entries of files that have just left the log.
-        let first_in_log =
-            if self.uses_archive() { current.max(self.shared.log.start()).min(log_end) } else { current };
+        let first_in_log = if self.archive_reader.archive.is_used() {
+            current.max(self.reader.log.start()).min(log_end)
+        } else {
+            current
+        };
         let mut all = Vec::new();
-        for queue in self.shared.queues.queues_for_topic(topic) {
+        for queue in self.reader.queues.queues_for_topic(topic) {
             let range = queue.readable_range();
             let mut candidates = Candidates { queue, offsets: range.min.0..range.max.0 };
             candidates.offsets.start = self.offset_at(&candidates, first_in_log, Search::Exponential)?;
@@ -142,8 +103,8 @@ impl View {
 
     /// Returns the queue offset of the first candidate at or after `position`, or the end of the candidates.
     fn offset_at(&self, candidates: &Candidates, position: PhysicalOffset, search: Search) -> Result<i64, ReadError> {
-        let mut reader = EntryReader::new(&self.shared.queues, &candidates.queue);
-        Ok(reader.first_message(search, candidates.offsets.clone(), |entry| entry.physical_offset < position)?.0)
+        let mut entries = EntryReader::new(self.reader.queues, &candidates.queue);
+        Ok(entries.first_message(search, candidates.offsets.clone(), |entry| entry.physical_offset < position)?.0)
     }
 
     /// Returns the position of the first message from `from` on that must stay.
@@ -192,7 +153,7 @@ impl View {
         let mut first = None;
         let is_skipped = |entry: ConsumeQueueEntry| -> Result<bool, ReadError> {
             let position = entry.physical_offset;
-            let dated = self.entry_store_time(&entry, ReadMode::Blocking)?.unwrap_or_default();
+            let dated = self.reader.entry_store_time(&entry, ReadMode::Blocking)?.unwrap_or_default();
             let mut message = AgedMessage::new(position, dated, cutoff);
             if skipped == Age::Expired && message.age == Age::Expired {
                 let time = cutoff.latest_time(position..=position, dated);
@@ -208,8 +169,8 @@ impl View {
             Ok(message.age == skipped)
         };
         let offsets = self.offset_at(candidates, from, Search::Exponential)?..candidates.offsets.end;
-        let mut reader = EntryReader::new(&self.shared.queues, &candidates.queue);
-        Search::Exponential.boundary(offsets, |offset| reader.read(offset, ReadMode::Blocking), is_skipped)?;
+        let mut entries = EntryReader::new(self.reader.queues, &candidates.queue);
+        Search::Exponential.boundary(offsets, |offset| entries.read(offset, ReadMode::Blocking), is_skipped)?;
         Ok(first)
     }
 
@@ -232,7 +193,7 @@ impl View {
             for candidates in &all {
                 let cut = self.offset_at(candidates, floor, Search::Binary)?;
                 let kept = cut..candidates.offsets.end;
-                match self.shared.floors.sizes.bytes(&self.shared.queues, &candidates.queue, kept, &mut chunks_left)? {
+                match self.reader.floors.sizes.bytes(self.reader.queues, &candidates.queue, kept, &mut chunks_left)? {
                     Some(kept_bytes) => bytes += kept_bytes,
                     None => return Ok(None),
                 }
@@ -250,4 +211,17 @@ impl View {
         }
         Ok(Some(FloorBySize { floor: positions.end, bytes_left }))
     }
+}
+
+/// Returns whether a message of the log has expired by its own date, or no longer exists. Blocks on I/O.
+pub(in crate::store) fn has_expired(
+    reader: LogReader<'_>,
+    topic: &str,
+    queue: QueueId,
+    offset: QueueOffset,
+    cutoff: &Cutoff,
+) -> Result<bool, ReadError> {
+    let Some(entry) = reader.queue_entry(topic, queue, offset, ReadMode::Blocking)? else { return Ok(true) };
+    let dated = reader.entry_store_time(&entry, ReadMode::Blocking)?;
+    Ok(dated.is_none_or(|dated| AgedMessage::new(entry.physical_offset, dated, cutoff).age == Age::Expired))
 }

@@ -8,7 +8,7 @@
 //!     --> the next check deletes the file
 //! ```
 //!
-//! `disk_limits.rs` reserves space for the copies. Only a leader (master) makes copies, and its followers (slaves)
+//! `disk_space/limits.rs` reserves space for the copies. Only a leader (master) makes copies, and its followers (slaves)
 //! replicate them. Pending work is dropped only as a last resort. A leader drops it when its disk is full and copying
 //! has made no progress for ten minutes. A follower drops it when it has no space left for the copies.
 
@@ -74,7 +74,7 @@ impl RetentionPins {
     ///
     /// After a full pass, copying pauses for `pause_millis` or until the log has grown by one file. The pause resets
     /// the timeout after which pending work is dropped (`STALL_MILLIS_MAX`).
-    pub(super) fn advance_copy_pass(
+    pub(crate) fn advance_copy_pass(
         &mut self,
         pinned_file_end: Option<PhysicalOffset>,
         log_end: PhysicalOffset,

@@ -3,11 +3,11 @@
 
 use chrono::{Local, TimeZone, Timelike};
 
-use super::admission::LOG_DISK_DESCRIPTION;
-use super::clock::{Age, Cutoff};
 use crate::config::Retention;
 use crate::env::{DirEntry, DiskSpace};
 use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::store::clock::{Age, Cutoff};
+use crate::store::disk_space::{Disks, LOG_DISK_DESCRIPTION};
 use crate::store::files::layout;
 
 /// The position, modification time and size of a log file.
@@ -51,15 +51,6 @@ fn find_expired(segments: &[SegmentInfo], cutoff: &Cutoff) -> Vec<bool> {
     expired
 }
 
-/// The disks of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Disks {
-    /// The disk of the commit log.
-    pub(crate) log: DiskSpace,
-    /// The disk of the consume queues and the index, if it is a separate one.
-    pub(crate) queues: Option<DiskSpace>,
-}
-
 /// The result of applying the retention policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionDecision {
@@ -69,14 +60,14 @@ pub(crate) struct RetentionDecision {
     /// disk has more space.
     pub(crate) full_disk: Option<&'static str>,
     /// Whether any file, expired or not, was chosen while a disk is above `diskSpaceCleanForciblyRatio`.
-    pub(super) is_forced: bool,
+    pub(crate) is_forced: bool,
     /// Whether a file stays that would have expired if a large jump of the clock were believed.
-    pub(super) is_expiry_held_back: bool,
+    pub(crate) is_expiry_held_back: bool,
 }
 
 impl RetentionDecision {
     /// Returns whether the full disk is the separate disk of the consume queues.
-    pub(super) fn is_queue_disk_full(&self) -> bool {
+    pub(crate) fn is_queue_disk_full(&self) -> bool {
         self.full_disk.is_some_and(|disk| disk != LOG_DISK_DESCRIPTION)
     }
 }

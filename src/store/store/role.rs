@@ -10,13 +10,13 @@
 //!
 //! To dispatch a commit log record is to add it to its consume queue, which `Store::reput` does.
 
-use super::consume_queue::next_offsets::NextOffsets;
-use super::dispatch::reput::OffsetSourceByPosition;
-use super::job::Work;
-use super::replica::append::ReplicaStream;
-use super::store::{Event, Store};
+use super::{Event, Store};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;
+use crate::store::dispatch::next_offsets::NextOffsets;
+use crate::store::dispatch::reput::OffsetSourceByPosition;
+use crate::store::job::Work;
+use crate::store::replica::stream::ReplicaStream;
 
 /// Whether the store writes its own records or replicates those of a master.
 pub(super) enum Role {
@@ -131,7 +131,7 @@ impl Store {
     fn become_leader(&mut self, next_offsets: NextOffsets) {
         assert_eq!(next_offsets.end, self.written(), "nothing is appended during the offset scan");
         let from = next_offsets.end;
-        next_offsets.apply(&self.shared, self.reput.dispatched());
+        next_offsets.apply(&self.shared.queues, self.reput.dispatched());
         // A queue may be empty here because its messages expired before this store began to replicate. Such a queue
         // continues at the max offset that another broker reported for it, so that no queue offset is used twice.
         let is_leader = true;

@@ -21,13 +21,14 @@ use super::delivery_gaps::InexactProgressRanges;
 use super::progress::{Tick, TimerProgress};
 use super::timer_log;
 use super::unit::{TimerLogOffset, TimerUnit};
+use crate::config::StoreOptions;
 use crate::env::Disk;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::timer::TimerCheckpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::WHEEL_TIMER;
+use crate::store::consume_queue::table::QueueTable;
 use crate::store::error::Error;
-use crate::store::shared::Shared;
 
 /// Length of the file as Java creates it.
 const FILE_BYTES: usize = 4096;
@@ -140,13 +141,17 @@ pub(super) struct TimerCheckpointFile {
 impl TimerCheckpointFile {
     /// Loads the file. If it is missing, corrupt or was last written by Java, the progress is taken from Java's fields
     /// and the timer log must be rebuilt.
-    pub(super) fn load(shared: &Shared, disk: &dyn Disk) -> Result<TimerCheckpointFile, Error> {
-        let path = path(shared);
+    pub(super) fn load(
+        store: &StoreOptions,
+        queues: &QueueTable,
+        disk: &dyn Disk,
+    ) -> Result<TimerCheckpointFile, Error> {
+        let path = path(store);
         let bytes = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
         Ok(TimerCheckpointFile::decode(&bytes).unwrap_or_else(|| {
             let java = TimerCheckpoint::decode(&bytes).unwrap_or_default().0;
             TimerCheckpointFile { java, external_progress: java_progress(&java), ..TimerCheckpointFile::default() }
-                .without_timer_log(shared)
+                .without_timer_log(queues)
         }))
     }
 
@@ -170,7 +175,7 @@ impl TimerCheckpointFile {
         })
     }
 
-    pub(super) fn save(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
+    pub(super) fn save(&self, store: &StoreOptions, disk: &dyn Disk) -> Result<(), Error> {
         let (mut bytes, external_progress) = (self.java.encode(), self.external_progress.encode());
         let fields = [
             self.commit_log_end.0,
@@ -184,13 +189,13 @@ impl TimerCheckpointFile {
         bytes.put_u32(self.snapshot_checksum);
         bytes.extend(self.inexact_ranges.encode());
         bytes.resize(bytes.len().max(FILE_BYTES), 0);
-        let (path, dir) = (path(shared), shared.options.store.config_dir());
+        let (path, dir) = (path(store), store.config_dir());
         disk.create_dir(&dir).and_then(|()| disk.replace(&path, &bytes, None)).map_err(Error::io("write", &path))
     }
 
     /// Returns the checkpoint to use when the timer log has to be rebuilt.
-    pub(super) fn without_timer_log(mut self, shared: &Shared) -> TimerCheckpointFile {
-        let end = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
+    pub(super) fn without_timer_log(mut self, queues: &QueueTable) -> TimerCheckpointFile {
+        let end = queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
         self.external_progress.cap_offsets_at(end);
         self.inexact_ranges.processed_as_acting_master.cap_offsets_at(end);
         let java = TimerCheckpoint { log_flushed: 0, queue_offset: 0, master_queue_offset: 0, ..self.java };
@@ -219,22 +224,23 @@ impl TimerCheckpointFile {
 /// Invalidates the timer log if it was built from records beyond `end`, the end of the commit log after a truncation or
 /// recovery. Also resets a checkpoint that was imported or restored without its timer log.
 pub(in crate::store) fn invalidate_timer_log_if_stale(
-    shared: &Shared,
+    store: &StoreOptions,
+    queues: &QueueTable,
     disk: &dyn Disk,
     end: PhysicalOffset,
 ) -> Result<(), Error> {
-    let checkpoint = TimerCheckpointFile::load(shared, disk)?;
+    let checkpoint = TimerCheckpointFile::load(store, queues, disk)?;
     // `import` and `restore` copy the timer checkpoint but not the timer log. Reset such a checkpoint, so that neither
     // the wheel nor a Java broker that later opens this store relies on positions in the missing timer log.
     let is_used = checkpoint.external_progress != TimerProgress::default() || checkpoint.java.log_flushed > 0;
-    let lacks_timer_log = is_used && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
+    let lacks_timer_log = is_used && !disk.exists(&store.root.join(timer_log::DIR_NAME));
     if checkpoint.commit_log_end > end || lacks_timer_log {
-        checkpoint.without_timer_log(shared).save(shared, disk)
+        checkpoint.without_timer_log(queues).save(store, disk)
     } else {
         Ok(())
     }
 }
 
-fn path(shared: &Shared) -> PathBuf {
-    shared.options.store.config_dir().join("timercheck")
+fn path(store: &StoreOptions) -> PathBuf {
+    store.config_dir().join("timercheck")
 }

@@ -10,7 +10,6 @@ use super::unit::TimerUnit;
 use crate::observe::histogram::Histogram;
 use crate::protocol::ids::{Millis, Now};
 use crate::protocol::java_hash;
-use crate::store::read::view::View;
 
 /// Upper bounds of the buckets that count timers by the time until they are due (Java: `TimerMetrics.timerDist`).
 pub const DUE_BOUNDS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3_600, 14_400, 28_800, 86_400];
@@ -118,8 +117,14 @@ impl WheelMetrics {
 
     /// Computes the rates and the per-slot metrics, and publishes a copy to readers. A slot with more than
     /// `congestion_threshold` timers counts as congested.
-    pub(super) fn publish(&mut self, view: &View, now: Now, slots: &Slots, congestion_threshold: i32) {
-        if let Some(previous) = view.timer_metrics() {
+    pub(super) fn publish(
+        &mut self,
+        published: &PublishedTimerState,
+        now: Now,
+        slots: &Slots,
+        congestion_threshold: i32,
+    ) {
+        if let Some(previous) = published.metrics() {
             let elapsed_millis = now.steady.since(previous.sampled_at.steady).unsigned_abs().max(1);
             self.enqueue_rate = self.totals.enqueued.saturating_sub(previous.totals.enqueued) * 1_000 / elapsed_millis;
             self.dequeue_rate = self.totals.dequeued.saturating_sub(previous.totals.dequeued) * 1_000 / elapsed_millis;
@@ -137,7 +142,7 @@ impl WheelMetrics {
                 self.congested_slots.push(*time);
             }
         }
-        *view.shared.timers.metrics.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(self.clone()));
+        *published.metrics.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(self.clone()));
     }
 }
 
@@ -158,27 +163,12 @@ impl PublishedTimerState {
     pub(super) fn set_delivered_until(&self, time: Millis) {
         self.delivered_until.store(time.0, Ordering::Release);
     }
-}
 
-impl View {
-    /// Returns a time such that all timers due before it have been delivered and are readable in their target topics.
-    /// Timers that were just sent and are not in the wheel yet are not considered. Returns `i64::MAX` if no timer is
-    /// waiting.
-    #[must_use]
-    pub fn timers_delivered_until(&self) -> Millis {
-        Millis(self.shared.timers.delivered_until.load(Ordering::Acquire))
+    pub(in crate::store) fn delivered_until(&self) -> Millis {
+        Millis(self.delivered_until.load(Ordering::Acquire))
     }
 
-    /// Returns whether timers are waiting. Also returns `true` until the wheel has read the timer topic and published
-    /// its progress for the first time.
-    #[must_use]
-    pub fn has_timers(&self) -> bool {
-        self.timers_delivered_until() < Millis(i64::MAX)
-    }
-
-    /// Returns the metrics that the timer wheel last published, or `None` if it has published none yet.
-    #[must_use]
-    pub fn timer_metrics(&self) -> Option<Arc<WheelMetrics>> {
-        self.shared.timers.metrics.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(in crate::store) fn metrics(&self) -> Option<Arc<WheelMetrics>> {
+        self.metrics.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

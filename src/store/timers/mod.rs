@@ -10,7 +10,7 @@
 //!
 //! The commit log is the source of truth for both the timers and their delivery. Every replica builds its own wheel, so
 //! the next leader, or this broker after a crash, resumes right after the last delivery found in its log
-//! (`partial_batch.rs`).
+//! (`wheel/partial_batch.rs`).
 //!
 //! A Java broker, or a slave that acts as master, delivers timers without writing progress records. The delivery
 //! progress of such a broker is called external progress. It is kept in `config/timercheck` until a leader has recorded
@@ -30,9 +30,7 @@
 
 mod checkpoint;
 mod delivery_gaps;
-mod dequeue;
 mod metrics;
-mod partial_batch;
 mod progress;
 mod scheduler;
 mod slots;
@@ -43,9 +41,9 @@ mod wheel;
 
 pub use checkpoint::ExternalProgress;
 pub(super) use checkpoint::invalidate_timer_log_if_stale;
-pub use dequeue::{DeliveryMode, DueBatch, DueTimer};
 pub(super) use metrics::PublishedTimerState;
 pub use metrics::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS, TimerCounts, WheelMetrics};
-pub use partial_batch::{BATCH_START_FLAG, decode_backlink, encode_backlink};
 pub use progress::TimerProgress;
-pub(super) use scheduler::{TimerScheduler, TimerStep, TimerStepResult};
+pub(super) use scheduler::{TimerScheduler, TimerStep, TimerStepResult, WheelParts};
+pub use wheel::dequeue::{DeliveryMode, DueBatch, DueTimer};
+pub use wheel::partial_batch::{BATCH_START_FLAG, decode_backlink, encode_backlink};

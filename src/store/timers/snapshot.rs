@@ -13,9 +13,9 @@ use bytes::Buf;
 
 use super::slots::{Slot, Slots};
 use super::unit::TimerLogOffset;
+use crate::config::StoreOptions;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
-use crate::store::shared::Shared;
 
 /// Size of one write. The file is not built in a single buffer, because the allocator would retain a buffer of the
 /// file's size on every thread that has written a snapshot.
@@ -33,13 +33,13 @@ pub(super) struct SnapshotHeader {
 
 impl SnapshotHeader {
     /// Writes the whole snapshot file, this header followed by `slots`, and returns its checksum.
-    pub(super) fn save(&self, slots: &Slots, shared: &Shared, disk: &dyn Disk) -> io::Result<u32> {
+    pub(super) fn save(&self, slots: &Slots, store: &StoreOptions, disk: &dyn Disk) -> io::Result<u32> {
         let SnapshotHeader { units, newest_message, waiting_counts } = self;
         let mut header =
             vec![units.start.0, units.end.0, newest_message.0.0, newest_message.1.0, waiting_counts.len() as i64];
         header.extend(waiting_counts.iter().flat_map(|(topic_hash, count)| [i64::from(*topic_hash), *count]));
         // Every field has 8 bytes, and a slot has 6 fields.
-        let (path, len) = (path(shared), 8 * (header.len() + 6 * slots.len()));
+        let (path, len) = (path(store), 8 * (header.len() + 6 * slots.len()));
         let mut fields = header.into_iter().chain(slots.iter().flat_map(|(time, slot)| {
             [
                 time.0,
@@ -64,8 +64,8 @@ impl SnapshotHeader {
     }
 
     /// Loads the snapshot if it exists and has this checksum.
-    pub(super) fn load(checksum: u32, shared: &Shared, disk: &dyn Disk) -> Option<(SnapshotHeader, Slots)> {
-        let bytes = disk.read(&path(shared)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
+    pub(super) fn load(checksum: u32, store: &StoreOptions, disk: &dyn Disk) -> Option<(SnapshotHeader, Slots)> {
+        let bytes = disk.read(&path(store)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
         let mut rest = &bytes[..];
         let mut next_i64 = || rest.try_get_i64().ok();
         let (units, newest_message) = (
@@ -87,6 +87,6 @@ impl SnapshotHeader {
     }
 }
 
-fn path(shared: &Shared) -> PathBuf {
-    shared.options.store.config_dir().join("timerslots")
+fn path(store: &StoreOptions) -> PathBuf {
+    store.config_dir().join("timerslots")
 }

@@ -7,7 +7,7 @@
 //! the timer topic at the checkpoint, so it would duplicate any units that had been written after that checkpoint.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::BufMut;
@@ -18,7 +18,6 @@ use crate::protocol::record::BLANK_MAGIC;
 use crate::store::error::Error;
 use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
-use crate::store::shared::Shared;
 
 pub(super) const DIR_NAME: &str = "timerlog";
 /// `UNIT_BYTES` as an `i64`, for arithmetic on positions.
@@ -48,15 +47,15 @@ impl TimerLog {
     /// Opens the timer log, whose files must cover `required_range`, the range that the checkpoint refers to. Erases
     /// anything that a crash left after that range.
     pub(super) fn open(
-        shared: &Shared,
+        files: &Arc<OpenFiles>,
+        root: &Path,
         disk: &dyn Disk,
         file_bytes: i64,
         required_range: Range<TimerLogOffset>,
     ) -> Result<TimerLog, Error> {
-        let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join(DIR_NAME));
         let mut log = TimerLog {
-            files,
-            dir,
+            files: Arc::clone(files),
+            dir: root.join(DIR_NAME),
             file_bytes,
             saved: required_range,
             unsaved: Vec::new(),

@@ -5,14 +5,17 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::failures::Extent;
+use super::ArchiveReader;
 use crate::env::ObjectStore;
-use crate::store::archive::cache::BlockId;
+use crate::store::archive::Archive;
 use crate::store::archive::catalog::RunRef;
 use crate::store::archive::format::entry::{ENTRY_BYTES, Entry};
 use crate::store::archive::format::names::{Part, UploadName};
 use crate::store::archive::format::{corrupt, is_damage};
-use crate::store::{Error, ReadError, ReadMode, View};
+use crate::store::archive::outage::Extent;
+use crate::store::archive_cache::BlockId;
+use crate::store::error::{Error, ReadError};
+use crate::store::read_mode::ReadMode;
 
 /// The size of one request for records. Larger blocks replay faster from a bucket, but fewer queues fit in the cache.
 const RECORD_BLOCK_BYTES: u64 = 512 << 10;
@@ -32,24 +35,26 @@ impl Region {
     /// Returns the blocks that hold `range`, which is relative to the region.
     fn blocks(&self, range: &Range<u64>) -> impl Iterator<Item = BlockId> {
         let numbers = range.start / self.block_bytes..range.end.div_ceil(self.block_bytes);
-        numbers.map(|number| BlockId {
-            upload: self.upload,
-            part: self.part,
-            start: self.bytes.start + number * self.block_bytes,
-        })
+        let UploadName { base, archive, writer, random } = self.upload;
+        let upload = [base.cast_unsigned(), archive.0, writer, random];
+        let object = match self.part {
+            Part::Data(number) => Some(number),
+            Part::Locator => None,
+        };
+        numbers.map(move |number| BlockId { upload, object, start: self.bytes.start + number * self.block_bytes })
     }
 }
 
 /// Reads archived data for one request.
 #[derive(Clone, Copy)]
-pub(in crate::store::archive) struct Reader<'a> {
-    pub(super) view: &'a View,
+pub(super) struct BlockReader<'a> {
+    pub(super) archive: &'a Archive,
     may_fetch: bool,
 }
 
-impl<'a> Reader<'a> {
-    pub(in crate::store::archive) fn new(view: &'a View, read_mode: ReadMode) -> Reader<'a> {
-        Reader { view, may_fetch: view.reads_archive && read_mode == ReadMode::Blocking }
+impl<'a> BlockReader<'a> {
+    pub(super) fn new(reader: &ArchiveReader<'a>, read_mode: ReadMode) -> BlockReader<'a> {
+        BlockReader { archive: reader.archive, may_fetch: reader.may_wait && read_mode == ReadMode::Blocking }
     }
 
     pub(super) fn entries(self, run: &RunRef, indexes: Range<u32>) -> Result<Vec<Entry>, ReadError> {
@@ -113,7 +118,7 @@ impl<'a> Reader<'a> {
         range: Range<u64>,
         decode: impl FnOnce(&[u8]) -> Option<T>,
     ) -> Result<T, ReadError> {
-        let archive = &self.view.shared.archive;
+        let archive = self.archive;
         let wanted = region.bytes.start + range.start..region.bytes.start + range.end;
         let mut bytes = Vec::with_capacity((range.end - range.start) as usize);
         for id in region.blocks(&range) {
@@ -121,7 +126,7 @@ impl<'a> Reader<'a> {
             let within_block = |at: u64| at.min(block_end).saturating_sub(id.start) as usize;
             let part = within_block(wanted.start)..within_block(wanted.end);
             if !archive.cache.copy_to(&id, part.clone(), &mut bytes) {
-                bytes.extend_from_slice(&self.fetch(id, block_end)?[part]);
+                bytes.extend_from_slice(&self.fetch(region, id, block_end)?[part]);
             }
         }
         decode(&bytes).ok_or_else(|| {
@@ -133,12 +138,12 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn fetch(self, id: BlockId, end: u64) -> Result<Bytes, ReadError> {
+    fn fetch(self, region: &Region, id: BlockId, end: u64) -> Result<Bytes, ReadError> {
         if !self.may_fetch {
             return Err(ReadError::WouldBlock);
         }
-        let archive = &self.view.shared.archive;
-        let extent = Extent { upload: id.upload, part: id.part, bytes: id.start..end };
+        let archive = self.archive;
+        let extent = Extent { upload: region.upload, part: region.part, bytes: id.start..end };
         let name = extent.object();
         let block = archive.outage.attempt(&extent, || archive.backend.get(&name, id.start..end));
         let block = block.map_err(|error| self.fail(name, &error))?;
@@ -148,7 +153,7 @@ impl<'a> Reader<'a> {
 
     fn fail(self, name: String, error: &io::Error) -> ReadError {
         if is_damage(error) {
-            self.view.shared.archive.report_damage(name, error);
+            self.archive.report_damage(name, error);
         }
         unavailable(error)
     }
@@ -158,7 +163,7 @@ fn run_region(run: &RunRef, bytes: Range<u64>, block_bytes: u64) -> Region {
     Region { upload: run.manifest.name, part: Part::Data(run.object), bytes, block_bytes }
 }
 
-pub(in crate::store::archive) fn unavailable(reason: impl ToString) -> ReadError {
+pub(super) fn unavailable(reason: impl ToString) -> ReadError {
     ReadError::Failed(Error::Archive { reason: reason.to_string() })
 }
 

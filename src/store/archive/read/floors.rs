@@ -2,59 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Unbounded};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use super::blocks::{Reader, incomplete};
+use super::ArchiveReader;
+use super::blocks::{BlockReader, incomplete};
 use super::queue::ArchivedQueue;
-use crate::protocol::ids::{PhysicalOffset, QueueId};
-use crate::store::archive::catalog::{Catalog, RunRef};
+use crate::protocol::ids::PhysicalOffset;
+use crate::store::archive::catalog::RunRef;
 use crate::store::archive::format::entry::Entry;
-use crate::store::archive::format::names::UploadName;
-use crate::store::floors::search::AgedMessage;
-use crate::store::retention::clock::{Age, Cutoff};
-use crate::store::{ReadError, ReadMode, View};
+use crate::store::clock::{Age, AgedMessage, Cutoff};
+use crate::store::error::ReadError;
+use crate::store::read_mode::ReadMode;
 
 /// The number of entries that a search by age decodes at a time.
 const SEARCH_ENTRIES: u32 = 256;
 
-/// For each queue in which a floor divides a run, how many of the run's messages it hides. Finding that out needs the
-/// backend, but a queue's min offset must be known without it.
-#[derive(Default)]
-pub(in crate::store::archive) struct HiddenCounts(Mutex<BTreeMap<(Arc<str>, QueueId), HiddenCount>>);
-
-#[derive(Clone, Copy)]
-struct HiddenCount {
-    upload: UploadName,
-    run: usize,
-    floor: PhysicalOffset,
-    count: u32,
-}
-
-impl HiddenCounts {
-    /// Returns how many messages of the run `floor` is known to hide.
-    pub(super) fn known(&self, run: &RunRef, floor: PhysicalOffset) -> u32 {
-        self.get(run).filter(|hidden| hidden.floor <= floor).map_or(0, |hidden| hidden.count)
-    }
-
-    pub(in crate::store::archive) fn retain_topics_of(&self, catalog: &Catalog) {
-        self.lock().retain(|(topic, _), _| catalog.topics.contains_key(topic));
-    }
-
-    fn get(&self, run: &RunRef) -> Option<HiddenCount> {
-        let hidden = self.lock().get(&key_of(run)).copied();
-        hidden.filter(|hidden| hidden.upload == run.manifest.name && hidden.run == run.number)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Arc<str>, QueueId), HiddenCount>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn key_of(run: &RunRef) -> (Arc<str>, QueueId) {
-    (Arc::clone(run.manifest.topic_of(run)), run.queue)
-}
-
-impl Reader<'_> {
+impl BlockReader<'_> {
     /// Returns the number of the run's messages before `position`.
     fn count_before(self, run: &RunRef, position: PhysicalOffset) -> Result<u32, ReadError> {
         match position {
@@ -69,12 +32,12 @@ impl Reader<'_> {
         if floor <= run.first_position {
             return Ok(0);
         }
-        let counts = &self.view.shared.archive.hidden_counts;
-        if let Some(hidden) = counts.get(run).filter(|hidden| hidden.floor == floor) {
-            return Ok(hidden.count);
+        let counts = &self.archive.hidden_counts;
+        if let Some(count) = counts.exact(run, floor) {
+            return Ok(count);
         }
         let count = self.count_before(run, floor)?;
-        counts.lock().insert(key_of(run), HiddenCount { upload: run.manifest.name, run: run.number, floor, count });
+        counts.insert(run, floor, count);
         Ok(count)
     }
 
@@ -142,34 +105,36 @@ impl Reader<'_> {
 
 /// The visible messages of a topic whose files have left the log.
 pub(in crate::store) struct ArchivedTopic<'a> {
-    reader: Reader<'a>,
+    reader: BlockReader<'a>,
     queues: Vec<ArchivedQueue>,
     is_uncertain: bool,
 }
 
-impl View {
-    pub(in crate::store) fn archived_topic(&self, name: &str) -> ArchivedTopic<'_> {
-        let archive = &self.shared.archive;
-        let mut topic =
-            ArchivedTopic { reader: Reader::new(self, ReadMode::Blocking), queues: Vec::new(), is_uncertain: false };
+impl<'a> ArchiveReader<'a> {
+    pub(in crate::store) fn topic(&self, name: &str) -> ArchivedTopic<'a> {
+        let archive = self.archive;
+        let mut topic = ArchivedTopic {
+            reader: BlockReader::new(self, ReadMode::Blocking),
+            queues: Vec::new(),
+            is_uncertain: false,
+        };
         if archive.is_used() {
             let catalog = archive.catalog();
             let ids = catalog.topics.get(name).into_iter().flat_map(BTreeMap::keys);
-            topic.queues.extend(ids.filter_map(|id| self.archived_queue(name, *id)));
+            topic.queues.extend(ids.filter_map(|id| self.queue(name, *id)));
             let may_lack_messages = archive.knowledge().may_lack_messages_of(name);
-            topic.is_uncertain = may_lack_messages && self.shared.archive_floor(name) < self.shared.log.start();
+            topic.is_uncertain = may_lack_messages && self.floor(name) < self.log.start();
         }
         topic
     }
 
     /// Returns the size of a topic's records that are in the archive and have not expired. Does not block.
-    #[must_use]
-    pub fn archived_bytes(&self, topic: &str) -> u64 {
-        if !self.uses_archive() {
+    pub(in crate::store) fn topic_bytes(&self, topic: &str) -> u64 {
+        if !self.archive.is_used() {
             return 0;
         }
-        let archive = &self.shared.archive;
-        let floor = self.shared.archive_floor(topic);
+        let archive = self.archive;
+        let floor = self.floor(topic);
         let catalog = archive.catalog();
         let runs = catalog.topics.get(topic).into_iter().flat_map(BTreeMap::values).flat_map(|chain| chain.iter());
         let visible_bytes = |run: &RunRef| match run.first_position < floor {
@@ -184,16 +149,15 @@ impl View {
     }
 
     /// Returns the first topic after `after` that has messages in the archive. Does not block.
-    #[must_use]
-    pub fn next_archived_topic(&self, after: Bound<&str>) -> Option<Arc<str>> {
-        let catalog = self.uses_archive().then(|| self.shared.archive.catalog())?;
+    pub(in crate::store) fn next_topic(&self, after: Bound<&str>) -> Option<Arc<str>> {
+        let catalog = self.archive.is_used().then(|| self.archive.catalog())?;
         catalog.topics.range::<str, _>((after, Unbounded)).next().map(|(topic, _)| Arc::clone(topic))
     }
 
     /// Returns with which retention a topic's messages were archived, or `None` if none is visible. Does not block.
-    pub(crate) fn archived_retention(&self, topic: &str) -> Option<ArchivedRetention> {
-        let catalog = self.uses_archive().then(|| self.shared.archive.catalog())?;
-        let floor = self.shared.archive_floor(topic);
+    pub(in crate::store) fn retention(&self, topic: &str) -> Option<ArchivedRetention> {
+        let catalog = self.archive.is_used().then(|| self.archive.catalog())?;
+        let floor = self.floor(topic);
         let chains = catalog.topics.get(topic)?.values();
         let visible = chains.map(|chain| &chain[chain.partition_point(|run| run.last_position < floor)..]);
         let oldest = visible.clone().filter_map(<[RunRef]>::first).min_by_key(|run| run.first_position)?;
@@ -293,7 +257,7 @@ impl ArchivedTopic<'_> {
             for run in queue.runs().iter().take_while(|run| run.first_position < position) {
                 // A purge must work during an outage, even if its count then includes some hidden messages.
                 let hidden = match self.reader.hidden_count(run, queue.floor) {
-                    Err(ReadError::Failed(_)) => self.reader.view.shared.archive.hidden_counts.known(run, queue.floor),
+                    Err(ReadError::Failed(_)) => self.reader.archive.hidden_counts.known(run, queue.floor),
                     hidden => hidden?,
                 };
                 let end = run.first_offset + i64::from(self.reader.count_before(run, position)?);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::blocks::{Reader, incomplete};
+use super::ArchiveReader;
+use super::blocks::{BlockReader, incomplete};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::java_hash;
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -13,8 +14,10 @@ use crate::store::archive::catalog::RunRef;
 use crate::store::archive::format::entry::Entry;
 use crate::store::archive::format::locator;
 use crate::store::archive::format::manifest::Manifest;
-use crate::store::read::view::{QUERY_RECORDS_MAX, has_key};
-use crate::store::{KeyQuery, KeyRecords, MessageLookup, ReadError, ReadMode, View};
+use crate::store::error::ReadError;
+use crate::store::read::key_query::{KeyQuery, QUERY_RECORDS_MAX, has_key};
+use crate::store::read::message_at::MessageLookup;
+use crate::store::read_mode::ReadMode;
 
 /// The number of uploads that one key query searches, from the start of its time range on. Each costs a request.
 const QUERY_UPLOADS_MAX: usize = 256;
@@ -28,7 +31,7 @@ struct Located {
     index: u32,
 }
 
-impl Reader<'_> {
+impl BlockReader<'_> {
     fn locate(self, manifest: &Arc<Manifest>, key: u32) -> Result<Vec<Located>, ReadError> {
         let mut found = Vec::new();
         for page in locator::pages_with(&manifest.locator_keys, manifest.locator.len, key).take(PAGES_MAX) {
@@ -48,24 +51,24 @@ impl Reader<'_> {
     }
 }
 
-impl View {
-    /// Does [`View::message_at`] for a position before the start of the log.
-    pub(in crate::store) fn archived_message_at(
+impl ArchiveReader<'_> {
+    /// Does `View::message_at` for a position before the start of the log.
+    pub(in crate::store) fn message_at(
         &self,
         position: PhysicalOffset,
         read_mode: ReadMode,
     ) -> Result<MessageLookup, ReadError> {
-        let reader = Reader::new(self, read_mode);
-        let catalog = self.shared.archive.catalog();
+        let reader = BlockReader::new(self, read_mode);
+        let catalog = self.archive.catalog();
         let mut lookup = MessageLookup::NotFound;
         for manifest in catalog.uploads_at(position) {
             // The objects of hidden messages may be gone.
-            if manifest.topics.iter().all(|topic| position < self.shared.archive_floor(&topic.name)) {
+            if manifest.topics.iter().all(|topic| position < self.floor(&topic.name)) {
                 lookup = MessageLookup::TopicDeleted;
                 continue;
             }
             for located in reader.locate(manifest, locator::key_of_position(position))? {
-                if position < self.shared.archive_floor(manifest.topic_of(&located.run)) {
+                if position < self.floor(manifest.topic_of(&located.run)) {
                     return Ok(MessageLookup::TopicDeleted);
                 }
                 let entry = reader.entry(&located.run, located.index)?;
@@ -74,44 +77,19 @@ impl View {
                 }
             }
         }
-        if self.shared.archive.knowledge().may_lack_uploads() { Err(incomplete()) } else { Ok(lookup) }
+        if self.archive.knowledge().may_lack_uploads() { Err(incomplete()) } else { Ok(lookup) }
     }
 
-    /// Like [`View::query_key`], but leaves out the messages of deleted topics, and searches the archive if the log has
-    /// no match. Tags are not indexed there, and the oldest matches are returned instead of the newest.
-    ///
-    /// # Errors
-    /// As [`View::record_at`] with `ReadMode::Blocking`.
-    pub fn query_key_with_archive(&self, query: &KeyQuery<'_>) -> Result<KeyRecords, ReadError> {
-        let mut found = self.query_key(query)?;
-        for record in std::mem::take(&mut found.records) {
-            if self.is_in_its_queue(&record)? {
-                found.records.push(record);
-            }
-        }
-        if found.records.is_empty() && !query.is_tag && self.uses_archive() {
-            found.records = self.query_archived_key(query)?;
-        }
-        Ok(found)
-    }
-
-    /// Returns whether a consume queue entry points to a record of the log. The key index keeps the messages of a
-    /// deleted topic, but its queues do not, whichever way it was deleted.
-    fn is_in_its_queue(&self, record: &[u8]) -> Result<bool, ReadError> {
-        let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return Ok(false) };
-        let entry = self.queue_entry_in_log(record.topic, record.queue_id, record.queue_offset, ReadMode::Blocking)?;
-        Ok(entry.is_some_and(|entry| entry.physical_offset == record.physical_offset))
-    }
-
-    fn query_archived_key(&self, query: &KeyQuery<'_>) -> Result<Vec<Bytes>, ReadError> {
-        let topic = self.archived_topic(query.topic);
-        let floor = self.shared.archive_floor(query.topic);
+    /// Returns the oldest records that have the queried key.
+    pub(in crate::store) fn query_key(&self, query: &KeyQuery<'_>) -> Result<Vec<Bytes>, ReadError> {
+        let topic = self.topic(query.topic);
+        let floor = self.floor(query.topic);
         let runs = topic.runs().filter(|run| run.first_time <= query.end && run.latest_time >= query.begin);
         let mut manifests: Vec<_> = runs.map(|run| &run.manifest).collect();
         manifests.sort_by_key(|manifest| manifest.name);
         manifests.dedup_by_key(|manifest| manifest.name);
 
-        let reader = Reader::new(self, ReadMode::Blocking);
+        let reader = BlockReader::new(self, ReadMode::Blocking);
         let key = locator::key_of_hash(java_hash::index_key_hash(query.topic, query.key));
         // By position, because two uploads can have the same message.
         let mut records = std::collections::BTreeMap::new();

@@ -2,16 +2,18 @@
 
 use std::ops::Range;
 
-use super::blocks::{Reader, incomplete};
+use super::ArchiveReader;
+use super::blocks::{BlockReader, incomplete};
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::store::archive::catalog::{Chain, RunRef};
 use crate::store::archive::format::entry::Entry;
-use crate::store::read::get_message::FILTERED_ENTRIES_MAX;
-use crate::store::{
-    ConsumeQueueEntry, GetStatus, QueueRange, QueueScan, ReadBatch, ReadError, ReadMode, ReadRequest, ScanEntry,
-    ScanLimit, View,
-};
+use crate::store::consume_queue::queue::{ConsumeQueueEntry, QueueRange};
+use crate::store::error::ReadError;
+use crate::store::options::LiveSettings;
+use crate::store::read::get_message::{FILTERED_ENTRIES_MAX, GetStatus, ReadBatch, ReadRequest};
+use crate::store::read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
+use crate::store::read_mode::ReadMode;
 
 /// A queue that has, or may have, visible messages whose files have left the log.
 pub(in crate::store) struct ArchivedQueue {
@@ -37,25 +39,24 @@ enum Next<'a> {
     AfterGap(QueueOffset),
 }
 
-impl View {
-    /// Does not block.
-    pub(in crate::store) fn archived_queue(&self, topic: &str, id: QueueId) -> Option<ArchivedQueue> {
-        let shared = &self.shared;
-        if !shared.archive.is_used() {
+impl ArchiveReader<'_> {
+    /// Returns the archived part of a queue, or `None` if it has none. Does not block.
+    pub(in crate::store) fn queue(&self, topic: &str, id: QueueId) -> Option<ArchivedQueue> {
+        if !self.archive.is_used() {
             return None;
         }
         // The log's start moves before its queues do. With this order, no message seems to be in neither place.
-        let local = shared.queues.get(topic, id);
+        let local = self.queues.get(topic, id);
         let local_range = local.as_ref().map(|queue| queue.readable_range()).unwrap_or_default();
-        let log_start = shared.log.start();
-        let knowledge = shared.archive.knowledge();
+        let log_start = self.log.start();
+        let knowledge = self.archive.knowledge();
         let chain = knowledge.catalog.topics.get(topic).and_then(|queues| queues.get(&id)).cloned();
         // A follower has no offsets for a queue without a message in its log.
         let has_history = local_range.min.0 > 0 || local_range.max.0 == 0 && chain.is_some();
         let is_uncertain = has_history && knowledge.may_lack_messages_of(topic);
         drop(knowledge);
         let chain = chain.or_else(|| is_uncertain.then(Chain::default))?;
-        let floor = Some(shared.archive_floor(topic)).filter(|floor| *floor < log_start)?;
+        let floor = Some(self.floor(topic)).filter(|floor| *floor < log_start)?;
         let visible = chain.partition_point(|run| run.last_position < floor)
             ..chain.partition_point(|run| run.last_position < log_start);
         let runs = &chain[visible.clone()];
@@ -68,51 +69,11 @@ impl View {
             return None;
         }
         let min = match runs.first() {
-            Some(run) if !is_uncertain => run.first_offset + i64::from(shared.archive.hidden_counts.known(run, floor)),
+            Some(run) if !is_uncertain => run.first_offset + i64::from(self.archive.hidden_counts.known(run, floor)),
             _ => 0,
         };
         let range = QueueRange { min: QueueOffset(min), max: local_range.max.max(end) };
         Some(ArchivedQueue { chain, visible, floor, is_uncertain, range, log_from: local_range.min.max(end) })
-    }
-
-    /// Runs a read that chooses between the archive and the log, and repeats it if a file has left the log meanwhile.
-    pub(in crate::store) fn read_across_archive<T>(&self, read: impl Fn() -> T) -> T {
-        loop {
-            let log_start = self.shared.log.start();
-            let result = read();
-            if !self.uses_archive() || self.shared.log.start() == log_start {
-                return result;
-            }
-        }
-    }
-
-    /// Returns whether a message is read from the archive. Does not block.
-    #[must_use]
-    pub fn is_archived(&self, topic: &str, queue: QueueId, offset: QueueOffset) -> bool {
-        self.archived_queue(topic, queue).is_some_and(|queue| queue.range.min <= offset && queue.serves(offset))
-    }
-
-    /// Like [`View::store_time`], but never waits for the archive. Between the first and the last message of an
-    /// archived run, the time is interpolated.
-    ///
-    /// # Errors
-    /// As [`View::record_at`].
-    pub fn approximate_store_time(
-        &self,
-        topic: &str,
-        queue: QueueId,
-        offset: QueueOffset,
-        read_mode: ReadMode,
-    ) -> Result<Option<Millis>, ReadError> {
-        let Some(archived) = self.archived_queue(topic, queue).filter(|archived| archived.serves(offset)) else {
-            return self.store_time_in_log(topic, queue, offset, read_mode);
-        };
-        let run = archived.run_from(offset).filter(|run| offset >= archived.range.min && offset.0 >= run.first_offset);
-        Ok(run.map(|run| {
-            let span = i128::from(run.latest_time.since(run.first_time));
-            let elapsed = span * i128::from(offset.0 - run.first_offset) / i128::from(run.count - 1).max(1);
-            run.first_time.plus(i64::try_from(elapsed).unwrap_or(0))
-        }))
     }
 }
 
@@ -135,7 +96,7 @@ impl ArchivedQueue {
         self.runs().get(self.runs().partition_point(|run| run.offsets().end <= offset.0))
     }
 
-    fn next(&self, reader: Reader<'_>, offset: QueueOffset) -> Result<Next<'_>, ReadError> {
+    fn next(&self, reader: BlockReader<'_>, offset: QueueOffset) -> Result<Next<'_>, ReadError> {
         if offset < self.range.min {
             return Ok(Next::AfterFloor(self.range.min));
         }
@@ -152,37 +113,48 @@ impl ArchivedQueue {
         })
     }
 
-    fn entry(&self, reader: Reader<'_>, offset: QueueOffset) -> Result<Option<Entry>, ReadError> {
+    fn entry(&self, reader: BlockReader<'_>, offset: QueueOffset) -> Result<Option<Entry>, ReadError> {
         let Next::Here(run, index) = self.next(reader, offset)? else { return Ok(None) };
         Ok(Some(reader.entry(run, index)?).filter(Entry::has_record))
     }
 
     pub(in crate::store) fn queue_entry(
         &self,
-        view: &View,
+        archive: &ArchiveReader<'_>,
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
-        Ok(self.entry(Reader::new(view, read_mode), offset)?.map(Entry::to_queue_entry))
+        Ok(self.entry(BlockReader::new(archive, read_mode), offset)?.map(Entry::to_queue_entry))
     }
 
     pub(in crate::store) fn store_time(
         &self,
-        view: &View,
+        archive: &ArchiveReader<'_>,
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<Millis>, ReadError> {
-        Ok(self.entry(Reader::new(view, read_mode), offset)?.map(|entry| entry.store_time))
+        Ok(self.entry(BlockReader::new(archive, read_mode), offset)?.map(|entry| entry.store_time))
+    }
+
+    /// Interpolates the store time between the first and the last message of the run. Does not block.
+    pub(in crate::store) fn approximate_store_time(&self, offset: QueueOffset) -> Option<Millis> {
+        let run = self.run_from(offset).filter(|run| offset >= self.range.min && offset.0 >= run.first_offset);
+        run.map(|run| {
+            let span = i128::from(run.latest_time.since(run.first_time));
+            let elapsed = span * i128::from(offset.0 - run.first_offset) / i128::from(run.count - 1).max(1);
+            run.first_time.plus(i64::try_from(elapsed).unwrap_or(0))
+        })
     }
 
     /// Reads from one run. The batch does not count as cold, because that would send the consumer to a slave.
     pub(in crate::store) fn read_batch(
         &self,
-        view: &View,
+        archive: &ArchiveReader<'_>,
         request: &ReadRequest<'_>,
+        settings: &LiveSettings,
         read_mode: ReadMode,
     ) -> Result<ReadBatch, ReadError> {
-        let reader = Reader::new(view, read_mode);
+        let reader = BlockReader::new(archive, read_mode);
         let (run, index) = match self.next(reader, request.from)? {
             Next::Here(run, index) => (run, index),
             Next::AfterGap(next) => return Ok(ReadBatch::empty(GetStatus::NoMatchedMessage, next, self.range)),
@@ -190,7 +162,7 @@ impl ArchivedQueue {
                 return Ok(ReadBatch::empty(GetStatus::OffsetTooSmall, min, QueueRange { min, ..self.range }));
             }
         };
-        let transfer = &view.shared.settings().transfer;
+        let transfer = &settings.get().transfer;
         let messages_max = request.max_messages.min(transfer.memory_messages as usize).max(1);
         let bytes_max = request.max_bytes.min(usize::try_from(transfer.memory_bytes).unwrap_or(usize::MAX));
         let entries_max = if request.filter.is_some() { FILTERED_ENTRIES_MAX.max(messages_max) } else { messages_max };
@@ -217,12 +189,12 @@ impl ArchivedQueue {
     /// Scans one run. The scan is empty if the next message is not at `from`.
     pub(in crate::store) fn scan(
         &self,
-        view: &View,
+        archive: &ArchiveReader<'_>,
         from: QueueOffset,
         limit: ScanLimit,
         read_mode: ReadMode,
     ) -> Result<QueueScan, ReadError> {
-        let reader = Reader::new(view, read_mode);
+        let reader = BlockReader::new(archive, read_mode);
         let (run, index) = match self.next(reader, from)? {
             Next::Here(run, index) => (run, index),
             Next::AfterFloor(next) | Next::AfterGap(next) => return Ok(QueueScan { entries: Vec::new(), next }),
@@ -246,16 +218,16 @@ impl ArchivedQueue {
         Ok(scan)
     }
 
-    /// Continues [`View::offset_by_time`] after the log has shown that none of its messages is before the boundary.
+    /// Continues `View::offset_by_time` after the log has shown that none of its messages is before the boundary.
     pub(in crate::store) fn offset_by_time(
         &self,
-        view: &View,
+        archive: &ArchiveReader<'_>,
         time: Millis,
         boundary: Boundary,
         read_mode: ReadMode,
     ) -> Result<QueueOffset, ReadError> {
         self.check_certain()?;
-        let reader = Reader::new(view, read_mode);
+        let reader = BlockReader::new(archive, read_mode);
         let is_before = |stored: Millis| stored < time || boundary == Boundary::Upper && stored == time;
         let runs = self.runs();
         let (before, later) = runs.split_at(runs.partition_point(|run| is_before(run.latest_time)));

@@ -57,10 +57,10 @@ impl Work<'_> {
         let policy = policy.ok_or_else(|| io::Error::other("the topics are not loaded yet"))?;
         let catalog = self.archive.catalog();
         let mut queues = Vec::new();
-        for of_topic in self.shared.queues.all().chunk_by(|a, b| a.topic == b.topic) {
+        for of_topic in self.log_reader.queues.all().chunk_by(|a, b| a.topic == b.topic) {
             let topic = &of_topic[0].topic;
             let Some(retention) = policy.archived_retention(topic) else { continue };
-            let from = from.max(self.shared.archive_floor(topic));
+            let from = from.max(self.archive_reader.floor(topic));
             for queue in of_topic {
                 let chain = catalog.topics.get(topic).and_then(|queues| queues.get(&queue.id));
                 let first = self.first_unarchived(queue, retention, chain.map_or(&[], |chain| chain), from);
@@ -71,10 +71,10 @@ impl Work<'_> {
         let end = oldest.map_or(due_end, |entry| entry.physical_offset);
         self.worker.covered = Release { end, policy_version: self.step.policy_version, ..self.worker.covered };
         let Some(oldest) = oldest else { return Ok(None) };
-        queues.retain(|queue| queue.entry.physical_offset < self.shared.log.file_end(end));
-        let oldest_time = self.view.entry_store_time(&oldest, ReadMode::Blocking).map_err(io::Error::other)?;
+        queues.retain(|queue| queue.entry.physical_offset < self.log.file_end(end));
+        let oldest_time = self.log_reader.entry_store_time(&oldest, ReadMode::Blocking).map_err(io::Error::other)?;
         let is_due = end < self.step.closed_end || self.is_open_file_due(end, oldest_time);
-        Ok(Some(Backlog { base: self.shared.log.file_start(end), queues, is_due, oldest_position: end, oldest_time }))
+        Ok(Some(Backlog { base: self.log.file_start(end), queues, is_due, oldest_position: end, oldest_time }))
     }
 
     fn is_open_file_due(&mut self, oldest_position: PhysicalOffset, oldest_time: Option<Millis>) -> bool {
@@ -82,10 +82,10 @@ impl Work<'_> {
         let first_seen = FirstSeen { position: oldest_position, at: self.step.now };
         let waited_millis = self.step.now.since(self.worker.oldest_unarchived.get_or_insert(first_seen).at);
         let age_millis = oldest_time.map_or(0, |time| self.step.wall_time.since(time));
-        let within = self.shared.options.archive_times.upload_within;
+        let within = self.options.archive_times.upload_within;
         // Small uploads add many runs, and must leave room in the catalog for the uploads of full files.
         self.archive.catalog().run_count < CATALOG_RUNS_MAX / 2
-            && has_waited_enough(waited_millis, age_millis, within, self.shared.settings().retention.clean_interval)
+            && has_waited_enough(waited_millis, age_millis, within, self.settings.get().retention.clean_interval)
     }
 
     fn first_unarchived(
@@ -96,7 +96,7 @@ impl Work<'_> {
         from: PhysicalOffset,
     ) -> Result<Option<Unarchived>, Error> {
         let range = queue.range();
-        let mut reader = EntryReader::new(&self.shared.queues, queue);
+        let mut reader = EntryReader::new(self.log_reader.queues, queue);
         let mut offsets = range.min.0..range.max.0;
         loop {
             let is_before = |entry: ConsumeQueueEntry| entry.physical_offset < from;

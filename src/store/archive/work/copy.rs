@@ -13,13 +13,13 @@ use super::{PeersToAsk, Work};
 use crate::env::ObjectStore;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::archive::ArchivePeer;
+use crate::store::archive::ArchiveRole;
 use crate::store::archive::catalog::{Catalog, RunRef};
 use crate::store::archive::format::corrupt;
 use crate::store::archive::format::manifest::{Manifest, ObjectSummary, Run};
 use crate::store::archive::format::names::{ArchiveId, Part, UploadName};
 use crate::store::archive::format::state::SavedFloors;
 use crate::store::archive::peer::{PeerRequest, READ_BYTES_MAX, Request, Summary};
-use crate::store::archive::schedule::ArchiveRole;
 
 /// A step ends after it has examined this many uploads or copied this many bytes, so that the rest of its work continues.
 const UPLOADS_PER_STEP: usize = 256;
@@ -95,7 +95,7 @@ impl Work<'_> {
         let is_complete = self.copy_uploads(peer, summary.uploads)?
             && awaited_end.is_none_or(|end| end.0 <= summary.complete_below.min(self.log_start.0));
         if is_complete && awaited_end.is_some() {
-            tracing::info!(store = %self.shared.options.store.root.display(), "copied the archive from another replica");
+            tracing::info!(store = %self.options.store.root.display(), "copied the archive from another replica");
             self.stop_awaiting_history();
         }
         Ok(is_complete)
@@ -189,7 +189,7 @@ impl Work<'_> {
         if !self.merge_floors_of(peer, upload)? {
             return Ok(Outcome::Gone);
         }
-        let live = manifest.live_parts(|topic| self.shared.archive_floor(topic));
+        let live = manifest.live_parts(|topic| self.archive_reader.floor(topic));
         if self.has_all_messages_of(&manifest, catalog) {
             return Ok(Outcome::Redundant);
         }
@@ -218,7 +218,7 @@ impl Work<'_> {
     fn has_all_messages_of(&self, manifest: &Manifest, catalog: &Catalog) -> bool {
         manifest.runs.iter().all(|run| {
             let topic = manifest.topic_of(run);
-            let floor = self.shared.archive_floor(topic);
+            let floor = self.archive_reader.floor(topic);
             let chain = catalog.topics.get(topic).and_then(|queues| queues.get(&run.queue));
             run.last_position < floor || chain.is_some_and(|chain| covers(chain, run, run.first_position < floor))
         })

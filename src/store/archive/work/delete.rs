@@ -17,7 +17,7 @@ impl Work<'_> {
         let previous = self.worker.last_step_at.replace(self.step.now).unwrap_or(self.step.now);
         self.worker.waits.advance(self.step.now.since(previous));
         let floors = self.hiding_floors();
-        self.worker.waits.observe_floors(&floors, millis(self.shared.options.archive_times.delete_after));
+        self.worker.waits.observe_floors(&floors, millis(self.options.archive_times.delete_after));
     }
 
     pub(super) fn delete_expired(&mut self) -> io::Result<()> {
@@ -57,7 +57,7 @@ impl Work<'_> {
         let facts = Facts {
             log_start: self.log_start,
             hidden,
-            matured: &self.worker.waits.matured(hidden, millis(self.shared.options.archive_times.delete_after)),
+            matured: &self.worker.waits.matured(hidden, millis(self.options.archive_times.delete_after)),
             excess_bytes: self.excess_bytes()?,
             owners: self.archive.backend.has_bucket().then(|| self.owners()),
             deleted: &self.worker.deleted,
@@ -70,7 +70,7 @@ impl Work<'_> {
         if self.archive.backend.has_bucket() {
             return Ok(0);
         }
-        let settings = self.shared.settings();
+        let settings = self.settings.get();
         let space = self.disk.space(&settings.root.join(ARCHIVE_DIR))?;
         let limit = space.total / 100 * u64::from(settings.retention.disk_max_used_percent);
         Ok(space.total.saturating_sub(space.available).saturating_sub(limit))
@@ -81,7 +81,7 @@ impl Work<'_> {
     pub(super) fn may_still_delete(&self) -> bool {
         let has_lost_role =
             self.archive.backend.has_bucket() && self.is_writer() && !self.archive.is_master.load(Ordering::Acquire);
-        !has_lost_role && self.shared.log.truncations() == self.step.truncations
+        !has_lost_role && self.log.truncations() == self.step.truncations
     }
 
     /// Deletes the manifest last, so that a crash leaves no object that seems unknown. Returns `false` if it had to stop.

@@ -17,7 +17,11 @@ impl Work<'_> {
     /// Saves the floors and the deletions of all topics, as far as they concern the log before `end`. Even a topic that
     /// is not in the catalog may be in an upload that this replica has yet to see.
     pub(super) fn save_floors(&mut self, end: PhysicalOffset) -> io::Result<()> {
-        let in_log = [self.shared.floors.all(), self.shared.tombstones.all(), self.shared.deleted_topics.all()];
+        let in_log = [
+            self.archive_reader.floors.all(),
+            self.archive_reader.tombstones.all(),
+            self.archive_reader.deleted_topics.all(),
+        ];
         let mut floors = self.archive.knowledge().state.floors.clone();
         for (topic, position) in in_log.iter().flatten() {
             state::raise(&mut floors, topic, end.min(*position).0);
@@ -25,7 +29,7 @@ impl Work<'_> {
         self.archive.knowledge().state.floors = floors.clone();
         self.save_state()?;
         let is_saved = |topic: &str, position: PhysicalOffset| floors.get(topic).is_some_and(|it| *it >= position.0);
-        self.shared.floors.forget(|topic, position| position <= self.log_start && is_saved(topic, position));
+        self.archive_reader.floors.forget(|topic, position| position <= self.log_start && is_saved(topic, position));
         Ok(())
     }
 
@@ -65,7 +69,7 @@ impl Work<'_> {
     pub(super) fn hiding_floors(&self) -> state::SavedFloors {
         let catalog = self.archive.catalog();
         let floors = catalog.spans.iter().filter_map(|(topic, span)| {
-            let floor = self.shared.archive_floor(topic);
+            let floor = self.archive_reader.floor(topic);
             (span.start < floor).then(|| (topic.to_string(), floor.min(span.end).0))
         });
         floors.collect()
@@ -74,8 +78,8 @@ impl Work<'_> {
     /// Makes the min offsets exact. A failure loses nothing, because reads check the floor themselves.
     pub(super) fn apply_floors(&self) {
         let catalog = self.archive.catalog();
-        for (topic, _) in catalog.spans.iter().filter(|(topic, span)| span.start < self.shared.archive_floor(topic)) {
-            if let Err(ReadError::Failed(_)) = self.view.archived_topic(topic).apply_floor()
+        for (topic, _) in catalog.spans.iter().filter(|(topic, span)| span.start < self.archive_reader.floor(topic)) {
+            if let Err(ReadError::Failed(_)) = self.archive_reader.topic(topic).apply_floor()
                 && self.archive.outage.is_unreachable()
             {
                 return;
@@ -103,7 +107,7 @@ impl Work<'_> {
         };
         drop(knowledge);
         self.hiding_floors().iter().for_each(|(topic, floor)| state::raise(&mut current.floors, topic, *floor));
-        for (topic, _) in catalog.spans.iter().filter(|(topic, span)| self.shared.archive_floor(topic) < span.end) {
+        for (topic, _) in catalog.spans.iter().filter(|(topic, span)| self.archive_reader.floor(topic) < span.end) {
             let definition = self.step.definitions.as_ref().and_then(|get| get(topic));
             current.topics.extend(definition.map(|definition| (topic.to_string(), definition)));
         }

@@ -14,7 +14,7 @@ use crate::store::archive::format::names::MANIFESTS_DIR;
 use crate::store::archive::format::state::{self, ReplicaState};
 use crate::store::archive::marker::{Marker, Missing};
 use crate::store::archive::open::{INCOMPLETE_FILE, REPLICA_FILE};
-use crate::store::retention::reserve;
+use crate::store::disk_space::reserve;
 
 /// The contents of the files.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Work<'_> {
     /// Fails unless the directory is the store's archive, so that nothing is written below the mount point of a disk that
     /// is away.
     pub(super) fn check_directory(&mut self) -> io::Result<()> {
-        let root = &self.shared.options.store.root;
+        let root = &self.options.store.root;
         let missing_at_start = self.archive.knowledge().missing;
         if let Some(missing) = missing_at_start {
             return Err(missing.to_error(root));
@@ -68,7 +68,7 @@ impl Work<'_> {
         if knowledge.state.id != self.worker.saved.marker.id {
             knowledge.state.previous_id = self.worker.saved.marker.id;
         }
-        let grace_millis = millis(self.shared.options.archive_times.delete_after);
+        let grace_millis = millis(self.options.archive_times.delete_after);
         if self.worker.waits.is_worth_saving(&knowledge.state.waits, grace_millis) {
             knowledge.state.waits = self.worker.waits.clone();
         }
@@ -81,7 +81,7 @@ impl Work<'_> {
             self.worker.saved.state = Some(changed);
         }
         if marker != self.worker.saved.marker {
-            self.write_even_on_full_disk(|| marker.write(self.disk, &self.shared.options.store.root))?;
+            self.write_even_on_full_disk(|| marker.write(self.disk, &self.options.store.root))?;
             self.worker.saved.marker = marker;
         }
         // The catalog that makes the file needless must have been saved.
@@ -99,13 +99,13 @@ impl Work<'_> {
     }
 
     fn write_in_directory(&self, name: &str, content: Bytes) -> io::Result<()> {
-        let path = self.shared.options.store.root.join(ARCHIVE_DIR).join(name);
+        let path = self.options.store.root.join(ARCHIVE_DIR).join(name);
         let directory = &self.archive.backend.directory;
         self.write_even_on_full_disk(|| directory.put(name, content.clone()).map_err(Error::io("write", &path)))
     }
 
     /// Nothing is deleted before these small files are written, so they may use the reserve.
     fn write_even_on_full_disk(&self, write: impl Fn() -> Result<(), Error>) -> io::Result<()> {
-        reserve::retry_with_reserve(self.disk, &self.shared.options.store.reserve(), write).map_err(io::Error::other)
+        reserve::retry_with_reserve(self.disk, &self.options.store.reserve(), write).map_err(io::Error::other)
     }
 }

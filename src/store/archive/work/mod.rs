@@ -25,21 +25,21 @@ mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
 use super::format::names::{ArchiveId, Part, StateName, UploadName};
 use super::format::state::{PublishedState, SavedFloors};
 use super::format::waits::Waits;
-use super::marker::Marker;
-use super::open::has_anchor;
-use super::schedule::{ArchiveRole, Pressure, TopicDefinitions};
-use super::{Archive, ArchivePeer, ArchivePeers};
+use super::open::{WorkerStart, has_anchor};
+use super::read::ArchiveReader;
+use super::{Archive, ArchivePeer, ArchivePeers, ArchiveRole, Pressure, TopicDefinitions};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, millis};
-use crate::store::View;
-use crate::store::shared::Shared;
+use crate::store::commit_log::segments::CommitLog;
+use crate::store::options::{LiveSettings, Options};
+use crate::store::read::LogReader;
 use backlog::Backlog;
 
 /// The number of cleaning intervals between audits, which list every object: an hour by default.
@@ -93,7 +93,7 @@ pub(in crate::store) struct StepResult {
 
 /// What one step passes on to the next.
 #[derive(Default)]
-pub(super) struct Worker {
+pub(in crate::store) struct Worker {
     /// See [`UploadName::writer`].
     copy_id: u64,
     last_random: u64,
@@ -142,7 +142,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(copy_id: u64, seed: u64, marker: Marker, waits: Waits, has_local_data: bool) -> Worker {
+    pub(in crate::store) fn new(WorkerStart { copy_id, seed, marker, waits, has_local_data }: WorkerStart) -> Worker {
         let mut worker = Worker { copy_id, last_random: seed, waits, has_local_data, ..Worker::default() };
         worker.saved.marker = marker;
         worker
@@ -158,8 +158,11 @@ impl Worker {
 /// A step while it runs.
 struct Work<'a> {
     step: &'a Step,
-    view: &'a View,
-    shared: &'a Shared,
+    options: &'a Options,
+    settings: &'a LiveSettings,
+    log: &'a CommitLog,
+    log_reader: LogReader<'a>,
+    archive_reader: ArchiveReader<'a>,
     archive: &'a Archive,
     disk: &'a dyn Disk,
     worker: &'a mut Worker,
@@ -173,19 +176,30 @@ struct Work<'a> {
 }
 
 impl Step {
-    pub(in crate::store) fn run(&self, shared: &Arc<Shared>, disk: &dyn Disk) -> StepResult {
-        let archive = &shared.archive;
+    pub(in crate::store) fn run(
+        &self,
+        worker: &Mutex<Worker>,
+        options: &Options,
+        settings: &LiveSettings,
+        log_reader: LogReader<'_>,
+        archive_reader: ArchiveReader<'_>,
+        disk: &dyn Disk,
+    ) -> StepResult {
+        let archive = archive_reader.archive;
         if archive.backend.check_not_cancelled().is_err() {
             return StepResult::default();
         }
         let mut work = Work {
             step: self,
-            view: &View::new(Arc::clone(shared)).with_archive_reads(),
-            shared,
+            options,
+            settings,
+            log: log_reader.log,
+            log_reader,
+            archive_reader,
             archive,
             disk,
-            worker: &mut archive.worker.lock().unwrap_or_else(PoisonError::into_inner),
-            log_start: shared.log.start(),
+            worker: &mut worker.lock().unwrap_or_else(PoisonError::into_inner),
+            log_start: log_reader.log.start(),
             master_log_start: PhysicalOffset(0),
             has_moved_upload: false,
             result: StepResult::default(),
@@ -196,12 +210,12 @@ impl Step {
             let maintained = if archive.is_used() { work.maintain() } else { work.remove_incomplete_file() };
             work.result.has_more &= maintained.is_ok();
             if maintained.is_ok() {
-                shared.repeat_failed_archive_reads(self.now);
+                archive_reader.repeat_failed_reads(self.now, settings.get().retention.clean_interval);
             }
             maintained.and(copied)
         });
         if archive.is_used() {
-            archive.cache.free_if_idle(self.now, shared.settings().retention.clean_interval);
+            archive.cache.free_if_idle(self.now, settings.get().retention.clean_interval);
             work.report(outcome);
         }
         work.result
@@ -279,7 +293,7 @@ impl Work<'_> {
         }
         let mut stale = Vec::new();
         for manifest in self.archive.catalog().uploads_from(self.log_start.0) {
-            if !has_anchor(self.shared, manifest)? {
+            if !has_anchor(self.log, manifest)? {
                 stale.push(manifest.name);
             }
         }
@@ -314,7 +328,7 @@ impl Work<'_> {
         drop(knowledge);
 
         let intervals = if is_troubled { TROUBLED_AUDIT_INTERVALS } else { AUDIT_INTERVALS };
-        let interval = millis(self.shared.settings().retention.clean_interval).saturating_mul(intervals);
+        let interval = millis(self.settings.get().retention.clean_interval).saturating_mul(intervals);
         let is_time = self.worker.audited_at.is_none_or(|at| self.step.now.since(at) >= interval);
         if is_audit_needed || is_time && self.worker.audit.is_none() {
             self.worker.is_audit_requested = true;
@@ -333,7 +347,7 @@ impl Work<'_> {
         let mut end = backlog.map_or(wanted_end, |backlog| wanted_end.min(PhysicalOffset(backlog.base)));
         end = end.min(self.first_unverified_file().unwrap_or(end));
         let is_urgent = self.step.pressure == Pressure::Full || self.step.pressure == Pressure::Low && has_failed;
-        if end < wanted_end && is_urgent && self.shared.options.drops_unarchived_on_full_disk {
+        if end < wanted_end && is_urgent && self.options.drops_unarchived_on_full_disk {
             self.note_dropped_files(end);
             end = wanted_end;
         }
@@ -365,7 +379,7 @@ impl Work<'_> {
         let catalog = self.archive.catalog();
         let mut unverified =
             catalog.uploads_from(self.log_start.0).filter(|it| !is_audited || self.worker.unlisted.contains(&it.name));
-        let first = unverified.find(|it| !it.live_parts(|topic| self.shared.archive_floor(topic)).is_empty());
+        let first = unverified.find(|it| !it.live_parts(|topic| self.archive_reader.floor(topic)).is_empty());
         first.map(|manifest| PhysicalOffset(manifest.name.base))
     }
 
@@ -386,8 +400,7 @@ impl Work<'_> {
         if from < to {
             tracing::error!(%from, %to, "the disk is full and the archive is behind, so commit log files are deleted \
                 with messages that may not be archived, as on_full_disk = \"drop\" permits");
-            self.archive.knowledge().status.dropped_files +=
-                ((to - from) / self.shared.log.segment_bytes()).unsigned_abs();
+            self.archive.knowledge().status.dropped_files += ((to - from) / self.log.segment_bytes()).unsigned_abs();
             self.worker.dropped_end = to;
         }
     }
@@ -438,7 +451,7 @@ impl Work<'_> {
         knowledge.status.hidden_bytes = hidden_bytes;
         let had_failed = std::mem::replace(&mut knowledge.status.failure, failure.clone()).is_some();
         drop(knowledge);
-        let store = self.shared.options.store.root.display();
+        let store = self.options.store.root.display();
         match failure {
             Some(error) if !had_failed => tracing::error!(%store, error, "the archive is failing; commit log files \
                 with unarchived messages are kept until it works again, which is retried in each cleaning interval"),

@@ -60,7 +60,7 @@ impl Work<'_> {
         objects: &Objects,
     ) -> io::Result<()> {
         // A released file can be deleted at any moment, so its upload must stay even if it is damaged.
-        let kept_from = self.shared.log.start().max(self.worker.last_release.end).0;
+        let kept_from = self.log.start().max(self.worker.last_release.end).0;
         let may_write = !self.is_copy_on_bucket();
         let mut removed = Vec::new();
         for manifest in uploads {
@@ -126,7 +126,7 @@ impl Work<'_> {
         if absent.is_empty() {
             return absent;
         }
-        let live = manifest.live_parts(|topic| self.shared.archive_floor(topic));
+        let live = manifest.live_parts(|topic| self.archive_reader.floor(topic));
         let is_gone =
             |part: &&Part| !live.contains(part) && !objects.in_backend.contains_key(&manifest.name.path_of(**part));
         self.worker.deleted.extend(absent.iter().filter(is_gone).map(|part| (manifest.name, *part)));

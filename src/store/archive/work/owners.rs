@@ -27,7 +27,7 @@ const WATCHED_OBJECTS_MAX: usize = 1_024;
 
 impl Work<'_> {
     fn sign_interval_millis(&self) -> i64 {
-        millis(self.shared.settings().retention.clean_interval).saturating_mul(SIGN_INTERVALS)
+        millis(self.settings.get().retention.clean_interval).saturating_mul(SIGN_INTERVALS)
     }
 
     /// Returns whether the id may be the original's, so that nothing may be written under it.
@@ -53,7 +53,7 @@ impl Work<'_> {
         knowledge.is_copy = false;
         drop(knowledge);
         self.worker.waits = Default::default();
-        let store = self.shared.options.store.root.display();
+        let store = self.options.store.root.display();
         tracing::info!(%store, archive = %id, original = original.map(tracing::field::display),
             "this store is a copy or was restored, so it writes to the bucket under a new archive id; it keeps reading the \
              original's objects, and deletes none of them while the original is in use");
@@ -170,7 +170,7 @@ impl Work<'_> {
         let was_reported = status.has_second_master;
         status.has_second_master = is_possible && (was_reported || was_master && has_changed);
         if status.has_second_master && !was_reported {
-            tracing::warn!(store = %self.shared.options.store.root.display(), "another master writes to this archive, \
+            tracing::warn!(store = %self.options.store.root.display(), "another master writes to this archive, \
                 so this broker deletes no objects; stop the one that was replaced, or run mqcontainer restore --in-place \
                 on it if it is a snapshot");
         }

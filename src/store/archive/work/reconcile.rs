@@ -84,7 +84,7 @@ impl Work<'_> {
 
     /// An exclusion stays while the directory has the manifest, which the next start would otherwise load.
     fn forget_needless_exclusions(&self, listing: &Listing) {
-        let dir = self.shared.options.store.root.join(ARCHIVE_DIR);
+        let dir = self.options.store.root.join(ARCHIVE_DIR);
         let mut excluded = self.archive.knowledge().state.excluded.clone();
         excluded.retain(|name| listing.manifests.contains(name) || self.disk.exists(&dir.join(name.manifest_path())));
         self.archive.knowledge().state.excluded = excluded;
@@ -190,15 +190,15 @@ impl Work<'_> {
             if catalog.uploads.contains_key(name) {
                 continue;
             }
-            let written = self.shared.log.written();
+            let written = self.log.written();
             if is_claimed(*name) && name.base < written.0 && !self.worker.mismatched.contains(name) {
                 match read_manifest(&self.archive.backend, entry) {
-                    Ok(manifest) if has_anchor(self.shared, &manifest)? => {
+                    Ok(manifest) if has_anchor(self.log, &manifest)? => {
                         matching.push(Arc::new(manifest));
                         continue;
                     }
                     // The log of a new replica can start during this step, and then has no anchor before its start.
-                    Ok(_) if name.base < self.shared.log.start().0 => continue,
+                    Ok(_) if name.base < self.log.start().0 => continue,
                     Ok(manifest) if anchor_end(&manifest) > written && !self.is_writer() => continue,
                     Err(error) if !is_damage(&error) => return Err(error),
                     // Only the writer can archive the file again. A follower waits for that or for a repair.
@@ -242,7 +242,7 @@ impl Work<'_> {
             return Err(io::Error::other(format!(
                 "the bucket does not have the archive {id}, in which this store has messages; correct url in [archive], \
                  or restore the objects. To go on without those messages, stop the broker and remove {}",
-                Marker::path(&self.shared.options.store.root).display()
+                Marker::path(&self.options.store.root).display()
             )));
         }
         Ok(Some(id))

@@ -12,12 +12,12 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::java_hash;
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
+use crate::store::archive::Pressure;
 use crate::store::archive::catalog::CATALOG_RUNS_MAX;
 use crate::store::archive::format::entry::{ENTRY_BYTES, Entry};
 use crate::store::archive::format::locator::{self, LocatorBuilder};
 use crate::store::archive::format::manifest::{Anchor, ArchivedTopic, Manifest, ObjectSummary, RUNS_MAX, Run};
 use crate::store::archive::format::names::{Part, UploadName};
-use crate::store::archive::schedule::Pressure;
 use crate::store::{ReadMode, ScanEntry, ScanLimit};
 
 /// The size of a data object, unless one message is larger. It needs no multipart upload, whose parts a crash would
@@ -105,14 +105,14 @@ impl Work<'_> {
         let name = UploadName { base, archive, writer: self.worker.copy_id, random: self.worker.next_random() };
         self.archive.knowledge().state.unfinished.insert(name);
         self.save_state()?;
-        let messages_end = self.shared.log.file_end(PhysicalOffset(base)).min(self.step.confirmed_end);
+        let messages_end = self.log.file_end(PhysicalOffset(base)).min(self.step.confirmed_end);
         Ok(Attempt { name, messages_end, sent: BTreeMap::new(), is_outdated: false })
     }
 
     fn write_objects(&self, backlog: &Backlog, attempt: &mut Attempt) -> io::Result<Option<Manifest>> {
-        let file_end = self.shared.log.file_end(PhysicalOffset(backlog.base));
+        let file_end = self.log.file_end(PhysicalOffset(backlog.base));
         let mut writer = UploadWriter::new(&self.archive.backend, attempt, file_end);
-        let mut pace = Pace::new(self.shared.log.written());
+        let mut pace = Pace::new(self.log.written());
         let mut queues: Vec<_> = backlog.queues.iter().collect();
         queues.sort_by_key(|queue| expiry_class(queue));
         for class in queues.chunk_by(|a, b| expiry_class(a) == expiry_class(b)) {
@@ -124,7 +124,7 @@ impl Work<'_> {
 
     fn write_manifest(&mut self, manifest: Manifest) -> io::Result<()> {
         let name = manifest.name;
-        if self.shared.log.truncations() != self.step.truncations || self.shared.log.start().0 > name.base {
+        if self.log.truncations() != self.step.truncations || self.log.start().0 > name.base {
             return Err(io::Error::other("the commit log has changed during an upload"));
         }
         // A request that fails can still arrive. From here on, the upload is therefore completed, never abandoned.
@@ -146,15 +146,15 @@ impl Work<'_> {
         if self.archive.catalog().run_count >= CATALOG_RUNS_MAX {
             return Err(io::Error::other("the catalog is full; archive fewer queues, or keep them for a shorter time"));
         }
-        if !self.shared.options.drops_unarchived_on_full_disk || self.archive.backend.has_bucket() {
+        if !self.options.drops_unarchived_on_full_disk || self.archive.backend.has_bucket() {
             return Ok(());
         }
         // The operator prefers sends to the archive, so the archive must leave them the space that cleaning can free.
-        let settings = self.shared.settings();
+        let settings = self.settings.get();
         let dir = settings.root.join(crate::store::archive::ARCHIVE_DIR);
         let space = self.disk.space(&dir)?;
         let shares_disk = self.disk.device(&dir)? == self.disk.device(&settings.commit_log)?;
-        let closed_bytes = (self.step.closed_end - self.log_start - self.shared.log.segment_bytes()).max(0);
+        let closed_bytes = (self.step.closed_end - self.log_start - self.log.segment_bytes()).max(0);
         let kept = (space.total - space.available).saturating_sub(closed_bytes.unsigned_abs());
         if shares_disk && kept > space.total / 100 * u64::from(settings.retention.disk_clean_forcibly_percent) {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the archive has filled the disk"));
@@ -171,7 +171,7 @@ impl Work<'_> {
         let mut from = QueueOffset(unarchived.offset);
         while !writer.is_full() {
             self.archive.backend.check_not_cancelled()?;
-            let scan = self.view.scan_log_queue(&queue.topic, queue.id, from, SCAN_LIMIT, ReadMode::Blocking);
+            let scan = self.log_reader.scan_queue(&queue.topic, queue.id, from, SCAN_LIMIT, ReadMode::Blocking);
             let scan = scan.map_err(io::Error::other)?;
             if scan.next <= from || queue.is_deleted() {
                 break;
@@ -189,7 +189,7 @@ impl Work<'_> {
                     bytes += message.record.as_ref().map_or(0, |record| record.len());
                 }
             }
-            let pause = pace.pause_after(bytes, self.shared.log.written());
+            let pause = pace.pause_after(bytes, self.log.written());
             if let Some(pause) = pause.filter(|_| self.step.pressure == Pressure::None) {
                 self.disk.pause(pause);
             }

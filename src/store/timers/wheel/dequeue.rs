@@ -20,17 +20,19 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::progress::{Tick, TimerProgress};
-use super::slots::{self, Slot};
-use super::unit::{TimerLogOffset, TimerUnit};
-use super::wheel::{UNITS_PER_STEP_MAX, Wheel};
+use super::{UNITS_PER_STEP_MAX, Wheel};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{timer, topic_name};
-use crate::store::ReadMode;
+use crate::store::disk_space::DiskStatus;
 use crate::store::error::{Error, ReadError};
-use crate::store::recovery::corruption;
+use crate::store::read::LogReader;
+use crate::store::read_mode::ReadMode;
+use crate::store::record::corruption;
+use crate::store::timers::progress::{Tick, TimerProgress};
+use crate::store::timers::slots::{self, Slot};
+use crate::store::timers::unit::{TimerLogOffset, TimerUnit};
 
 /// Maximum number of timers in a batch that the broker appends. The whole batch goes into one write, together with
 /// producers' sends.
@@ -69,7 +71,7 @@ pub struct DueBatch {
     pub has_lost_timers: bool,
     /// The max offset of the topic that holds the progress records, at the time the batch was built. If that offset has
     /// changed since, the batch is stale.
-    pub(super) progress_topic_end: QueueOffset,
+    pub(in crate::store::timers) progress_topic_end: QueueOffset,
 }
 
 /// One timer of a [`DueBatch`].
@@ -111,7 +113,7 @@ impl BatchBuilder {
 
 /// Scan state of a tick. Its chain links from newest to oldest, so it must be scanned completely before the oldest
 /// timer can be delivered.
-pub(super) struct TickScan {
+pub(in crate::store::timers) struct TickScan {
     tick: Tick,
     /// The next unit to scan; `None` once the scan is complete.
     next: Option<TimerLogOffset>,
@@ -180,15 +182,17 @@ impl Wheel {
     /// Returns the next batch of timers that are due at `now` or that retention needs copied forward. The remaining
     /// capacity of the batch goes to the smallest due burst. Bursts whose unit counts have the same order of magnitude
     /// count as equally small, and the oldest of them is chosen.
-    pub(super) fn next_due_batch(
+    pub(in crate::store::timers) fn next_due_batch(
         &mut self,
+        reader: LogReader<'_>,
+        disk_status: &DiskStatus,
         now: Millis,
         delivery_mode: DeliveryMode,
     ) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
         let is_appending = delivery_mode == DeliveryMode::Append;
         let available_bytes = if is_appending {
-            usize::try_from(self.view.bytes_available_for_pending_work()).unwrap_or(usize::MAX)
+            usize::try_from(disk_status.bytes_available_for_pending_work(reader.log.written())).unwrap_or(usize::MAX)
         } else {
             usize::MAX
         };
@@ -215,24 +219,24 @@ impl Wheel {
         };
         // If the disk has no space for deliveries, the broker accepts only a batch of requeued timers, which lets
         // retention delete their old commit log file. The wheel therefore tries to build such a batch first.
-        if let Some(pending_deletion_end) = self.view.pending_deletion_end().filter(|_| available_bytes == 0) {
-            self.add_expiring(pending_deletion_end, &mut builder)?;
+        if let Some(pending_deletion_end) = disk_status.pending_deletion_end().filter(|_| available_bytes == 0) {
+            self.add_expiring(reader, pending_deletion_end, &mut builder)?;
             if builder.has_progressed {
                 return Ok(Some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.batch }));
             }
         }
-        let bursts = self.add_due_ticks(&mut builder)?;
-        if let Some(pending_deletion_end) = self.view.pending_deletion_end().filter(|_| is_appending) {
-            self.add_expiring(pending_deletion_end, &mut builder)?;
+        let bursts = self.add_due_ticks(reader, &mut builder)?;
+        if let Some(pending_deletion_end) = disk_status.pending_deletion_end().filter(|_| is_appending) {
+            self.add_expiring(reader, pending_deletion_end, &mut builder)?;
         }
         if let Some((tick, slot)) = bursts.into_iter().min_by_key(|(_, slot)| slot.unit_count.ilog10()) {
-            self.add_tick(tick, slot, &mut builder)?;
+            self.add_tick(reader, tick, slot, &mut builder)?;
         }
         Ok(builder.has_progressed.then_some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.batch }))
     }
 
     /// Drops the unfinished scans whose timers have all been delivered, here or by another broker.
-    pub(super) fn drop_finished_scans(&mut self) {
+    pub(in crate::store::timers) fn drop_finished_scans(&mut self) {
         self.unfinished_scans.retain(|scan| match scan.bookmarks.first() {
             Some((_, newest)) => !self.done.is_done(scan.tick, *newest),
             None => scan.next.is_some() && self.slots.contains_key(&scan.tick.slot_time()),
@@ -258,7 +262,7 @@ impl Wheel {
     }
 
     /// Adds the due timers of each tick until the batch is full. Returns the bursts that were skipped.
-    fn add_due_ticks(&mut self, builder: &mut BatchBuilder) -> Result<Vec<(Tick, Slot)>, Error> {
+    fn add_due_ticks(&mut self, reader: LogReader<'_>, builder: &mut BatchBuilder) -> Result<Vec<(Tick, Slot)>, Error> {
         let (mut bursts, mut finished_ticks) = (Vec::new(), Tick::ALL.start..Tick::ALL.start);
         while bursts.len() < BURSTS_MAX
             && let Some((tick, slot)) = slots::next_pending(&self.slots, finished_ticks.end, &self.done)
@@ -270,7 +274,7 @@ impl Wheel {
                 bursts.push((tick, slot));
                 continue;
             }
-            self.add_tick(tick, slot, builder)?;
+            self.add_tick(reader, tick, slot, builder)?;
             if slot.has_pending(tick, &builder.batch.progress_after) {
                 finished_ticks.end = tick;
                 break;
@@ -290,11 +294,17 @@ impl Wheel {
 
     /// Adds the pending timers of one tick to the batch, from the oldest to the first that is not due, and updates the
     /// batch's progress. Adds nothing until the tick's chain is completely scanned, which may take several calls.
-    fn add_tick(&mut self, tick: Tick, slot: Slot, builder: &mut BatchBuilder) -> Result<(), Error> {
+    fn add_tick(
+        &mut self,
+        reader: LogReader<'_>,
+        tick: Tick,
+        slot: Slot,
+        builder: &mut BatchBuilder,
+    ) -> Result<(), Error> {
         let existing_index = self.unfinished_scans.iter().position(|scan| scan.tick == tick);
         let mut scan =
             existing_index.map_or_else(|| TickScan::new(tick, slot), |index| self.unfinished_scans.swap_remove(index));
-        self.scan_chain(&mut scan, builder)?;
+        self.scan_chain(reader, &mut scan, builder)?;
         scan.waits_until = None;
         while scan.next.is_none() && scan.waits_until.is_none() && !builder.is_full() {
             let mut done_below = builder.batch.progress_after.done_below(tick);
@@ -307,7 +317,7 @@ impl Wheel {
                 let record = if unit.is_recall && !unit.is_beyond_span {
                     None
                 } else {
-                    self.deliverable_record(&unit, builder.batch.delivery_mode)?
+                    self.deliverable_record(reader, &unit, builder.batch.delivery_mode)?
                 };
                 let record = record.filter(|record| unit.is_beyond_span || !scan.is_cancelled(record));
                 scan.waits_until = record.as_ref().and_then(|record| self.due_time_after(builder.due_by, tick, record));
@@ -335,7 +345,12 @@ impl Wheel {
     }
 
     /// Continues the scan of a tick's chain until it is complete or the batch may read no more units.
-    fn scan_chain(&mut self, scan: &mut TickScan, builder: &mut BatchBuilder) -> Result<(), Error> {
+    fn scan_chain(
+        &mut self,
+        reader: LogReader<'_>,
+        scan: &mut TickScan,
+        builder: &mut BatchBuilder,
+    ) -> Result<(), Error> {
         scan.next = scan.next.filter(|next| *next >= self.timer_log.start());
         while builder.units_left > 0
             && let Some(position) = scan.next
@@ -343,7 +358,7 @@ impl Wheel {
             let unit = self.timer_log.read_backward(position)?;
             if (unit.is_recall || unit.is_rolled)
                 && !unit.is_beyond_span
-                && let Some(record) = self.read_record(&unit)?
+                && let Some(record) = self.read_record(reader, &unit)?
             {
                 scan.track_cancellations(&record);
             }
@@ -379,16 +394,21 @@ impl Wheel {
 
     /// Adds the oldest timers and recalls whose records lie below the commit log offset `pending_deletion_end` to the
     /// batch, regardless of their due time. They are requeued so that retention can delete their commit log file.
-    fn add_expiring(&mut self, pending_deletion_end: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
+    fn add_expiring(
+        &mut self,
+        reader: LogReader<'_>,
+        pending_deletion_end: PhysicalOffset,
+        builder: &mut BatchBuilder,
+    ) -> Result<(), Error> {
         let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
         while position < self.timer_log.end() && !builder.is_full() && builder.units_left > 0 {
             let unit = self.timer_log.read_forward(position)?;
-            if unit.physical_offset >= pending_deletion_end || self.must_keep_recall(&unit) {
+            if unit.physical_offset >= pending_deletion_end || self.must_keep_recall(reader, &unit) {
                 break;
             }
             if !builder.batch.progress_after.is_done(unit.tick, unit.queue_offset) {
                 builder.add(
-                    self.deliverable_record(&unit, DeliveryMode::Append)?
+                    self.deliverable_record(reader, &unit, DeliveryMode::Append)?
                         .map(|record| DueTimer { record, should_requeue: true }),
                 );
             }
@@ -402,7 +422,12 @@ impl Wheel {
     /// Marks the superseded records of rolled timers in a slot as done, so that a Java broker that later opens this
     /// store does not deliver duplicates. Java expects the slot to have a unit only for the newest record of a rolled
     /// message.
-    pub(super) fn mark_superseded_as_done(&mut self, time: Millis, slot: Slot) -> Result<(), Error> {
+    pub(super) fn mark_superseded_as_done(
+        &mut self,
+        reader: LogReader<'_>,
+        time: Millis,
+        slot: Slot,
+    ) -> Result<(), Error> {
         let is_second_half = false;
         let mut scan = TickScan::new(Tick::new(time, is_second_half), slot);
         // The first pass finds the rolled records, and the second marks the records that they supersede. One pass from
@@ -415,7 +440,7 @@ impl Wheel {
                 let is_relevant = if is_marking_pass { !scan.newest_rolled_offsets.is_empty() } else { unit.is_rolled };
                 if is_relevant
                     && !(unit.is_recall || unit.is_beyond_span)
-                    && let Some(record) = self.read_record(&unit)?
+                    && let Some(record) = self.read_record(reader, &unit)?
                 {
                     if !is_marking_pass {
                         scan.track_cancellations(&record);
@@ -432,13 +457,18 @@ impl Wheel {
     /// Returns the record of a timer, unless another broker is responsible for delivering it. A master skips the timers
     /// that a slave has already escaped. A slave leaves the timers that POP consumption uses internally to its own
     /// master, because they refer to that master's queues.
-    fn deliverable_record(&mut self, unit: &TimerUnit, delivery_mode: DeliveryMode) -> Result<Option<Bytes>, Error> {
+    fn deliverable_record(
+        &mut self,
+        reader: LogReader<'_>,
+        unit: &TimerUnit,
+        delivery_mode: DeliveryMode,
+    ) -> Result<Option<Bytes>, Error> {
         let is_pop_timer = |record: &[u8]| {
             let topic =
                 RecordView::parse(record, BodyCrc::Trust).ok().and_then(|record| record.property(key::REAL_TOPIC));
             topic.is_some_and(|topic| topic.starts_with(topic_name::REVIVE_LOG_PREFIX))
         };
-        Ok(self.read_record(unit)?.filter(|record| match delivery_mode {
+        Ok(self.read_record(reader, unit)?.filter(|record| match delivery_mode {
             DeliveryMode::Append => !self.escaped.covers(unit) || is_pop_timer(record),
             DeliveryMode::Escape if is_pop_timer(record) => {
                 self.mark_left_to_master(unit);
@@ -450,9 +480,9 @@ impl Wheel {
 
     /// Reads a unit's record from the commit log. Returns `None` if the record is corrupt or deleted, and then sets
     /// `has_lost_timers` unless the timer is already done.
-    fn read_record(&mut self, unit: &TimerUnit) -> Result<Option<Bytes>, Error> {
+    fn read_record(&mut self, reader: LogReader<'_>, unit: &TimerUnit) -> Result<Option<Bytes>, Error> {
         let check_body = true;
-        let record = match self.view.shared.log.read(unit.physical_offset, unit.size as usize, ReadMode::Blocking) {
+        let record = match reader.log.read(unit.physical_offset, unit.size as usize, ReadMode::Blocking) {
             Err(ReadError::Failed(error)) => return Err(error),
             read => {
                 read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical_offset, check_body))

@@ -17,27 +17,36 @@
 //!   counts skipped timers as delivered.
 //! - A step is one job on the I/O pool that does a bounded amount of the wheel's work.
 
+pub(super) mod dequeue;
+pub(super) mod partial_batch;
+
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::checkpoint::{EscapedProgress, ExternalProgress, TimerCheckpointFile};
 use super::delivery_gaps;
-use super::dequeue::TickScan;
-use super::metrics::WheelMetrics;
-use super::partial_batch::BATCH_START_FLAG;
+use super::metrics::{PublishedTimerState, WheelMetrics};
 use super::progress::{Tick, TimerProgress};
 use super::slots::{self, Slot, Slots};
 use super::snapshot::SnapshotHeader;
 use super::timer_log::TimerLog;
 use super::unit::{TimerLogOffset, TimerUnit};
-use crate::config::Timers;
+use crate::config::{StoreOptions, Timers};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset, millis};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::timer;
 use crate::protocol::topic_name::{TIMER_PROGRESS, WHEEL_TIMER};
+use crate::store::commit_log::segments::CommitLog;
+use crate::store::consume_queue::queue::QueueRange;
+use crate::store::consume_queue::table::QueueTable;
 use crate::store::error::{Error, ReadError};
-use crate::store::job::sync_log;
-use crate::store::{QueueRange, QueueScan, ReadMode, ScanEntry, ScanLimit, View};
+use crate::store::files::open_files::OpenFiles;
+use crate::store::read::LogReader;
+use crate::store::read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
+use crate::store::read_mode::ReadMode;
+use dequeue::TickScan;
+use partial_batch::BATCH_START_FLAG;
 
 /// Limit for one read of the timer topic. One step makes at most `SCANS_PER_STEP` such reads.
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 512 << 10 };
@@ -63,7 +72,8 @@ const SNAPSHOTS_PER_FILE_MAX: usize = 64;
 const ROLLED_SEARCH_UNITS_MAX: i64 = 20_000;
 
 pub(super) struct Wheel {
-    pub(super) view: View,
+    /// Says where the files of the wheel are.
+    store: StoreOptions,
     pub(super) options: Timers,
     pub(super) timer_log: TimerLog,
     pub(super) slots: Slots,
@@ -124,18 +134,26 @@ pub(super) struct TimerRetentionPin {
 impl Wheel {
     /// Opens the wheel from its files. Rebuilds them if they are corrupt, were last written by a Java broker or use
     /// different options.
-    pub(super) fn open(view: View, disk: &dyn Disk, options: Timers, is_corrupt: bool) -> Result<Wheel, Error> {
-        let (shared, format) = (&*view.shared, [options.log_file_bytes, options.precision_millis]);
-        let mut checkpoint = TimerCheckpointFile::load(shared, disk)?;
+    pub(super) fn open(
+        store: &StoreOptions,
+        files: &Arc<OpenFiles>,
+        queues: &QueueTable,
+        disk: &dyn Disk,
+        options: Timers,
+        is_corrupt: bool,
+    ) -> Result<Wheel, Error> {
+        let format = [options.log_file_bytes, options.precision_millis];
+        let mut checkpoint = TimerCheckpointFile::load(store, queues, disk)?;
         if is_corrupt || checkpoint.timer_log_format != format {
-            checkpoint = checkpoint.without_timer_log(shared);
-            checkpoint.save(shared, disk)?;
-            slots::delete(disk, &shared.options.store.root)?;
+            checkpoint = checkpoint.without_timer_log(queues);
+            checkpoint.save(store, disk)?;
+            slots::delete(disk, &store.root)?;
             checkpoint.timer_log_format = format;
         }
         let mut wheel = Wheel {
             timer_log: TimerLog::open(
-                shared,
+                files,
+                &store.root,
                 disk,
                 options.log_file_bytes,
                 checkpoint.oldest_pending..TimerLogOffset(checkpoint.java.log_flushed),
@@ -163,7 +181,7 @@ impl Wheel {
             retention_pin: TimerRetentionPin::default(),
             checkpoint,
             options,
-            view,
+            store: store.clone(),
         };
         wheel.restore_from_snapshot(disk);
         Ok(wheel)
@@ -171,8 +189,7 @@ impl Wheel {
 
     /// Restores the state from the snapshot, unless the snapshot refers to units that were deleted from the timer log.
     fn restore_from_snapshot(&mut self, disk: &dyn Disk) {
-        if let Some((snapshot, slots)) =
-            SnapshotHeader::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
+        if let Some((snapshot, slots)) = SnapshotHeader::load(self.checkpoint.snapshot_checksum, &self.store, disk)
             && snapshot.units.start >= self.timer_log.start()
         {
             (self.oldest_pending, self.loaded_until) = (snapshot.units.start, snapshot.units.end);
@@ -182,25 +199,25 @@ impl Wheel {
     }
 
     /// Processes a bounded number of new commit log records. Returns whether more work is ready immediately.
-    pub(super) fn advance(&mut self, now: Millis) -> Result<bool, Error> {
-        self.read_progress()?;
+    pub(super) fn advance(&mut self, reader: LogReader<'_>, now: Millis) -> Result<bool, Error> {
+        self.read_progress(reader)?;
         self.load_units()?;
         if !self.is_loaded() {
             return Ok(true);
         }
-        self.index_new_timers(now)?;
-        Ok(self.remove_finished(now)?
-            || !self.awaits_confirmation() && (self.index_target.is_some() || self.indexed_until != Some(now)))
+        self.index_new_timers(reader, now)?;
+        Ok(self.remove_finished(reader, now)?
+            || !self.awaits_confirmation(reader) && (self.index_target.is_some() || self.indexed_until != Some(now)))
     }
 
     /// Returns whether only written but unconfirmed records remain to be indexed.
-    pub(super) fn awaits_confirmation(&self) -> bool {
-        self.index_target.is_some() && self.first_unindexed_offset >= self.timer_queue_range().max
+    pub(super) fn awaits_confirmation(&self, reader: LogReader<'_>) -> bool {
+        self.index_target.is_some() && self.first_unindexed_offset >= timer_queue_range(reader).max
     }
 
     /// Whether confirmed timers wait to be indexed.
-    fn has_indexing_backlog(&self) -> bool {
-        self.index_target.is_some() && !self.awaits_confirmation()
+    fn has_indexing_backlog(&self, reader: LogReader<'_>) -> bool {
+        self.index_target.is_some() && !self.awaits_confirmation(reader)
     }
 
     /// Returns the queue offset below which all timers are done regardless of due time, because they were copied
@@ -218,12 +235,12 @@ impl Wheel {
     /// Returns whether a unit is a recall that counts as done but must be kept. The timer that it cancels may have been
     /// copied forward to a position after the recall. That copy is still pending, and would be delivered if the recall
     /// were removed.
-    pub(super) fn must_keep_recall(&self, unit: &TimerUnit) -> bool {
+    pub(super) fn must_keep_recall(&self, reader: LogReader<'_>, unit: &TimerUnit) -> bool {
         let slot_has_pending =
             || self.slots.get(&unit.tick.slot_time()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
         self.is_last_copy_of_recall(unit)
             && self.done.is_done(unit.tick, unit.queue_offset)
-            && (self.has_indexing_backlog() || slot_has_pending())
+            && (self.has_indexing_backlog(reader) || slot_has_pending())
     }
 
     /// Returns whether all units of the timer log have been loaded into `slots`.
@@ -231,12 +248,8 @@ impl Wheel {
         self.loaded_until >= self.timer_log.end()
     }
 
-    fn timer_queue_range(&self) -> QueueRange {
-        self.view.queue_range(WHEEL_TIMER, QueueId(0))
-    }
-
-    fn scan_topic(&mut self, topic: &str, from: QueueOffset) -> Result<QueueScan, Error> {
-        match self.view.scan_queue(topic, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
+    fn scan_topic(&mut self, reader: LogReader<'_>, topic: &str, from: QueueOffset) -> Result<QueueScan, Error> {
+        match reader.scan_queue(topic, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
             Ok(scan) => {
                 self.require_log_flush_before_save(
                     scan.entries.last().map(|last| last.physical_offset + 1).unwrap_or_default(),
@@ -254,9 +267,10 @@ impl Wheel {
     }
 
     /// Merges the newest progress records from the commit log into `logged_progress` and `done`.
-    fn read_progress(&mut self) -> Result<(), Error> {
-        let end = self.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
-        let scan = self.scan_topic(TIMER_PROGRESS, self.next_progress_offset.max(end + -PROGRESS_RECORDS_TO_READ))?;
+    fn read_progress(&mut self, reader: LogReader<'_>) -> Result<(), Error> {
+        let end = reader.queue_range(TIMER_PROGRESS, QueueId(0)).max;
+        let scan =
+            self.scan_topic(reader, TIMER_PROGRESS, self.next_progress_offset.max(end + -PROGRESS_RECORDS_TO_READ))?;
         for record in scan.entries.iter().filter_map(parse_record) {
             self.logged_progress.merge(&TimerProgress::decode(record.body).unwrap_or_default());
             self.incomplete_batch_start = (record.flag == BATCH_START_FLAG).then_some(record.physical_offset);
@@ -264,7 +278,7 @@ impl Wheel {
         }
         self.next_progress_offset = scan.next;
         self.done.merge(&self.logged_progress);
-        self.done.mark_done_below(Tick::ALL, self.timer_queue_range().min);
+        self.done.mark_done_below(Tick::ALL, timer_queue_range(reader).min);
         Ok(())
     }
 
@@ -272,13 +286,14 @@ impl Wheel {
     /// checkpoint that the progress comes from, or `None` if this broker delivered the timers itself as acting master.
     pub(super) fn apply_external_progress(
         &mut self,
+        reader: LogReader<'_>,
         ExternalProgress { mut progress, escaped, version, java_delivered_until }: ExternalProgress,
     ) {
         self.checkpoint.inexact_ranges.close_gaps(java_delivered_until);
-        self.escaped.merge(&escaped, self.timer_queue_range().max);
+        self.escaped.merge(&escaped, timer_queue_range(reader).max);
         let local_version = &mut self.checkpoint.java.version;
         *local_version = version.map_or(*local_version, |version| version.max(*local_version));
-        progress.cap_offsets_at(self.timer_queue_range().max);
+        progress.cap_offsets_at(timer_queue_range(reader).max);
         if self.done.includes(&progress) {
             return;
         }
@@ -301,18 +316,22 @@ impl Wheel {
 
     /// Takes over the timers that this broker, now the leader, skipped as a slave because only a master can deliver
     /// them. Returns `true` if the wheel must be reopened, because their units were already removed.
-    pub(super) fn reclaim_timers_left_to_master(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
+    pub(super) fn reclaim_timers_left_to_master(
+        &mut self,
+        reader: LogReader<'_>,
+        disk: &dyn Disk,
+    ) -> Result<bool, Error> {
         if self.checkpoint.inexact_ranges.left_to_master.is_empty()
             || self.logged_progress.includes(&self.checkpoint.external_progress)
         {
             self.checkpoint.inexact_ranges.left_to_master = Millis(0)..Millis(0);
             return Ok(false);
         }
-        let mut checkpoint = self.checkpoint.clone().without_timer_log(&self.view.shared);
+        let mut checkpoint = self.checkpoint.clone().without_timer_log(reader.queues);
         let left_to_master = std::mem::take(&mut checkpoint.inexact_ranges.left_to_master);
         checkpoint.inexact_ranges.processed_as_acting_master.merge(&checkpoint.external_progress);
         checkpoint.external_progress.clear_from(Tick::new(left_to_master.start, /* is_second_half */ false));
-        checkpoint.save(&self.view.shared, disk)?;
+        checkpoint.save(&self.store, disk)?;
         Ok(true)
     }
 
@@ -340,11 +359,12 @@ impl Wheel {
         Ok(())
     }
 
-    fn index_new_timers(&mut self, now: Millis) -> Result<(), Error> {
+    fn index_new_timers(&mut self, reader: LogReader<'_>, now: Millis) -> Result<(), Error> {
         // The index target includes unconfirmed records, and deliveries wait until it is reached. A recall that the
         // leader accepted in time thus takes effect, however long its flush or replication takes.
-        let confirmed_end = self.timer_queue_range().max;
-        let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(confirmed_end);
+        let confirmed_end = timer_queue_range(reader).max;
+        let next_offset = reader.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.next_offset());
+        let assigned_end = next_offset.unwrap_or_default().max(confirmed_end);
         let (target_offset, sampled_at) =
             self.index_target.map_or((assigned_end, now), |(offset, time)| (offset.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
@@ -352,7 +372,7 @@ impl Wheel {
             {
                 break;
             }
-            let scan = self.scan_topic(WHEEL_TIMER, self.first_unindexed_offset)?;
+            let scan = self.scan_topic(reader, WHEEL_TIMER, self.first_unindexed_offset)?;
             for entry in &scan.entries {
                 match parse_record(entry)
                     .and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
@@ -365,7 +385,7 @@ impl Wheel {
                         self.first_unindexed_offset = entry.offset + 1;
                     }
                     // Retention has deleted the record.
-                    None if entry.physical_offset < self.view.log_range().0 => {}
+                    None if entry.physical_offset < reader.log.range().0 => {}
                     None => {
                         tracing::error!(position = %entry.physical_offset, "skipping a timer message that is corrupt or has no delivery time");
                         self.has_lost_timers |= entry.record.is_none();
@@ -421,12 +441,15 @@ impl Wheel {
     }
 
     /// Removes finished units and slots, oldest first. Returns whether more work remains.
-    fn remove_finished(&mut self, now: Millis) -> Result<bool, Error> {
+    fn remove_finished(&mut self, reader: LogReader<'_>, now: Millis) -> Result<bool, Error> {
         let mut units_left = UNITS_PER_STEP_MAX;
         self.oldest_pending_unit = None;
         while self.oldest_pending < self.timer_log.end() {
             let unit = self.timer_log.read_forward(self.oldest_pending)?;
-            if units_left == 0 || !self.done.is_done(unit.tick, unit.queue_offset) || self.must_keep_recall(&unit) {
+            if units_left == 0
+                || !self.done.is_done(unit.tick, unit.queue_offset)
+                || self.must_keep_recall(reader, &unit)
+            {
                 self.oldest_pending_unit = Some(unit);
                 break;
             }
@@ -439,7 +462,7 @@ impl Wheel {
             (self.oldest_pending, self.is_dirty, units_left) =
                 (self.timer_log.next_position(self.oldest_pending), true, units_left - 1);
         }
-        while !self.has_indexing_backlog()
+        while !self.has_indexing_backlog(reader)
             && self.oldest_slot_end_if_finished().is_some_and(|end| end <= now)
             && let Some((_, slot)) = self.slots.pop_first()
         {
@@ -487,7 +510,7 @@ impl Wheel {
             .map_or(0, |(tick, _)| now.since(tick.end_time(self.options.precision_millis)).max(0))
     }
 
-    /// Returns a time before which all due timers have been delivered. See [`View::timers_delivered_until`].
+    /// Returns a time before which all due timers have been delivered. See `View::timers_delivered_until`.
     pub(super) fn delivered_until(&self) -> Millis {
         let Some(indexed_until) = self.indexed_until else { return Millis(0) };
         let first_pending_slot =
@@ -529,26 +552,32 @@ impl Wheel {
     }
 
     /// Saves the wheel and publishes its metrics, if that is due.
-    pub(super) fn save_and_publish_if_due(&mut self, disk: &dyn Disk, now: Now) -> Result<(), Error> {
+    pub(super) fn save_and_publish_if_due(
+        &mut self,
+        reader: LogReader<'_>,
+        published: &PublishedTimerState,
+        disk: &dyn Disk,
+        now: Now,
+    ) -> Result<(), Error> {
         if !self.is_loaded() || self.next_save().is_none_or(|at| now.steady < at) {
             return Ok(());
         }
         self.saved_at = Some(now.steady);
         if self.is_dirty {
-            self.save(disk, now.wall)?;
+            self.save(reader.log, disk, now.wall)?;
         }
-        self.metrics.enqueue_lag = (self.timer_queue_range().max - self.first_unindexed_offset).max(0);
+        self.metrics.enqueue_lag = (timer_queue_range(reader).max - self.first_unindexed_offset).max(0);
         self.metrics.enqueue_lag_millis = self.index_target.map_or(0, |_| now.wall.since(self.newest_indexed.1).max(0));
         self.metrics.dequeue_lag_millis = self.dequeue_lag_millis(now.wall);
-        self.metrics.checkpoint = self.checkpoint.encode_response(self.timer_queue_range().min);
-        self.metrics.publish(&self.view, now, &self.slots, self.options.slot_max);
+        self.metrics.checkpoint = self.checkpoint.encode_response(timer_queue_range(reader).min);
+        self.metrics.publish(published, now, &self.slots, self.options.slot_max);
         Ok(())
     }
 
-    fn save(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
-        let (flushed, required_end) = (self.view.shared.flushed(), self.checkpoint.commit_log_end);
+    fn save(&mut self, log: &CommitLog, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
+        let (flushed, required_end) = (log.flushed(), self.checkpoint.commit_log_end);
         if flushed < required_end {
-            sync_log(&self.view.shared, flushed, required_end)?;
+            log.sync(flushed, required_end)?;
         }
         self.retention_pin = match self.oldest_pending_record_offset() {
             Some(from) => TimerRetentionPin { from, max_offset_when_idle: None },
@@ -559,16 +588,16 @@ impl Wheel {
         };
         let has_completed_file = self.timer_log.save(disk)?;
         self.refresh_snapshot(disk);
-        let (shared, precision) = (&*self.view.shared, self.options.precision_millis);
+        let precision = self.options.precision_millis;
         let (java_fields, current_slot) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
         java_fields.last_read = self.slots.keys().next().map_or(current_slot, |first| current_slot.min(*first));
         (java_fields.log_flushed, java_fields.queue_offset, java_fields.master_queue_offset) =
             (self.timer_log.end().0, self.first_unindexed_offset.0, self.first_unindexed_offset.0);
         self.checkpoint.oldest_pending = self.oldest_pending;
-        self.checkpoint.save(shared, disk)?;
+        self.checkpoint.save(&self.store, disk)?;
         self.is_dirty = false;
         if has_completed_file {
-            slots::save(&self.slots, disk, &shared.options.store.root, precision)?;
+            slots::save(&self.slots, disk, &self.store.root, precision)?;
         }
         if self.finished_chains.is_empty() { self.timer_log.delete_before(self.oldest_pending) } else { Ok(()) }
     }
@@ -589,7 +618,7 @@ impl Wheel {
             newest_message: self.newest_indexed,
             waiting_counts: self.metrics.waiting_by_topic_hash(),
         };
-        match snapshot.save(&self.slots, &self.view.shared, disk) {
+        match snapshot.save(&self.slots, &self.store, disk) {
             Ok(checksum) => self.checkpoint.snapshot_checksum = checksum,
             Err(error) => tracing::warn!(%error, "cannot write config/timerslots; the next start will take longer"),
         }
@@ -614,13 +643,13 @@ impl Wheel {
 
     /// Saves the files in a state that a Java broker can take over. Java tracks only whole slots, so in a partly
     /// delivered slot, the units of the delivered timers are marked as done in the timer log.
-    pub(super) fn close(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
+    pub(super) fn close(&mut self, reader: LogReader<'_>, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
         if !self.is_loaded() {
             return Ok(());
         }
-        self.save(disk, now)?;
+        self.save(reader.log, disk, now)?;
         let done_below_in_all_ticks = self.done_below_in_all_ticks();
-        self.mark_originals_as_done(self.timer_queue_range().min..done_below_in_all_ticks)?;
+        self.mark_originals_as_done(timer_queue_range(reader).min..done_below_in_all_ticks)?;
         for (time, slot) in self.slots.iter() {
             let is_partly_delivered = [false, true]
                 .into_iter()
@@ -634,7 +663,7 @@ impl Wheel {
                 next = unit.previous;
             }
         }
-        slots::save(&self.slots, disk, &self.view.shared.options.store.root, self.options.precision_millis)?;
+        slots::save(&self.slots, disk, &self.store.root, self.options.precision_millis)?;
         let rolled_slots = self.slots.iter().filter(|(time, _)| self.checkpoint.inexact_ranges.rolled.contains(time));
         let rolled_slots: Vec<_> = rolled_slots.map(|(time, slot)| (*time, *slot)).collect();
         let mut unit_count = 0;
@@ -645,10 +674,14 @@ impl Wheel {
                      had rolled may be delivered twice");
                 break;
             }
-            self.mark_superseded_as_done(time, slot)?;
+            self.mark_superseded_as_done(reader, time, slot)?;
         }
         Ok(())
     }
+}
+
+fn timer_queue_range(reader: LogReader<'_>) -> QueueRange {
+    reader.queue_range(WHEEL_TIMER, QueueId(0))
 }
 
 fn parse_record(entry: &ScanEntry) -> Option<RecordView<'_>> {

@@ -15,14 +15,15 @@
 
 use std::ops::ControlFlow;
 
-use super::unit::TimerUnit;
-use super::wheel::Wheel;
+use super::Wheel;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::WHEEL_TIMER;
-use crate::store::ReadMode;
 use crate::store::commit_log::iter::walk;
 use crate::store::error::{Error, ReadError};
+use crate::store::read::LogReader;
+use crate::store::read_mode::ReadMode;
+use crate::store::timers::unit::TimerUnit;
 
 /// Value of the message `flag` field that marks a progress record as the start of a batch.
 pub const BATCH_START_FLAG: i32 = 1;
@@ -43,10 +44,10 @@ pub fn decode_backlink(backlink: PhysicalOffset) -> PhysicalOffset {
 
 impl Wheel {
     /// Marks the delivered timers of a partly written batch as done.
-    pub(super) fn recover_partial_batch(&mut self) -> Result<(), Error> {
+    pub(in crate::store::timers) fn recover_partial_batch(&mut self, reader: LogReader<'_>) -> Result<(), Error> {
         let Some(batch_start) = self.incomplete_batch_start else { return Ok(()) };
         let mut timer_positions = Vec::new();
-        let end = walk(&self.view.shared, batch_start, self.view.dispatched(), |record| {
+        let end = walk(reader.log, batch_start, reader.log.dispatched(), |record| {
             match decode_backlink(record.prepared_transaction_offset) {
                 timer_position if timer_position.0 >= 0 => timer_positions.push(timer_position),
                 _ if record.physical_offset == batch_start => {}
@@ -56,7 +57,7 @@ impl Wheel {
         })?;
         self.require_log_flush_before_save(end);
         for timer_position in timer_positions {
-            let record = match self.view.record_at(timer_position, ReadMode::Blocking) {
+            let record = match reader.log.record_at(timer_position, ReadMode::Blocking) {
                 Err(ReadError::Failed(error)) => return Err(error),
                 read => read.ok().flatten().unwrap_or_default(),
             };

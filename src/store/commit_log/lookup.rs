@@ -1,0 +1,61 @@
+//! Reads a single record, or its store time, by its position in the commit log.
+
+use bytes::Bytes;
+
+use super::segments::CommitLog;
+use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::protocol::record::BodyCrc;
+use crate::store::error::ReadError;
+use crate::store::read_mode::ReadMode;
+use crate::store::record::{self, BYTES_THROUGH_STORE_TIME, RecordParseResult, corruption, store_time_of};
+
+/// Size of the first read of a record of unknown length. Most records are shorter, and longer ones need a second read.
+const FIRST_READ_BYTES: usize = 4096;
+
+impl CommitLog {
+    /// Returns the dispatched record at `position`, which must come from the store itself, if it is intact.
+    pub(crate) fn record_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<Option<Bytes>, ReadError> {
+        let end = self.dispatched();
+        if position.0 < 0 || position >= end {
+            return Ok(None);
+        }
+        let Some(mut bytes) = self.read_up_to(position, end, FIRST_READ_BYTES, read_mode)? else { return Ok(None) };
+        if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Trust) {
+            let Some(whole) = self.read(position, needed, read_mode)? else { return Ok(None) };
+            bytes = whole;
+        }
+        Ok(match record::parse_at(&bytes, position, BodyCrc::Check) {
+            RecordParseResult::Record(record) if !corruption::is_lost_message_placeholder(&record) => {
+                let len = record.bytes.len();
+                Some(bytes.slice(..len))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns when the oldest message of the log was stored, or `None` if the log is empty.
+    pub(crate) fn earliest_store_time(&self, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
+        let (log_start, written) = self.range();
+        // An empty replica has no commit log file yet.
+        if log_start == written {
+            return Ok(None);
+        }
+        Ok(self.read_up_to(log_start, written, BYTES_THROUGH_STORE_TIME, read_mode)?.as_deref().and_then(store_time_of))
+    }
+
+    /// Returns the store time of the first record between `from` and `end`, or `None` if there is no such record. An
+    /// unreadable record gets time 0. Blocks on disk I/O.
+    pub(crate) fn first_store_time(&self, from: PhysicalOffset, end: PhysicalOffset) -> Option<Millis> {
+        // Retention may have deleted the file that held `from`.
+        let mut position = from.max(self.start());
+        while position < end {
+            let header = self.read_up_to(position, end, BYTES_THROUGH_STORE_TIME, ReadMode::Blocking).ok().flatten();
+            let header = header.unwrap_or_default();
+            if !matches!(record::parse_at(&header, position, BodyCrc::Trust), RecordParseResult::Blank) {
+                return Some(store_time_of(&header).unwrap_or(Millis(0)));
+            }
+            position = self.file_end(position);
+        }
+        None
+    }
+}

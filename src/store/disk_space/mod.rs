@@ -1,0 +1,105 @@
+//! Disk space: what the last disk usage check has measured, and how much may still be written.
+//!
+//! `limits` converts the free space into limits for appends. `reserve` holds back enough space for a broker to start on
+//! a full disk.
+
+pub(super) mod limits;
+pub(super) mod reserve;
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use crate::config::StoreOptions;
+use crate::env::DiskSpace;
+use crate::protocol::ids::PhysicalOffset;
+use limits::ByteLimits;
+
+/// The name of the commit log's disk in rejection reasons.
+pub(super) const LOG_DISK_DESCRIPTION: &str = "disk of the commit log";
+
+/// The disks of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Disks {
+    /// The disk of the commit log.
+    pub(crate) log: DiskSpace,
+    /// The disk of the consume queues and the index, if it is a separate one.
+    pub(crate) queues: Option<DiskSpace>,
+}
+
+/// The state of the store's disks, which the owning task publishes for other tasks.
+pub(super) struct DiskStatus {
+    /// Space on the file systems as of the last disk usage check.
+    disks: Mutex<Disks>,
+    /// Whether the last write of the log failed for lack of space, or the disk is too full for further writes.
+    is_full: AtomicBool,
+    /// The log offsets up to which the disk space limits allow writes: one for producers' sends, and one for pending
+    /// work, such as the delivery of delayed messages. They are copies of the owning task's [`ByteLimits`].
+    send_limit_offset: AtomicI64,
+    pending_work_limit_offset: AtomicI64,
+    /// Retention is waiting to delete the log below this offset, until the records there that are still needed, such as
+    /// undelivered delayed messages, have been copied to the end of the log. It is 0 if retention is not waiting.
+    pending_deletion_end: AtomicI64,
+}
+
+impl Default for DiskStatus {
+    fn default() -> DiskStatus {
+        DiskStatus {
+            disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
+            is_full: AtomicBool::new(false),
+            send_limit_offset: AtomicI64::new(i64::MAX),
+            pending_work_limit_offset: AtomicI64::new(0),
+            pending_deletion_end: AtomicI64::new(0),
+        }
+    }
+}
+
+impl DiskStatus {
+    pub(super) fn disks(&self) -> Disks {
+        *self.disks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_disks(&self, disks: Disks) {
+        *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_full(&self, is_full: bool) {
+        self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_limits(&self, limits: ByteLimits) {
+        self.send_limit_offset.store(limits.send_limit_offset.0, Ordering::Relaxed);
+        self.pending_work_limit_offset.store(limits.pending_work_limit_offset.0, Ordering::Relaxed);
+    }
+
+    /// Returns the number of bytes that sends may still add to a log that ends at `log_end`.
+    pub(super) fn bytes_available_for_sends(&self, log_end: PhysicalOffset) -> u64 {
+        if self.is_full() { 0 } else { bytes_until(&self.send_limit_offset, log_end) }
+    }
+
+    /// Returns the number of bytes that pending work may still add to a log that ends at `log_end`.
+    pub(super) fn bytes_available_for_pending_work(&self, log_end: PhysicalOffset) -> u64 {
+        self.bytes_available_for_sends(log_end).max(bytes_until(&self.pending_work_limit_offset, log_end))
+    }
+
+    pub(super) fn pending_deletion_end(&self) -> Option<PhysicalOffset> {
+        Some(PhysicalOffset(self.pending_deletion_end.load(Ordering::Relaxed))).filter(|end| end.0 > 0)
+    }
+
+    pub(super) fn set_pending_deletion_end(&self, end: Option<PhysicalOffset>) {
+        self.pending_deletion_end.store(end.unwrap_or_default().0, Ordering::Relaxed);
+    }
+}
+
+fn bytes_until(limit: &AtomicI64, log_end: PhysicalOffset) -> u64 {
+    u64::try_from(limit.load(Ordering::Relaxed) - log_end.0).unwrap_or(0)
+}
+
+/// Returns the rejection reason for a `resource` whose usage is above the warning level.
+pub(super) fn usage_limit_reason(settings: &StoreOptions, resource: &str) -> String {
+    let limit = settings.retention.disk_warning_percent;
+    format!("more than {limit} % of the {resource} is used (diskSpaceWarningLevelRatio)")
+}
