@@ -5,6 +5,8 @@ mod repo {
     pub mod broker_features;
     pub mod documentation;
     pub mod generated_docs;
+    pub mod imports;
     pub mod other_systems;
     pub mod source_rules;
+    pub mod store_layers;
 }

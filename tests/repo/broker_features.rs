@@ -6,8 +6,9 @@
 //! defines the item, following `super::`, brace lists, renames and re-exports.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed assumption should fail the test")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use super::imports::Modules;
 use super::source_rules::sources;
 
 /// Directories that connect the features, and may therefore refer to all of them.
@@ -39,144 +40,17 @@ const SHARED: [&str; 14] = [
 /// result as an event, through the runtime.
 const EVENT_MODULES: [&str; 2] = ["engine::event", "runtime"];
 
-/// The segments of a path.
-type Path = Vec<String>;
-
-/// The paths that one file mentions, as written.
-#[derive(Default)]
-struct Module {
-    /// The target of each imported name.
-    imports: BTreeMap<String, Path>,
-    /// All paths that occur in imports or in the code.
-    paths: Vec<Path>,
-}
-
-/// Splits code into names, `::` and single characters. Comments and string literals are dropped.
-fn tokens(code: &str) -> Vec<&str> {
-    let is_name = |character: char| character.is_alphanumeric() || character == '_';
-    let (mut tokens, mut rest) = (Vec::new(), code.trim_start());
-    while let Some(first) = rest.chars().next() {
-        let length = match first {
-            '/' if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
-            ':' if rest.starts_with("::") => 2,
-            '\'' if rest.starts_with("'\"'") => 3,
-            '"' => {
-                // Starting with `true` skips the opening quote.
-                let mut is_escaped = true;
-                let is_end = |character| {
-                    let is_end = character == '"' && !is_escaped;
-                    is_escaped = character == '\\' && !is_escaped;
-                    is_end
-                };
-                rest.find(is_end).expect("unterminated string literal") + 1
-            }
-            _ if is_name(first) => rest.find(|character| !is_name(character)).unwrap_or(rest.len()),
-            _ => first.len_utf8(),
-        };
-        let (token, after) = rest.split_at(length);
-        if !token.starts_with("//") && first != '"' {
-            tokens.push(token);
-        }
-        rest = after.trim_start();
-    }
-    tokens
-}
-
-impl Module {
-    fn parse(code: &str) -> Module {
-        let mut module = Module::default();
-        let mut tokens = tokens(code).into_iter().peekable();
-        while let Some(token) = tokens.next() {
-            if token == "use" && tokens.peek() != Some(&"<") {
-                module.parse_use(tokens.by_ref().take_while(|token| *token != ";"));
-            } else if token == "in" && tokens.peek() == Some(&"crate") {
-                // The scope of `pub(in crate::...)` is not a dependency.
-                tokens.find(|token| *token == ")");
-            } else if tokens.peek() == Some(&"::") {
-                let mut path = vec![token.to_owned()];
-                while tokens.next_if_eq(&"::").is_some() {
-                    path.extend(tokens.next().map(str::to_owned));
-                }
-                module.paths.push(path);
-            }
-        }
-        module
-    }
-
-    fn parse_use<'a>(&mut self, tree: impl Iterator<Item = &'a str>) {
-        let (mut path, mut prefix_lengths, mut alias) = (Path::new(), Vec::new(), None);
-        let mut tree = tree.chain([","]);
-        while let Some(token) = tree.next() {
-            match token {
-                "::" => {}
-                "as" => alias = tree.next(),
-                "{" => prefix_lengths.push(path.len()),
-                "," | "}" => {
-                    if path.len() > prefix_lengths.last().copied().unwrap_or(0) {
-                        let name = path.iter().rfind(|segment| *segment != "self").map(String::as_str);
-                        self.imports.insert(alias.take().or(name).unwrap().to_owned(), path.clone());
-                        self.paths.push(path.clone());
-                    }
-                    if token == "}" {
-                        prefix_lengths.pop();
-                    }
-                    path.truncate(prefix_lengths.last().copied().unwrap_or(0));
-                }
-                segment => path.push(segment.to_owned()),
+/// Returns every forbidden reference in a state file, formatted as `<module> names <item>`.
+fn violations(modules: &Modules) -> BTreeSet<String> {
+    let mut violations = BTreeSet::new();
+    for (name, module) in modules.0.iter().filter(|(name, _)| is_state_module(&name[1..])) {
+        for target in module.paths.iter().filter_map(|path| modules.resolve(name, path)) {
+            if target.first().is_some_and(|root| root == "broker") && !may_refer_to(&name[1..], &target[1..]) {
+                violations.insert(format!("{} names {}", name[1..].join("::"), target[1..].join("::")));
             }
         }
     }
-}
-
-/// The modules of the broker by their path from the crate root.
-struct Modules(BTreeMap<Path, Module>);
-
-impl Modules {
-    /// Parses files given as pairs of a path relative to `src/broker/` and the file's code.
-    fn parse<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Modules {
-        let modules = files.into_iter().map(|(file, code)| {
-            let segments = file.trim_end_matches(".rs").split('/').filter(|segment| *segment != "mod");
-            (["broker"].into_iter().chain(segments).map(str::to_owned).collect(), Module::parse(code))
-        });
-        Modules(modules.collect())
-    }
-
-    /// Resolves `path`, as written in the module `from`, to a path from the crate root. Returns `None` if it starts at
-    /// another crate or at a local item.
-    fn resolve(&self, from: &[String], path: &[String]) -> Option<Path> {
-        let mut resolved = from.to_vec();
-        for (index, segment) in path.iter().enumerate() {
-            match segment.as_str() {
-                "crate" => resolved.clear(),
-                "self" => {}
-                "super" => drop(resolved.pop()),
-                name => {
-                    let child = [resolved.as_slice(), std::slice::from_ref(segment)].concat();
-                    let import = self.0.get(&resolved).and_then(|module| module.imports.get(name));
-                    resolved = match import {
-                        _ if self.0.contains_key(&child) => child,
-                        Some(target) if target[0] != name => self.resolve(&resolved, target)?,
-                        _ if index == 0 => return None,
-                        _ => child,
-                    };
-                }
-            }
-        }
-        Some(resolved)
-    }
-
-    /// Returns every forbidden reference in a state file, formatted as `<module> names <item>`.
-    fn violations(&self) -> BTreeSet<String> {
-        let mut violations = BTreeSet::new();
-        for (name, module) in self.0.iter().filter(|(name, _)| is_state_module(&name[1..])) {
-            for target in module.paths.iter().filter_map(|path| self.resolve(name, path)) {
-                if target.first().is_some_and(|root| root == "broker") && !may_refer_to(&name[1..], &target[1..]) {
-                    violations.insert(format!("{} names {}", name[1..].join("::"), target[1..].join("::")));
-                }
-            }
-        }
-        violations
-    }
+    violations
 }
 
 fn is_within(path: &[String], modules: &[&str]) -> bool {
@@ -211,25 +85,28 @@ fn only_handlers_refer_to_actions_the_core_or_other_features() {
         .iter()
         .filter(|source| !source.is_test())
         .map(|source| (source.path.strip_prefix("src/broker").unwrap().to_str().unwrap(), source.code.as_str()));
-    let modules = Modules::parse(files);
+    let modules = Modules::parse("broker", files);
     for listed in [&WIRING[..], &FEATURE_GROUPS, &SHARED, &EVENT_MODULES].concat() {
         assert!(modules.0.keys().any(|module| module[1..].join("::") == listed), "there is no module {listed}");
     }
-    let violations = modules.violations();
+    let violations = violations(&modules);
     assert!(violations.is_empty(), "move this code to the feature's handler, or report an effect: {violations:#?}");
 }
 
 #[test]
 fn the_check_detects_every_way_to_refer_to_an_item() {
     let check = |file: &str, code: &str, expected: &[&str]| {
-        let modules = Modules::parse([
-            ("mod.rs", "pub use self::{engine::{action, core::Core as Broker}, lite::Lite};"),
-            ("engine/mod.rs", ""),
-            ("engine/action.rs", "pub use super::request::RequestId;"),
-            ("lite/mod.rs", ""),
-            (file, code),
-        ]);
-        let violations = modules.violations();
+        let modules = Modules::parse(
+            "broker",
+            [
+                ("mod.rs", "pub use self::{engine::{action, core::Core as Broker}, lite::Lite};"),
+                ("engine/mod.rs", ""),
+                ("engine/action.rs", "pub use super::request::RequestId;"),
+                ("lite/mod.rs", ""),
+                (file, code),
+            ],
+        );
+        let violations = violations(&modules);
         let named: Vec<&str> = violations.iter().map(|line| line.split_once(" names ").unwrap().1).collect();
         assert_eq!(named, expected, "{file}: {code}");
     };

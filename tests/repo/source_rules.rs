@@ -72,14 +72,14 @@ pub(crate) fn sources(dir: &str) -> Vec<Source> {
     sources
 }
 
-/// Returns the top-level modules in the layer table of ARCHITECTURE.md, from the lowest to the highest. Each may depend
-/// only on those before it.
-fn modules_in_layer_order() -> Vec<String> {
+/// Returns the modules in a layer table of ARCHITECTURE.md, from the lowest to the highest. Each may depend only on those
+/// before it. `marker` is the name in the comments that enclose the table.
+pub(crate) fn modules_in_layer_order(marker: &str) -> Vec<String> {
     let document = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("ARCHITECTURE.md")).unwrap();
-    let (_, table) = document.split_once("<!-- layers:").expect("the layer table has no start marker");
-    let (table, _) = table.split_once("<!-- /layers -->").expect("the layer table has no end marker");
-    let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
-    let mut layers: Vec<&str> = rows.filter(|(number, _)| number.parse::<u8>().is_ok()).map(|(_, row)| row).collect();
+    let (_, table) = document.split_once(&format!("<!-- {marker}:")).expect("the layer table has no start marker");
+    let (table, _) = table.split_once(&format!("<!-- /{marker} -->")).expect("the layer table has no end marker");
+    let rows = table.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
+    let mut layers: Vec<&str> = rows.map(|row| row.split('|').nth(2).expect("a row lists no modules").trim()).collect();
     layers.reverse();
     layers.iter().flat_map(|row| row.split(", ").map(str::to_owned)).collect()
 }
@@ -113,7 +113,7 @@ fn referenced_modules(code: &str) -> BTreeSet<&str> {
 
 #[test]
 fn no_module_depends_on_a_higher_layer() {
-    let order = modules_in_layer_order();
+    let order = modules_in_layer_order("layers");
     let rank = |module: &str| order.iter().position(|listed| listed == module);
     let sources = sources("src");
     let modules: BTreeSet<&str> = sources.iter().map(Source::top_module).filter(|module| *module != "lib").collect();
