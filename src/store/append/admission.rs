@@ -1,0 +1,81 @@
+//! Admission control: checks appends against the limits from the last disk usage check (`disk_space/limits.rs`). The
+//! warning level (`diskSpaceWarningLevelRatio`) is the disk usage above which sends are rejected.
+//!
+//! An append has one of three priorities. `Send` (a new message) is allowed until the log reaches the position
+//! `send_limit_offset` or the disk is marked as full. `PendingWork` (work that the broker has already accepted, such as
+//! the delivery of a delayed message) is allowed until `pending_work_limit_offset`. `Essential` (such as a write that
+//! lets retention delete a file) is always allowed.
+
+use super::AppendTarget;
+use super::message::AppendItem;
+use crate::protocol::ids::{PhysicalOffset, QueueId};
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::NewRecord;
+use crate::protocol::topic_name;
+use crate::store::consume_queue::lmq;
+use crate::store::disk_space::limits::{ByteLimits, Priority, QueueLimits};
+use crate::store::disk_space::{LOG_DISK_DESCRIPTION, usage_limit_reason};
+use crate::store::error::AppendError;
+
+/// The current disk space and inode limits for appends.
+#[derive(Debug, Default)]
+pub(crate) struct AppendLimits {
+    /// The reason why sends are rejected; `None` while the disk has space.
+    pub(crate) disk_full_reason: Option<String>,
+    pub(crate) byte_limits: ByteLimits,
+    /// Limits on the number of queues, which keep the disk from running out of inodes.
+    pub(crate) queue_limits: QueueLimits,
+    /// Whether the last disk usage check left no inodes for new queues.
+    pub(crate) lacks_inodes: bool,
+}
+
+impl AppendLimits {
+    /// Checks whether an entry (a message or a batch) may be written at log offset `position`. `priority` is called
+    /// only when disk space or inodes are short.
+    pub(super) fn check(
+        &self,
+        target: AppendTarget<'_>,
+        entry: &AppendItem<'_>,
+        position: PhysicalOffset,
+        priority: impl Fn() -> Priority,
+    ) -> Result<(), AppendError> {
+        if self.disk_full_reason.is_some() || position >= self.byte_limits.send_limit_offset {
+            let is_admitted = match priority() {
+                Priority::Send => false,
+                Priority::PendingWork => position < self.byte_limits.pending_work_limit_offset,
+                Priority::Essential => true,
+            };
+            if !is_admitted {
+                return Err(AppendError::DiskFull(
+                    self.disk_full_reason
+                        .clone()
+                        .unwrap_or_else(|| usage_limit_reason(target.settings, LOG_DISK_DESCRIPTION)),
+                ));
+            }
+        }
+        if target.queues.created_count() >= self.queue_limits.refuse_at_queue_count && priority() == Priority::Send {
+            let mut needs_queue = false;
+            entry.for_each_record(|record| needs_queue |= needs_new_queue(target, record));
+            if needs_queue {
+                let reason = usage_limit_reason(target.settings, "inodes");
+                return Err(AppendError::DiskFull(format!("{reason}, and the message needs a new queue")));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a producer's message would create a queue or a light message queue. For a delayed or half message,
+/// this checks the real topic, to which the message is delivered later. System, retry and dead letter topics are
+/// exempt: their queues may be created even when inode usage is above the warning level.
+fn needs_new_queue(target: AppendTarget<'_>, record: &NewRecord<'_>) -> bool {
+    let property = |name| properties::get_stored(record.properties, name);
+    let destination = match topic_name::is_system(record.topic) {
+        true => property(key::REAL_TOPIC).zip(property(key::REAL_QUEUE_ID).and_then(|id| id.parse().ok()).map(QueueId)),
+        false => Some((record.topic, record.queue_id)),
+    };
+    let is_exempt = |topic| topic_name::is_system(topic) || topic_name::is_retry(topic) || topic_name::is_dlq(topic);
+    let Some((topic, queue)) = destination.filter(|(topic, _)| !is_exempt(topic)) else { return false };
+    target.queues.get(topic, queue).is_none()
+        || lmq::needs_new_lmq(target.options, target.queues, topic, record.properties)
+}

@@ -1,0 +1,161 @@
+//! Loading and truncation of the key index (Java: `IndexService.load`). An index file is a hash table: each key is an
+//! item, and each hash slot points to its newest item. Items are numbered from 1, so a file whose `next_item_number` is
+//! 1 is empty.
+//!
+//! After a crash, Java deletes every file newer than the last full one, and so loses the keys of messages that recovery
+//! does not replay. Here the newest file is truncated to the part known to be durable. This works because its items are
+//! in log order and the slots can be rebuilt from the items.
+
+use std::path::Path;
+
+use super::file::{Header, Item, slot_of};
+use super::{Index, IndexFile};
+use crate::env::{Disk, File};
+use crate::protocol::ids::PhysicalOffset;
+use crate::store::error::Error;
+
+/// Number of items that are read at a time.
+const ITEMS_PER_READ: i32 = 64 * 1024;
+
+/// The smallest unit in which a file system allocates space.
+const SECTOR_BYTES: usize = 512;
+
+/// Loads the index files and returns the names of those that it truncated and kept. A file name is a 17-digit
+/// timestamp, held as a `u64`. After a crash, keys of records at or after `durable_end` are dropped, because the log
+/// replay adds them again.
+pub(in crate::store) fn load_index(
+    index: &Index,
+    disk: &dyn Disk,
+    crashed: bool,
+    durable_end: PhysicalOffset,
+) -> Result<Vec<u64>, Error> {
+    let dir = index.dir();
+    let entries = disk.list(dir).map_err(Error::io("list", dir))?;
+    let is_index_file_name = |name: &str| name.len() == 17 && name.bytes().all(|byte| byte.is_ascii_digit());
+    let mut files: Vec<IndexFile> = Vec::new();
+    let mut changed = Vec::new();
+    // Go from newest to oldest. Once a file holds durable keys, all older files are known to be complete and durable.
+    for entry in entries.iter().rev().filter(|entry| !entry.is_dir && is_index_file_name(&entry.name)) {
+        let path = dir.join(&entry.name);
+        let name = entry.name.parse().unwrap_or(0);
+        if entry.len != index.file_bytes() {
+            // The file was created with other size settings or never finished. Losing index data is acceptable, but
+            // misreading it is not.
+            tracing::warn!(path = %path.display(), bytes = entry.len, expected = index.file_bytes(), "deleting an index file of the wrong size; its keys can no longer be queried");
+            remove_file(index, disk, name, &path)?;
+            continue;
+        }
+        let file = index.open(name, /* create */ false)?;
+        let mut bytes = [0; Header::BYTES];
+        file.read_exact_at(0, &mut bytes).map_err(Error::io("read", &path))?;
+        let mut header = Header::from_bytes(&bytes);
+        if crashed && files.is_empty() {
+            header = truncate_file(index, file.as_ref(), header, durable_end).map_err(Error::io("truncate", &path))?;
+            changed.push(name);
+        }
+        if header.next_item_number <= 1 {
+            remove_file(index, disk, name, &path)?;
+            changed.retain(|other| *other != name);
+        } else {
+            files.push(IndexFile { name, header });
+        }
+    }
+    files.reverse();
+    index.set_files(files);
+    Ok(changed)
+}
+
+/// Truncates the index of a running store by removing the keys of records at or after `end`. Returns the names of the
+/// changed files and of the deleted files.
+pub(in crate::store) fn truncate_index(
+    index: &Index,
+    disk: &dyn Disk,
+    end: PhysicalOffset,
+) -> Result<(Vec<u64>, Vec<u64>), Error> {
+    let mut files = index.files();
+    let (mut changed, mut deleted) = (Vec::new(), Vec::new());
+    while let Some(last) = files.pop_if(|last| last.header.end_physical_offset >= end.0) {
+        let path = index.path_of(last.name);
+        let file = index.open(last.name, /* create */ false)?;
+        let header = truncate_file(index, file.as_ref(), last.header, end).map_err(Error::io("truncate", &path))?;
+        if header.next_item_number > 1 {
+            changed.push(last.name);
+            files.push(IndexFile { header, ..last });
+            break;
+        }
+        remove_file(index, disk, last.name, &path)?;
+        deleted.push(last.name);
+    }
+    if !deleted.is_empty() {
+        disk.sync_dir(index.dir()).map_err(Error::io("sync", index.dir()))?;
+    }
+    index.truncate(files, end);
+    Ok((changed, deleted))
+}
+
+fn remove_file(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), Error> {
+    disk.remove(path).map_err(Error::io("delete", path))?;
+    index.close(name);
+    Ok(())
+}
+
+/// Keeps the items of records before `log_end` and rebuilds the slots. Returns the new header. If no item remains, the
+/// file is left unchanged and the caller must delete it.
+fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalOffset) -> std::io::Result<Header> {
+    let mut newest_item_per_slot = vec![0i32.to_be_bytes(); index.slot_count() as usize];
+    let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
+    let mut last_physical_offset = old.begin_physical_offset;
+    'items: while header.next_item_number < index.item_number_limit() {
+        let batch_items = ITEMS_PER_READ.min(index.item_number_limit() - header.next_item_number);
+        let mut bytes = vec![0; usize::try_from(batch_items).unwrap_or(0) * Item::BYTES];
+        file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
+        for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
+            let item = Item::from_bytes(bytes);
+            let is_ordered_and_in_log =
+                item.physical_offset >= last_physical_offset && item.physical_offset < log_end.0;
+            if !is_ordered_and_in_log || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
+                break 'items;
+            }
+            let slot = slot_of(item.hash, index.slot_count()) as usize;
+            header.used_slots += i32::from(newest_item_per_slot[slot] == [0; 4]);
+            newest_item_per_slot[slot] = header.next_item_number.to_be_bytes();
+            header.next_item_number += 1;
+            last_physical_offset = item.physical_offset;
+            header.end_physical_offset = item.physical_offset;
+            // An item stores whole seconds, so its message may be up to 999 ms newer.
+            header.end_time = old.end_time.min(header.begin_time + i64::from(item.seconds_since_begin) * 1000 + 999);
+        }
+    }
+    if header.next_item_number > 1 {
+        write_slots(file, &[&[0; Header::BYTES], newest_item_per_slot.as_flattened()].concat())?;
+        file.write_all_at(0, &header.to_bytes())?;
+        // Zero the stale items, which would look valid once the log has grown past the offsets that they point to. No
+        // fsync is needed here, because the index is fsynced before the store's checkpoint next advances.
+        let items_end = index.item_offset(header.next_item_number);
+        file.zero(items_end, index.file_bytes() - items_end)?;
+    }
+    Ok(header)
+}
+
+/// Writes the slots from `header_and_slots`, the new content of the start of the file, without writing the header.
+/// Sectors that are zero and stay zero are skipped: writing them might allocate disk space, and the broker has to start
+/// on a full disk.
+fn write_slots(file: &dyn File, header_and_slots: &[u8]) -> std::io::Result<()> {
+    const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
+    let mut old = vec![0; header_and_slots.len()];
+    file.read_exact_at(0, &mut old)?;
+    let is_zero = |sector: &[u8]| *sector == ZEROS[..sector.len()];
+    let sectors = old.chunks(SECTOR_BYTES).zip(header_and_slots.chunks(SECTOR_BYTES));
+    let has_data: Vec<bool> = sectors.map(|(old, new)| !is_zero(old) || !is_zero(new)).collect();
+    let mut start = 0;
+    for sector_run in has_data.chunk_by(|one, next| one == next) {
+        let end = header_and_slots.len().min(start + sector_run.len() * SECTOR_BYTES);
+        let run_has_data = sector_run[0];
+        if run_has_data {
+            let from = start.max(Header::BYTES);
+            file.write_all_at(from as u64, &header_and_slots[from..end])?;
+        }
+        start = end;
+    }
+    Ok(())
+}
