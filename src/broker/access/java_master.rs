@@ -9,9 +9,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
+use sha1::{Digest, Sha1};
 
-use super::storage::digest;
 use super::user_set::{UserSet, to_json};
 use crate::auth::AccessTable;
 use crate::protocol::body::access::{AclInfo, UserInfo};
@@ -30,7 +32,7 @@ impl JavaUserDigests {
         for info in users {
             let name = &info.username;
             let policies = acls.get(format!("User:{name}").as_str()).copied().unwrap_or_default();
-            let user_digest = digest(&to_json(&(info, policies)));
+            let user_digest = BASE64_STANDARD.encode(Sha1::digest(to_json(&(info, policies))));
             if previous_digests.remove(name).as_ref() != Some(&user_digest) {
                 let mut table = AccessTable::default();
                 match table.import(info, policies) {

@@ -30,11 +30,6 @@ pub(super) struct Snapshot {
     pub(super) digest: String,
 }
 
-/// Returns the SHA-1 hash of `bytes` in Base64.
-pub(super) fn digest(bytes: &[u8]) -> String {
-    BASE64_STANDARD.encode(Sha1::digest(bytes))
-}
-
 struct State {
     /// The content of `users.json`.
     content: Content,
